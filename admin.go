@@ -2,7 +2,8 @@ package flotilla
 
 import "flotilla/catalog/steward"
 
-// Admin changes the nodes, groups, keyspaces and settings of a cluster. For its methods, run: go doc flotilla/catalog/steward Admin.
+// Admin changes the nodes, groups, keyspaces and settings of a cluster. For its methods, run: go
+// doc flotilla/catalog/steward Admin.
 type Admin = steward.Admin
 
 // How a node is removed by Admin.RemoveNode.
@@ -11,6 +12,6 @@ const (
 	Force  = steward.Force
 )
 
-// Admin returns the handle for administering the cluster through this node. Its calls are in no audit log, which
-// covers what comes through ports.
+// Admin returns the handle for administering the cluster through this node. Its calls are in no
+// audit log, which covers what comes through ports.
 func (h *Host) Admin() *Admin { return h.steward.Admin() }

@@ -7,12 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// laggingElections is for how many election timeouts a replica must stay behind before it makes a ready node unready. A burst of
-// writes can put some replica on every node behind for a moment, and must not make all nodes unready.
+// laggingElections is for how many election timeouts a replica must stay behind before it makes a
+// ready node unready. A burst of writes can put some replica on every node behind for a moment, and
+// must not make all nodes unready.
 const laggingElections = 10
 
-// lagTracker finds the groups in which this node votes and is behind, as far as they keep it from being ready. It visits only those that
-// have changed or whose state is uncertain.
+// lagTracker finds the groups in which this node votes and is behind, as far as they keep it from
+// being ready. It visits only those that have changed or whose state is uncertain.
 type lagTracker struct {
 	self NodeID
 	// this is the cluster's first start, so a group without a term has no history
@@ -23,7 +24,8 @@ type lagTracker struct {
 	since map[GroupID]time.Time
 }
 
-// update returns those groups. Before the node is ready, noLeader says that some replica knows no leader, and so cannot tell.
+// update returns those groups. Before the node is ready, noLeader says that some replica knows no
+// leader, and so cannot tell.
 func (c *lagTracker) update(
 	changed []GroupID,
 	local func(GroupID) (GroupStatus, bool),

@@ -9,9 +9,10 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// Handle sets the handler of a service that nodes reach with Call. Names that begin with "flotilla." are reserved. Each call runs in
-// a goroutine of its own. It may block, but must return soon after ctx ends: the caller has left then, or a node is closing.
-// The reply must not change afterwards.
+// Handle sets the handler of a service that nodes reach with Call. Names that begin with
+// "flotilla." are reserved. Each call runs in a goroutine of its own. It may block, but must return
+// soon after ctx ends: the caller has left then, or a node is closing. The reply must not change
+// afterwards.
 func (h *Host) Handle(service string, handler func(ctx context.Context, from NodeID, request []byte) ([]byte, error)) {
 	h.calls.Handle(service, func(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -21,17 +22,20 @@ func (h *Host) Handle(service string, handler func(ctx context.Context, from Nod
 	})
 }
 
-// Call has a service of a node, which may be this one, answer a request of up to 1 MiB. The fence checks it like a forwarded write.
-// Up to 4,096 calls to one node may be under way. They leave capacity for forwarded writes, however long they take.
+// Call has a service of a node, which may be this one, answer a request of up to 1 MiB. The fence
+// checks it like a forwarded write. Up to 4,096 calls to one node may be under way. They leave
+// capacity for forwarded writes, however long they take.
 //
-// Errors are *Error: CodeUnreachable if the node is not connected or lacks the service, the handler's own if it is an *Error, and
-// CodeUnknownOutcome if the handler failed otherwise or no reply came.
+// Errors are *Error: CodeUnreachable if the node is not connected or lacks the service, the
+// handler's own if it is an *Error, and CodeUnknownOutcome if the handler failed otherwise or no
+// reply came.
 func (h *Host) Call(ctx context.Context, node NodeID, service string, request []byte) ([]byte, error) {
 	return h.calls.Call(ctx, node, service, request)
 }
 
-// Call is Host.Call at another node that is a member of the group. After CodeUnknownGroup, or a retryable error that rules out an
-// effect, it asks the leader that the error names or the next member.
+// Call is Host.Call at another node that is a member of the group. After CodeUnknownGroup, or a
+// retryable error that rules out an effect, it asks the leader that the error names or the
+// next member.
 func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byte, error) {
 	reply, err := tryOtherMembers(g, func(at NodeID) ([]byte, error) {
 		return g.host.Call(ctx, at, service, request)
@@ -46,7 +50,8 @@ func (h *Host) openCalls(context.Context) error {
 	return nil
 }
 
-// inbound is the engine as the transport sees it. It diverts calls, and stores the large replies of keyspaces until the caller fetches them.
+// inbound is the engine as the transport sees it. It diverts calls, and stores the large replies of
+// keyspaces until the caller fetches them.
 type inbound struct {
 	*multiraft.Engine
 	host *Host
@@ -78,7 +83,8 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 	})
 }
 
-// parkLarge stores ("parks") a keyspace's large reply, and returns a ticket with which the caller fetches it.
+// parkLarge stores ("parks") a keyspace's large reply, and returns a ticket with which the caller
+// fetches it.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
 	// The requests of other groups may come from a version that knows no tickets.
 	if len(reply) <= peerrpc.MaxInlineBytes || in.host.catalogGroup(id).Name == "" {

@@ -19,7 +19,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// openCertificate returns the node's certificate from wherever the Config says. bootstrapping says that this start creates a new cluster.
+// openCertificate returns the node's certificate from wherever the Config says. bootstrapping says
+// that this start creates a new cluster.
 func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.Source, error) {
 	c := &h.cfg
 	switch {
@@ -43,7 +44,8 @@ func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.So
 	return pki.OpenNode(h.tlsDir(), c.Cluster, c.NodeID)
 }
 
-// hosts returns the hosts in the node's addresses. Nodes do not verify them, but clients of HTTPS and of etcd do.
+// hosts returns the hosts in the node's addresses. Nodes do not verify them, but clients of HTTPS
+// and of etcd do.
 func (c *Config) hosts() (hosts []string) {
 	addrs := []string{c.Advertise, c.InitialCluster[c.NodeID], c.Listen, c.HTTPAddr}
 	if etcd, err := url.Parse(c.EtcdAddr); err == nil {
@@ -58,8 +60,9 @@ func (c *Config) hosts() (hosts []string) {
 	return hosts
 }
 
-// resetKey returns the secret with which a restarted node notifies peers and clients that their connections are gone. It must be
-// the same at each start, which the key of a certificate from CADir is not.
+// resetKey returns the secret with which a restarted node notifies peers and clients that their
+// connections are gone. It must be the same at each start, which the key of a certificate from
+// CADir is not.
 func (h *Host) resetKey() ([32]byte, error) {
 	if h.cfg.CADir == "" {
 		return birth.ResetKey(h.tls.Current())
@@ -75,27 +78,29 @@ func (h *Host) TLS() *pki.Source { return h.tls }
 
 func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
 
-// loadCA loads the cluster's certificate authority. It fails unless the key is in CADir or beside this node's certificate.
+// loadCA loads the cluster's certificate authority. It fails unless the key is in CADir or beside
+// this node's certificate.
 func (h *Host) loadCA() (*pki.Authority, error) {
 	return pki.LoadCA(cmp.Or(h.cfg.CADir, h.tlsDir()))
 }
 
-// Certificates can be reloaded and the clock can be set, so the expiry is checked every expiryCheckInterval. An unchanged warning is
-// repeated every expiryRepeat.
+// Certificates can be reloaded and the clock can be set, so the expiry is checked every
+// expiryCheckInterval. An unchanged warning is repeated every expiryRepeat.
 const (
 	expiryCheckInterval = time.Minute
 	expiryRepeat        = 24 * time.Hour
 )
 
-// A node with a CADir issues itself a new certificate when less than renewBefore is left, long before warnings begin. If that fails,
-// or gains nothing because the CA itself expires, it tries again after renewRetry.
+// A node with a CADir issues itself a new certificate when less than renewBefore is left, long
+// before warnings begin. If that fails, or gains nothing because the CA itself expires, it tries
+// again after renewRetry.
 const (
 	renewBefore = 2 * pki.WarnBefore
 	renewRetry  = time.Hour
 )
 
-// watchExpiry renews a certificate that the node has issued itself. It logs that the node's certificate or its CA is about to expire
-// or has expired, until the node closes.
+// watchExpiry renews a certificate that the node has issued itself. It logs that the node's
+// certificate or its CA is about to expire or has expired, until the node closes.
 func (h *Host) watchExpiry() {
 	var logged string
 	var loggedAt, renewedAt time.Time

@@ -7,13 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrCompacted says that the log no longer has the entries that were asked for, because a snapshot has taken their place.
+// ErrCompacted says that the log no longer has the entries that were asked for, because a snapshot
+// has taken their place.
 var ErrCompacted = wire.ErrCompacted
 
-// Commands returns the committed commands that this node's replica has after the index after, up to through at most. It stops early once it
-// has about maxBytes, and last says how far it came. It does not wake the group. The commands must not be changed.
+// Commands returns the committed commands that this node's replica has after the index after, up to
+// through at most. It stops early once it has about maxBytes, and last says how far it came. It
+// does not wake the group. The commands must not be changed.
 //
-// Errors are ErrCompacted, an *Error with CodeUnknownGroup if no replica serves here, and those of the disk.
+// Errors are ErrCompacted, an *Error with CodeUnknownGroup if no replica serves here, and those of
+// the disk.
 func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
 	s, here := g.host.engine.GroupStatus(g.id)
 	if !here || s.Err != nil {
@@ -30,17 +33,20 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 	return g.readCommands(after, through, maxBytes)
 }
 
-// LogEnd returns the index and the term of the last entry that this node's replica has stored, whether or not it is committed.
+// LogEnd returns the index and the term of the last entry that this node's replica has stored,
+// whether or not it is committed.
 func (g *Group) LogEnd() (Index, Term, error) {
 	log, _ := g.host.store.State(g.id)
 	term, err := g.host.store.Term(g.id, log.Last)
 	return log.Last, term, err
 }
 
-// ReadLogTail passes to visit, in batches, all commands that this node's replica has stored after the index after. Unlike Commands it
-// includes those that are not known to be committed, so it is only for saving what is left of a group that has lost its quorum.
+// ReadLogTail passes to visit, in batches, all commands that this node's replica has stored after
+// the index after. Unlike Commands it includes those that are not known to be committed, so it is
+// only for saving what is left of a group that has lost its quorum.
 //
-// It fails if the log is compacted or overwritten meanwhile. After any error, discard what visit has got.
+// It fails if the log is compacted or overwritten meanwhile. After any error, discard what visit
+// has got.
 func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
 	const batchBytes = 1 << 20
 	last, term, err := g.LogEnd()

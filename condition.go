@@ -8,11 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Condition says whether a replica can serve and lead. Query it with Serves, CanLead and HasState; package raft/multiraft names its values.
+// Condition says whether a replica can serve and lead. Query it with Serves, CanLead and HasState;
+// package raft/multiraft names its values.
 type Condition = multiraft.Condition
 
-// Progressor is a StateMachine that shows that a long call is still at work. Without that, a call that takes two election
-// timeouts counts as stuck.
+// Progressor is a StateMachine that shows that a long call is still at work. Without that, a call
+// that takes two election timeouts counts as stuck.
 //
 //	interface {
 //		StateMachine
@@ -22,10 +23,12 @@ type Condition = multiraft.Condition
 //	}
 type Progressor = multiraft.Progressor
 
-// Condition returns the condition of this node's replica. It takes no lock and does not wake the group, so it is cheap enough to
-// call for each request. While the replica is awake, Host.Follow names the group within a heartbeat of a change.
+// Condition returns the condition of this node's replica. It takes no lock and does not wake the
+// group, so it is cheap enough to call for each request. While the replica is awake, Host.Follow
+// names the group within a heartbeat of a change.
 //
-// A replica that is new in its group counts as replaying until it has applied the change that added it.
+// A replica that is new in its group counts as replaying until it has applied the change that
+// added it.
 func (g *Group) Condition() Condition {
 	c := g.host.engine.Condition(g.id)
 	if c.HasState() && g.isJoining() {
@@ -34,7 +37,8 @@ func (g *Group) Condition() Condition {
 	return c
 }
 
-// isJoining reports whether the replica here is no member, or has yet to apply the change that made it one.
+// isJoining reports whether the replica here is no member, or has yet to apply the change that made
+// it one.
 func (g *Group) isJoining() bool {
 	self := g.host.identity.NodeID
 	entry, _ := peek.Group(g.host.catalog.View(), g.id)
@@ -42,12 +46,14 @@ func (g *Group) isJoining() bool {
 	return !s.Members.Contains(self) || s.Applied < entry.ReplicaSince(self)
 }
 
-// QuerySerializable answers request from a state that may be old, and needs no majority. Unlike QueryStale, it avoids a replica
-// that does not serve:
+// QuerySerializable answers request from a state that may be old, and needs no majority. Unlike
+// QueryStale, it avoids a replica that does not serve:
 //
 //   - If the replica here has stopped applying, the leader answers. Without one, the replica does.
-//   - If it still replays after a start, the call is Query. An older state than before the start is never shown.
-//   - If there is no replica here, or one that is new or out of service, the call is Query. Without a leader, any voter answers.
+//   - If it still replays after a start, the call is Query. An older state than before the start is
+//     never shown.
+//   - If there is no replica here, or one that is new or out of service, the call is Query. Without
+//     a leader, any voter answers.
 //   - On a handle from Monotonic, no replica answers that is behind what the handle has seen.
 func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
 	c := g.Condition()
@@ -60,7 +66,8 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
-	// A replica that serves and knows of the commits is only slow. One that does not know may be partitioned from the leader.
+	// A replica that serves and knows of the commits is only slow. One that does not know may be
+	// partitioned from the leader.
 	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !caughtUp && s.Commit >= floor {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
 			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
@@ -84,7 +91,8 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	})
 }
 
-// queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a majority, any voter answers.
+// queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a
+// majority, any voter answers.
 func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.Query(ctx, request)
 	if !retryableElsewhere(err) || ctx.Err() != nil {
@@ -93,7 +101,8 @@ func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, erro
 	return g.queryVoters(ctx, request, err)
 }
 
-// queryVoters returns the first answer of another voter, however old its state is. If none answers, it returns failure.
+// queryVoters returns the first answer of another voter, however old its state is. If none answers,
+// it returns failure.
 func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) ([]byte, error) {
 	entry, _ := g.host.catalog.View().FindGroup(g.id)
 	for _, voter := range entry.Members.Voters { // a learner may still be empty

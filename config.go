@@ -23,123 +23,152 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Config configures a node. A zero field takes its default, or the value stored in the data directory.
+// Config configures a node. A zero field takes its default, or the value stored in the data
+// directory.
 type Config struct {
-	// Dir is the data directory; created with mode 0700. Required. Open resolves all relative paths once:
-	// the working directory may change afterwards.
+	// Dir is the data directory; created with mode 0700. Required. Open resolves all relative paths
+	// once: the working directory may change afterwards.
 	Dir string
-	// NodeID is required on the first start from Dir; later it may be 0, and contradicting Dir is an error.
+	// NodeID is required on the first start from Dir; later it may be 0, and contradicting Dir is
+	// an error.
 	NodeID NodeID
 	// Cluster is the cluster's name as in the certificates. Default "flotilla", or what Dir says.
 	Cluster string
 
-	// Listen is the UDP address for peers and native clients; default 127.0.0.1:7400, port 0 any that is free. Conn,
-	// when set, is used instead and is closed by the node. Unless it is a *net.UDPConn, a peer's death takes an election timeout to notice.
+	// Listen is the UDP address for peers and native clients; default 127.0.0.1:7400, port 0 any
+	// that is free. Conn, when set, is used instead and is closed by the node. Unless it is a
+	// *net.UDPConn, a peer's death takes an election timeout to notice.
 	Listen string
 	Conn   net.PacketConn
-	// Advertise is what others dial. Default: the address in InitialCluster, else the one listened on.
+	// Advertise is what others dial. Default: the address in InitialCluster, else the one
+	// listened on.
 	Advertise string
-	// HTTPAddr is advertised to the cluster, so that clients find the node's HTTP side. May be empty.
+	// HTTPAddr is advertised to the cluster, so that clients find the node's HTTP side. May
+	// be empty.
 	HTTPAddr string
-	// EtcdAddr is advertised to the peers, so that etcd's clients find this node: up to 512 visible ASCII characters. May be empty.
+	// EtcdAddr is advertised to the peers, so that etcd's clients find this node: up to 512 visible
+	// ASCII characters. May be empty.
 	EtcdAddr string
-	// Version is the program's version, shown in every node's status: up to 64 visible ASCII characters. May be empty.
+	// Version is the program's version, shown in every node's status: up to 64 visible ASCII
+	// characters. May be empty.
 	Version string
-	// Zone names the nodes that may fail together with this one, such as a rack or a cloud's availability zone. Each group's voters are
-	// spread over the zones. It may be empty, and may differ at the next start. It takes effect once no node runs version 0.2 or older, and
-	// such nodes cannot take part afterwards.
+	// Zone names the nodes that may fail together with this one, such as a rack or a cloud's
+	// availability zone. Each group's voters are spread over the zones. It may be empty, and may
+	// differ at the next start. It takes effect once no node runs version 0.2 or older, and such
+	// nodes cannot take part afterwards.
 	Zone string
 
-	// InitialCluster is the fixed set of nodes a new cluster starts with, the same at each of them. Bootstrap is the
-	// same with this node alone. Either is needed on the first start from Dir. At a later start, a list of the same
-	// nodes at other addresses moves them there (docs/reference/recovery.md).
+	// InitialCluster is the fixed set of nodes a new cluster starts with, the same at each of them.
+	// Bootstrap is the same with this node alone. Either is needed on the first start from Dir. At
+	// a later start, a list of the same nodes at other addresses moves them there
+	// (docs/reference/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
-	// FoundingWait is how long a node that bootstraps a cluster alone listens before it is ready. If a member of an earlier cluster
-	// dials it, then or later, it fails with an *UnsafeError. Running members dial within ElectionTimeout plus 1.5 s. Default 0.
+	// FoundingWait is how long a node that bootstraps a cluster alone listens before it is ready.
+	// If a member of an earlier cluster dials it, then or later, it fails with an *UnsafeError.
+	// Running members dial within ElectionTimeout plus 1.5 s. Default 0.
 	FoundingWait time.Duration
-	// Join lists addresses of members of a running cluster. At the first start from Dir one of them admits this node, which then
-	// gets replicas automatically. Once Dir has taken part in a cluster, Join is ignored. If TLSDir has no certificate, JoinToken
-	// (from Admin.JoinToken) obtains one.
+	// Join lists addresses of members of a running cluster. At the first start from Dir one of them
+	// admits this node, which then gets replicas automatically. Once Dir has taken part in a
+	// cluster, Join is ignored. If TLSDir has no certificate, JoinToken (from Admin.JoinToken)
+	// obtains one.
 	Join      []string
 	JoinToken string
-	// Groups and Replication apply when the cluster is created: the data groups 1 to Groups, each with up to Replication voters.
-	// Defaults 4 and 3. Admin.Set changes the replication later.
+	// Groups and Replication apply when the cluster is created: the data groups 1 to Groups, each
+	// with up to Replication voters. Defaults 4 and 3. Admin.Set changes the replication later.
 	Groups      int
 	Replication int
 
 	// TLS holds the node's certificate. If it is nil, TLSDir (default Dir/tls) is read.
 	TLS    *pki.Source
 	TLSDir string
-	// CADir replaces both: it is a directory with the cluster's CA and its key, from which the node issues and renews its own
-	// certificate. If it does not exist when a cluster is bootstrapped, it is created. Nodes on one machine can share it; for others,
-	// copy it before their first start. Read access to it gives all rights in the cluster.
+	// CADir replaces both: it is a directory with the cluster's CA and its key, from which the node
+	// issues and renews its own certificate. If it does not exist when a cluster is bootstrapped,
+	// it is created. Nodes on one machine can share it; for others, copy it before their first
+	// start. Read access to it gives all rights in the cluster.
 	CADir string
 
-	// Heartbeat is the tick of the node, ElectionTimeout the shortest silence after which a leader is replaced.
-	// On Linux, one whose process has died on a machine that still answers is replaced at once. Defaults 100 ms and 1 s.
+	// Heartbeat is the tick of the node, ElectionTimeout the shortest silence after which a leader
+	// is replaced. On Linux, one whose process has died on a machine that still answers is replaced
+	// at once. Defaults 100 ms and 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
 
-	// SnapshotThreshold is the number of log bytes after which a group writes a snapshot and discards the log before it. Default
-	// 64 MiB. A log that has 1 MiB and four times the size of its state gets one sooner, at a write after 300 election timeouts,
-	// unless the threshold is above the default. A machine that is no Snapshotter keeps its whole log. The log files, which all
-	// groups share, are four times this size, between 16 and 256 MiB; several exist at any time. The snapshots of a keyspace above a
-	// quarter of this size refer to its file instead of copying it.
+	// SnapshotThreshold is the number of log bytes after which a group writes a snapshot and
+	// discards the log before it. Default 64 MiB. A log that has 1 MiB and four times the size of
+	// its state gets one sooner, at a write after 300 election timeouts, unless the threshold is
+	// above the default. A machine that is no Snapshotter keeps its whole log. The log files, which
+	// all groups share, are four times this size, between 16 and 256 MiB; several exist at any
+	// time. The snapshots of a keyspace above a quarter of this size refer to its file instead of
+	// copying it.
 	//
-	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending snapshots. The chunk is 256 KiB by default,
-	// and is reduced so that it takes at most a quarter of a second. Without a rate, snapshots are written and exported at 32 MiB/s,
-	// and a transfer to a replica takes what clients leave free, or more if it must to outrun the log.
+	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending
+	// snapshots. The chunk is 256 KiB by default, and is reduced so that it takes at most a quarter
+	// of a second. Without a rate, snapshots are written and exported at 32 MiB/s, and a transfer
+	// to a replica takes what clients leave free, or more if it must to outrun the log.
 	SnapshotThreshold int64
 	SnapshotChunk     int64
 	SnapshotRate      int64
-	// ScrubInterval is the time between two passes that check all files for corruption. Default an hour; negative means never.
+	// ScrubInterval is the time between two passes that check all files for corruption. Default an
+	// hour; negative means never.
 	ScrubInterval time.Duration
-	// CheckInterval is the time between two passes in which the groups led here compare their replicas, if their machine is
-	// Comparable and has changed. The default, 0, is off: this node neither leads a check nor takes part in one. To switch checks
-	// on, set it on all nodes. An hour is a good value.
+	// CheckInterval is the time between two passes in which the groups led here compare their
+	// replicas, if their machine is Comparable and has changed. The default, 0, is off: this node
+	// neither leads a check nor takes part in one. To switch checks on, set it on all nodes. An
+	// hour is a good value.
 	CheckInterval time.Duration
 
-	// NewMachine creates the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
-	// It is called for each group, four by default, and must return a separate machine for each (but see Shared).
-	// After an error, a panic or a nil machine the group is out of service on this node until its next start, and its data stays.
+	// NewMachine creates the state machine of a data group, and OpenMachine is for a constructor
+	// that can fail. Exactly one is required. It is called for each group, four by default, and
+	// must return a separate machine for each (but see Shared). After an error, a panic or a nil
+	// machine the group is out of service on this node until its next start, and its data stays.
 	// After an error that may pass (see ErrReopen), the constructor is called again.
 	NewMachine  func(GroupID) StateMachine
 	OpenMachine func(GroupID) (StateMachine, error)
-	// MachineWorkers bounds how many machines of data groups run at once, and how many write a snapshot at once. Goroutines are
-	// started as they are needed. While fewer machines block, they delay no other group. Default 256.
+	// MachineWorkers bounds how many machines of data groups run at once, and how many write a
+	// snapshot at once. Goroutines are started as they are needed. While fewer machines block, they
+	// delay no other group. Default 256.
 	MachineWorkers int
-	// NoGoexit promises that no machine and no Vet (the command validator below) calls runtime.Goexit, as testing.T.Fatal does. That saves a
-	// goroutine per call of Vet. Panics are still contained. If the promise is broken, groups may hang.
+	// NoGoexit promises that no machine and no Vet (the command validator below) calls
+	// runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call of Vet. Panics are
+	// still contained. If the promise is broken, groups may hang.
 	NoGoexit bool
-	// Vet, if set, validates each command of a data group before it is proposed; an error or a panic refuses the command. Set it if
-	// Apply fails on malformed commands: once in the log, such a command takes the group out of service on every node. Any
-	// goroutine may call it. It must neither block nor change the command.
+	// Vet, if set, validates each command of a data group before it is proposed; an error or a
+	// panic refuses the command. Set it if Apply fails on malformed commands: once in the log, such
+	// a command takes the group out of service on every node. Any goroutine may call it. It must
+	// neither block nor change the command.
 	Vet func(command []byte) error
-	// Kinds are further kinds of machines by name, for groups created by Admin.CreateGroup. All nodes need the same.
+	// Kinds are further kinds of machines by name, for groups created by Admin.CreateGroup. All
+	// nodes need the same.
 	Kinds map[string]Kind
-	// OpenKind creates the machines of the Kinds that have no New. It is for constructors that can fail, like OpenMachine.
+	// OpenKind creates the machines of the Kinds that have no New. It is for constructors that can
+	// fail, like OpenMachine.
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
-	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of that kind are then created only with
-	// a name, and take commands of up to MaxKeyspaceCommand bytes. Its Vet must not block. Package server/keyspaces sets it.
+	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of
+	// that kind are then created only with a name, and take commands of up to MaxKeyspaceCommand
+	// bytes. Its Vet must not block. Package server/keyspaces sets it.
 	Keyspaces bool
-	// LeaveClosed names keyspaces that this node does not open, for a bug that ends the process although panics are caught. Their
-	// replicas here are out of service and keep their files, and the etcd port refuses their clients. They can still be deleted.
+	// LeaveClosed names keyspaces that this node does not open, for a bug that ends the process
+	// although panics are caught. Their replicas here are out of service and keep their files, and
+	// the etcd port refuses their clients. They can still be deleted.
 	LeaveClosed []string
 	// EtcdFiles imports and exports keyspaces. Package server/keyspaces sets it.
 	EtcdFiles EtcdFiles
-	// KeyspaceMemory returns the account in which a keyspace's replies to other nodes count. Package server/keyspaces sets it.
+	// KeyspaceMemory returns the account in which a keyspace's replies to other nodes count.
+	// Package server/keyspaces sets it.
 	KeyspaceMemory func(GroupID) *budget.Account
-	// ClientConn takes over connections that speak the client protocol, in a goroutine of their own; nil refuses them.
+	// ClientConn takes over connections that speak the client protocol, in a goroutine of their
+	// own; nil refuses them.
 	ClientConn func(*quic.Conn)
-	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does. Without it, a client with a
-	// restricted certificate fails in the handshake.
+	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does.
+	// Without it, a client with a restricted certificate fails in the handshake.
 	RestrictedClients bool
-	// HandshakeFailed is called for each handshake at Listen that has not finished, for an audit log. Anybody can cause calls, and
-	// they are concurrent. It must not block. May be nil.
+	// HandshakeFailed is called for each handshake at Listen that has not finished, for an audit
+	// log. Anybody can cause calls, and they are concurrent. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
-	// Logger gets the node's events; default none. For its metrics, see package server/metrics. Without one, slog.Default
-	// gets a report of a machine that groups share or that began with state, because those lose data.
+	// Logger gets the node's events; default none. For its metrics, see package server/metrics.
+	// Without one, slog.Default gets a report of a machine that groups share or that began with
+	// state, because those lose data.
 	Logger *slog.Logger
 }
 
@@ -168,19 +197,22 @@ const (
 	// Snapshots at this rate do not delay heartbeats and votes.
 	defaultRate = 32 << 20
 	minRate     = 64 << 10
-	// chunksPerSecond is the minimum rate of chunks. Transfers share the bandwidth, and a silent one is cancelled.
+	// chunksPerSecond is the minimum rate of chunks. Transfers share the bandwidth, and a silent
+	// one is cancelled.
 	chunksPerSecond  = 4
 	defaultThreshold = 64 << 20
 	minThreshold     = 4 << 10
-	// A log file holds several thresholds, so disk use stays proportional to the live entries. The lower bound leaves room for
-	// entries copied forward from older files. The upper bound keeps a file quick to read at a start.
+	// A log file holds several thresholds, so disk use stays proportional to the live entries. The
+	// lower bound leaves room for entries copied forward from older files. The upper bound keeps a
+	// file quick to read at a start.
 	thresholdsPerLogFile = 4
 	minLogFile           = 16 << 20
 	maxLogFile           = 256 << 20
 	maxElection          = time.Hour
 )
 
-// Validate returns all errors of c, joined. It does not read the data directory; Open reports contradictions with that.
+// Validate returns all errors of c, joined. It does not read the data directory; Open reports
+// contradictions with that.
 func (c Config) Validate() error {
 	var errs birth.Faults
 	d := c.withDefaults()
@@ -241,7 +273,8 @@ func (c *Config) logFile() int64 {
 	return max(minLogFile, thresholdsPerLogFile*min(c.SnapshotThreshold, maxLogFile/thresholdsPerLogFile))
 }
 
-// withDefaults returns c with its defaults filled in. Compare c with the catalog first, or a default would count as a contradiction.
+// withDefaults returns c with its defaults filled in. Compare c with the catalog first, or a
+// default would count as a contradiction.
 func (c Config) withDefaults() Config {
 	c.Cluster = cmp.Or(c.Cluster, defaultCluster)
 	c.Listen = cmp.Or(c.Listen, defaultListen)
@@ -260,8 +293,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// detach makes c independent of its caller. Paths become absolute, maps and slices are copied, and Logger,
-// HandshakeFailed and ClientConn can no longer end the process.
+// detach makes c independent of its caller. Paths become absolute, maps and slices are copied, and
+// Logger, HandshakeFailed and ClientConn can no longer end the process.
 func (c *Config) detach() error {
 	c.InitialCluster, c.Kinds, c.Join = maps.Clone(c.InitialCluster), maps.Clone(c.Kinds), slices.Clone(c.Join)
 	c.LeaveClosed = slices.Clone(c.LeaveClosed)

@@ -10,13 +10,15 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// DiskUsage is the disk space that a node uses and has left, in bytes. Of Durable machines it counts only keyspaces.
+// DiskUsage is the disk space that a node uses and has left, in bytes. Of Durable machines it
+// counts only keyspaces.
 type DiskUsage struct {
 	Log, Snapshots, Catalog int64
 	// Free is -1 if it is not known.
 	Free      int64
 	Keyspaces int64
-	// Unfinished is the part of Snapshots and Keyspaces in files that are being written to replace others.
+	// Unfinished is the part of Snapshots and Keyspaces in files that are being written to
+	// replace others.
 	Unfinished int64
 	// Evidence is what is kept of replicas that have diverged.
 	Evidence int64
@@ -28,10 +30,12 @@ func (u DiskUsage) Total() int64 {
 }
 
 const (
-	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That bounds the cost of many snapshots.
+	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That
+	// bounds the cost of many snapshots.
 	usageReuse  = 500
 	maxUsageAge = time.Minute
-	// usageTimeout bounds the wait for a measurement, because a node whose disk hangs must still report.
+	// usageTimeout bounds the wait for a measurement, because a node whose disk hangs must
+	// still report.
 	usageTimeout = 250 * time.Millisecond
 )
 
@@ -53,7 +57,8 @@ func (m *diskMeter) wait() {
 	}
 }
 
-// DiskUsage measures the data directory. If files are many, the disk is slow or the node is closed, it returns the previous measurement.
+// DiskUsage measures the data directory. If files are many, the disk is slow or the node is closed,
+// it returns the previous measurement.
 func (h *Host) DiskUsage() DiskUsage {
 	m := &h.disk
 	m.mu.Lock()
@@ -100,8 +105,8 @@ func (h *Host) measureDisk() {
 	m.last, m.expires, m.running = &u, time.Now().Add(min(usageReuse*time.Since(began), maxUsageAge)), nil
 }
 
-// bytesBelow sums the sizes of the files at and below path, and adds the unfinished ones to u. It ignores errors, because files come
-// and go during the walk.
+// bytesBelow sums the sizes of the files at and below path, and adds the unfinished ones to u. It
+// ignores errors, because files come and go during the walk.
 func (u *DiskUsage) bytesBelow(path string) (sum int64) {
 	path, _ = filepath.EvalSymlinks(path)
 	_ = filepath.WalkDir(path, func(_ string, entry fs.DirEntry, err error) error {

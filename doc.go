@@ -1,13 +1,16 @@
-// Package flotilla replicates your state machines with Raft. One node runs many groups, each with a log and a machine of its own.
-// Nodes talk QUIC with TLS, keep their logs on disk, and move replicas by themselves when nodes join or leave.
+// Package flotilla replicates your state machines with Raft. One node runs many groups, each with a
+// log and a machine of its own. Nodes talk QUIC with TLS, keep their logs on disk, and move
+// replicas by themselves when nodes join or leave.
 //
-// docs/embedding.md teaches the package by example, and examples/ has whole programs. The program cmd/flotilla is built on it too:
-// its keyspaces, each an etcd of its own, are groups whose machine is in package mvcc (see package server/keyspaces).
+// docs/embedding.md teaches the package by example, and examples/ has whole programs. The program
+// cmd/flotilla is built on it too: its keyspaces, each an etcd of its own, are groups whose machine
+// is in package mvcc (see package server/keyspaces).
 //
 // # What is promised
 //
-// A command that succeeded is never lost while a majority of its group keep their disks. One that failed with [CodeUnknownOutcome]
-// may have been applied. After any other error it was not, and never will be.
+// A command that succeeded is never lost while a majority of its group keep their disks. One that
+// failed with [CodeUnknownOutcome] may have been applied. After any other error it was not, and
+// never will be.
 //
 // # What you implement
 //
@@ -38,7 +41,8 @@
 //	FreezeToCompare() (state Frozen, format string, err error)
 //	Progress() *atomic.Uint64
 //
-// If you come from hashicorp/raft or have existing data, read docs/reference/from-hashicorp-raft.md first.
+// If you come from hashicorp/raft or have existing data, read
+// docs/reference/from-hashicorp-raft.md first.
 //
 // # Starting a node
 //
@@ -50,13 +54,14 @@
 //	})
 //	err = node.WaitReady(ctx)
 //
-// Opening the same directory again gives the same node, or an error. [Host.Close] waits for everything that Open began, so that
-// works in the same process too.
+// Opening the same directory again gives the same node, or an error. [Host.Close] waits for
+// everything that Open began, so that works in the same process too.
 //
 // # Writing and reading
 //
-// [Host.Group] returns a handle on one group, which works whether or not this node has a replica or leads. The groups from 1 on run
-// your machine. Group 0 is flotilla's own, and holds the list of nodes and groups.
+// [Host.Group] returns a handle on one group, which works whether or not this node has a replica or
+// leads. The groups from 1 on run your machine. Group 0 is flotilla's own, and holds the list of
+// nodes and groups.
 //
 //	result, err := node.Group(1).ProposeWait(ctx, []byte("add 2"))
 //	answer, err := node.Group(1).Query(ctx, nil)
@@ -65,17 +70,20 @@
 //
 // # Growing and shrinking
 //
-// A new node sets Config.Join instead of InitialCluster. [Host.Admin] removes nodes, and creates and deletes groups.
+// A new node sets Config.Join instead of InitialCluster. [Host.Admin] removes nodes, and creates
+// and deletes groups.
 //
 // # Status, backups and tests
 //
-// Package server opens a node that also has a status page, metrics and backups, and that the flotilla command can administer.
-// [Restore] creates a new cluster from a backup. Package integration/clustertest runs a cluster inside a test.
+// Package server opens a node that also has a status page, metrics and backups, and that the
+// flotilla command can administer. [Restore] creates a new cluster from a backup. Package
+// integration/clustertest runs a cluster inside a test.
 //
 // # Files
 //
-// For those who read the source. This package assembles a node from the packages in docs/internals/architecture.md, and its tests of whole
-// clusters are in integration/library. A node's lifecycle:
+// For those who read the source. This package assembles a node from the packages in
+// docs/internals/architecture.md, and its tests of whole clusters are in integration/library. A
+// node's lifecycle:
 //
 //	config.go        Config and its defaults
 //	host.go          Host; the steps of Open and Close

@@ -10,18 +10,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// etcdPeersFile keeps the peers' Config.EtcdAddr over a restart. If it is lost, each peer sends its address again when it connects.
+// etcdPeersFile keeps the peers' Config.EtcdAddr over a restart. If it is lost, each peer sends its
+// address again when it connects.
 const etcdPeersFile = "etcd-peers"
 
-// etcdPeer is an element of etcdPeersFile. Generation distinguishes the node from one with its id in an earlier cluster.
+// etcdPeer is an element of etcdPeersFile. Generation distinguishes the node from one with its id
+// in an earlier cluster.
 type etcdPeer struct {
 	Node       NodeID          `json:"node"`
 	Generation wire.Generation `json:"generation"`
 	Addr       string          `json:"addr"`
 }
 
-// EtcdAddr returns the Config.EtcdAddr that a node last sent to this one, or "". If this node has such an address itself, it
-// remembers the others over a restart.
+// EtcdAddr returns the Config.EtcdAddr that a node last sent to this one, or "". If this node has
+// such an address itself, it remembers the others over a restart.
 func (h *Host) EtcdAddr(node NodeID) string { return h.etcdPeer(node).Addr }
 
 func (h *Host) etcdPeer(node NodeID) etcdPeer {

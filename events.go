@@ -56,18 +56,20 @@ func (h *Host) courierEvent(e courier.Event) {
 	h.events.Publish(e)
 }
 
-// Event is something that happened on this node and ends up in its log: one of the types of the packages raft/multiraft and
-// snapshotstream/courier.
+// Event is something that happened on this node and ends up in its log: one of the types of the
+// packages raft/multiraft and snapshotstream/courier.
 type Event any
 
-// Events yields this node's events from this call on, until ctx ends or the node closes. A slow consumer loses the oldest events.
-// The second value counts the events lost right before the one yielded.
+// Events yields this node's events from this call on, until ctx ends or the node closes. A slow
+// consumer loses the oldest events. The second value counts the events lost right before the one
+// yielded.
 func (h *Host) Events(ctx context.Context) iter.Seq2[Event, int] {
 	return h.events.Listen(ctx, eventQueue)
 }
 
-// Topology yields the current catalog, and a newer one after each change of nodes, groups or routing, until ctx ends or the node
-// closes. Applied rises with each view, but views may be skipped. They are immutable.
+// Topology yields the current catalog, and a newer one after each change of nodes, groups or
+// routing, until ctx ends or the node closes. Applied rises with each view, but views may be
+// skipped. They are immutable.
 func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 	changes := h.views.Listen(ctx, 1)
 	return func(yield func(*catalog.View) bool) {
@@ -115,7 +117,8 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	}
 }
 
-// keyspaceName returns the name of a group for a line of the log. It is "" if the group is no keyspace, or the catalog is not open yet.
+// keyspaceName returns the name of a group for a line of the log. It is "" if the group is no
+// keyspace, or the catalog is not open yet.
 func (h *Host) keyspaceName(id GroupID) string {
 	if c := h.catalogForLog.Load(); c != nil {
 		return c.View().NameOf(id)

@@ -34,8 +34,8 @@ func (p *portable) Restore(_ flotilla.Index, state io.Reader) error {
 	return nil
 }
 
-// Example_import saves one group of a running cluster and makes another one of what was saved: a tenant's data as of yesterday, beside
-// what has become of it.
+// Example_import saves one group of a running cluster and makes another one of what was saved: a
+// tenant's data as of yesterday, beside what has become of it.
 func Example_import() {
 	dir, err := os.MkdirTemp("", "tally-")
 	must(err)

@@ -9,8 +9,8 @@ import (
 	"flotilla"
 )
 
-// tally is a replicated counter: each command adds one. What it does not know it refuses in the result: an error would
-// take the group out of service.
+// tally is a replicated counter: each command adds one. What it does not know it refuses in the
+// result: an error would take the group out of service.
 type tally struct{ n int }
 
 func (t *tally) Apply(batch []flotilla.Command) ([][]byte, error) {

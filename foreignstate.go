@@ -14,27 +14,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrForeignState says that a Durable machine has state that this node did not write. The machine is not called again and not
-// closed, so the state stays as it is, and the group is out of service on this node. When a cluster is bootstrapped, Open returns the
-// error if the machine is a StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
+// ErrForeignState says that a Durable machine has state that this node did not write. The machine
+// is not called again and not closed, so the state stays as it is, and the group is out of service
+// on this node. When a cluster is bootstrapped, Open returns the error if the machine is a
+// StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
 
-// errMayBeOwn accompanies ErrForeignState at a bootstrap node that may turn out to be a member that has lost its data directory. Only its
-// peers can tell it so, and therefore Open must not fail.
+// errMayBeOwn accompanies ErrForeignState at a bootstrap node that may turn out to be a member that
+// has lost its data directory. Only its peers can tell it so, and therefore Open must not fail.
 var errMayBeOwn = errors.New("if this node has only lost its data directory, it joins again and replaces the state by itself")
 
-// StateReporter is a Durable machine that can tell whether it is empty. Implement it if its files may hold data without an applied
-// index, such as that of an earlier program. Without it, a node cannot refuse such data. It can only keep a copy in Dir/machines,
-// and log an error if other replicas began with less. A StateReporter is also refused if its state has outlived the data directory,
-// where that of another machine is copied and replaced.
+// StateReporter is a Durable machine that can tell whether it is empty. Implement it if its files
+// may hold data without an applied index, such as that of an earlier program. Without it, a node
+// cannot refuse such data. It can only keep a copy in Dir/machines, and log an error if other
+// replicas began with less. A StateReporter is also refused if its state has outlived the data
+// directory, where that of another machine is copied and replaced.
 type StateReporter interface {
 	Durable
-	// HasState reports whether the machine held any data when it was created. It is called after Applied has returned 0.
+	// HasState reports whether the machine held any data when it was created. It is called after
+	// Applied has returned 0.
 	HasState() bool
 }
 
-// takeOwnership decides whether the node may write, and so also erase, the state of m, which includes the log up to applied.
-// shared says that another group has the same machine.
+// takeOwnership decides whether the node may write, and so also erase, the state of m, which
+// includes the log up to applied. shared says that another group has the same machine.
 func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) error {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	log, hasLog := h.store.State(id)
@@ -62,14 +65,15 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 	case applied > 0 && unwritten:
-		// An earlier replica on this node, whose log is lost, was destroyed before the group added this one.
+		// An earlier replica on this node, whose log is lost, was destroyed before the group added
+		// this one.
 		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || reports && !isOwner {
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, true)
 	case unwritten || restored || ahead:
-		// The origin of these states is uncertain, but refusing them would stop correct programs and repairs. One that is ahead
-		// of the log may be so because the disk has lost writes.
+		// The origin of these states is uncertain, but refusing them would stop correct programs
+		// and repairs. One that is ahead of the log may be so because the disk has lost writes.
 		return h.copyState(id, m, applied, false)
 	}
 
@@ -82,7 +86,8 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	return nil
 }
 
-// refuseState returns ErrForeignState with advice. It releases ownership, so that no later replica erases the state as an orphan.
+// refuseState returns ErrForeignState with advice. It releases ownership, so that no later replica
+// erases the state as an orphan.
 func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	err := fmt.Errorf(
 		"%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
@@ -98,7 +103,8 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	return errors.Join(err, machinestate.OwnershipIn(h.cfg.Dir).Release(id))
 }
 
-// neverApplied reports whether a replica's files prove that its machine was never given a command or a snapshot.
+// neverApplied reports whether a replica's files prove that its machine was never given a command
+// or a snapshot.
 func (h *Host) neverApplied(log *wire.GroupState) bool {
 	_, has := h.snapshotFiles.Newest(log.Group)
 	if has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
@@ -116,7 +122,8 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	return true
 }
 
-// copyState keeps a copy of m's state, and takes ownership of the machine. If a required copy fails, the machine is refused.
+// copyState keeps a copy of m's state, and takes ownership of the machine. If a required copy
+// fails, the machine is refused.
 func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) error {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	var path string
@@ -170,7 +177,8 @@ func (h *Host) serveInitial(_ context.Context, _ NodeID, id GroupID) (initialRep
 	return initialReply{Known: size != machinestate.UnknownSize, Bytes: uint64(max(size, 0))}, err
 }
 
-// watchInitialStates compares each initial state with those of the other voters, until they have all answered.
+// watchInitialStates compares each initial state with those of the other voters, until they have
+// all answered.
 func (h *Host) watchInitialStates() {
 	for ticks.Sleep(h.ctx, 2*h.cfg.ElectionTimeout) == nil {
 		for id, state := range h.initialStates.Range {
@@ -181,8 +189,8 @@ func (h *Host) watchInitialStates() {
 	}
 }
 
-// compareInitial logs an error if another voter began with less state. The replica stays in service, because two versions of a
-// program may also write an empty state differently.
+// compareInitial logs an error if another voter began with less state. The replica stays in
+// service, because two versions of a program may also write an empty state differently.
 func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()

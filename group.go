@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group is one Raft group as seen from this node, whether a replica is hosted here or not. All methods are safe for
-// concurrent use; the zero value is of no use.
+// Group is one Raft group as seen from this node, whether a replica is hosted here or not. All
+// methods are safe for concurrent use; the zero value is of no use.
 type Group struct {
 	host *Host
 	id   GroupID
@@ -41,14 +41,16 @@ func (h *Host) GroupFor(key []byte) *Group {
 // ID is the group's id.
 func (g *Group) ID() GroupID { return g.id }
 
-// Propose replicates data, has the group's machine apply it and returns the result. If another node leads, the command is
-// forwarded. A planned hand-over only delays it. If no leader is known otherwise, it fails at once with CodeNoLeader; ProposeWait
-// waits for one. Deadline and retries are up to the caller, but the wait ends soon after the leader was lost or replaced.
+// Propose replicates data, has the group's machine apply it and returns the result. If another node
+// leads, the command is forwarded. A planned hand-over only delays it. If no leader is known
+// otherwise, it fails at once with CodeNoLeader; ProposeWait waits for one. Deadline and retries
+// are up to the caller, but the wait ends soon after the leader was lost or replaced.
 //
-// Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it again only if that is harmless or
-// your machine detects repeats.
+// Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it
+// again only if that is harmless or your machine detects repeats.
 //
-// data is copied: the caller may reuse it when Propose has returned, with whatever error. The result is the caller's.
+// data is copied: the caller may reuse it when Propose has returned, with whatever error. The
+// result is the caller's.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	began := time.Now()
 	var result Result
@@ -61,9 +63,10 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	return result, g.proposed(ctx, began, result, err)
 }
 
-// ProposeWait is Propose for a caller that would rather wait than be refused. While the command is refused for a reason that may
-// pass, such as an election or a full queue, it is proposed again, until ctx ends or the node stops. It is never repeated after it
-// may have been applied, so CodeUnknownOutcome remains the caller's to handle. If ctx ends, the error is the last refusal.
+// ProposeWait is Propose for a caller that would rather wait than be refused. While the command is
+// refused for a reason that may pass, such as an election or a full queue, it is proposed again,
+// until ctx ends or the node stops. It is never repeated after it may have been applied, so
+// CodeUnknownOutcome remains the caller's to handle. If ctx ends, the error is the last refusal.
 func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		result, err := g.Propose(ctx, data)
@@ -90,8 +93,9 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 	return tryOtherMembers(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
 }
 
-// proposeAt has the node to propose data. No local replica notices when that node is replaced as the leader, so a proposal that
-// takes long asks it. As at a replica, a former leader has two election timeouts to report the outcome.
+// proposeAt has the node to propose data. No local replica notices when that node is replaced as
+// the leader, so a proposal that takes long asks it. As at a replica, a former leader has two
+// election timeouts to report the outcome.
 func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -124,8 +128,9 @@ func (g *Group) proposed(ctx context.Context, began time.Time, result Result, er
 	return g.confirmUnknown(ctx, err)
 }
 
-// Query answers request linearizably: it sees everything acknowledged anywhere before the call. If the replica here is missing,
-// out of service, or new and still catching up, another member answers. request is copied, and the answer is the caller's.
+// Query answers request linearizably: it sees everything acknowledged anywhere before the call. If
+// the replica here is missing, out of service, or new and still catching up, another member
+// answers. request is copied, and the answer is the caller's.
 func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.query(ctx, request)
 	return response, g.confirmUnknown(ctx, err)
@@ -143,8 +148,9 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	})
 }
 
-// QueryStale answers request from this node's replica, however far behind it is. If none is in service here, it calls Query, and
-// if the group has no leader, any voter answers. QuerySerializable also avoids a replica that is unhealthy or still replays.
+// QueryStale answers request from this node's replica, however far behind it is. If none is in
+// service here, it calls Query, and if the group has no leader, any voter answers.
+// QuerySerializable also avoids a replica that is unhealthy or still replays.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
 	if g.inService() {
 		defer g.recordLocalRead()
@@ -154,7 +160,8 @@ func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) 
 	return g.queryAnywhere(ctx, request)
 }
 
-// Wait blocks until this node's replica has applied the group's log up to index. It also waits for a replica that is being created.
+// Wait blocks until this node's replica has applied the group's log up to index. It also waits for
+// a replica that is being created.
 func (g *Group) Wait(ctx context.Context, index Index) error {
 	if err := g.awaitReplica(ctx); err != nil {
 		return err
@@ -166,9 +173,10 @@ func (g *Group) Wait(ctx context.Context, index Index) error {
 	return w.Wait(ctx, index)
 }
 
-// Snapshot has this node's replica write a snapshot of all that it has applied, and returns its index when it is durable.
-// If there is such a snapshot already, nothing is written. Errors are *Error: CodeUnknownGroup without a replica here,
-// CodeBadRequest if the machine is no Snapshotter, CodeStorage if writing failed.
+// Snapshot has this node's replica write a snapshot of all that it has applied, and returns its
+// index when it is durable. If there is such a snapshot already, nothing is written. Errors are
+// *Error: CodeUnknownGroup without a replica here, CodeBadRequest if the machine is no Snapshotter,
+// CodeStorage if writing failed.
 func (g *Group) Snapshot(ctx context.Context) (Index, error) {
 	if err := g.awaitReplica(ctx); err != nil {
 		return 0, err
@@ -189,9 +197,10 @@ func (g *Group) inService() bool {
 	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
-// tryOtherMembers asks the other members of the group one by one, those in this zone first, and follows their hints at the leader. It goes on
-// only after an error that rules out an effect. If there is no other member, it returns why the replica here does not serve.
-// While the leadership changes hands, it begins again, for an election timeout at most.
+// tryOtherMembers asks the other members of the group one by one, those in this zone first, and
+// follows their hints at the leader. It goes on only after an error that rules out an effect. If
+// there is no other member, it returns why the replica here does not serve. While the leadership
+// changes hands, it begins again, for an election timeout at most.
 func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		out, moving, err := askMembers(g, ask)
@@ -202,8 +211,8 @@ func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	}
 }
 
-// askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving says that all refused, and that one
-// named a leader that had named another or is stopping.
+// askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving
+// says that all refused, and that one named a leader that had named another or is stopping.
 func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
@@ -237,8 +246,9 @@ func retryableElsewhere(err error) bool {
 	return ok && !refused.Ambiguous() && (refused.Retryable() || refused.Code == CodeUnknownGroup)
 }
 
-// TransferLeader hands the leadership of a group to another of its voters. It is cluster administration: a node that
-// has heard of an epoch it has not applied refuses with *epoch.BehindError, which is retryable.
+// TransferLeader hands the leadership of a group to another of its voters. It is cluster
+// administration: a node that has heard of an epoch it has not applied refuses with
+// *epoch.BehindError, which is retryable.
 func (g *Group) TransferLeader(ctx context.Context, to NodeID) error {
 	return g.host.Admin().TransferLeader(ctx, g.id, to)
 }
@@ -253,17 +263,19 @@ type Proposal struct {
 // Done is closed when Result no longer waits.
 func (p *Proposal) Done() <-chan struct{} { return p.done }
 
-// Result waits for the outcome and returns what Group.Propose would have returned. It need not be called.
+// Result waits for the outcome and returns what Group.Propose would have returned. It need not
+// be called.
 func (p *Proposal) Result() (Result, error) {
 	<-p.done
 	return p.result, p.err
 }
 
-// ProposeAsync is Propose without the wait. It copies data before it returns; ctx bounds the whole proposal.
-// If too many bytes wait already, the outcome is CodeOverloaded.
+// ProposeAsync is Propose without the wait. It copies data before it returns; ctx bounds the whole
+// proposal. If too many bytes wait already, the outcome is CodeOverloaded.
 //
-// While this node leads the group, commands are applied in the order of the calls. Commands that travel to another
-// node may overtake each other, and each one may fail alone. If a command depends on another, wait for that one's Result.
+// While this node leads the group, commands are applied in the order of the calls. Commands that
+// travel to another node may overtake each other, and each one may fail alone. If a command depends
+// on another, wait for that one's Result.
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
 	var wait func() (Result, error)
@@ -314,7 +326,8 @@ func (g *Group) sleep(ctx context.Context, d time.Duration, lastErr error) error
 	}
 }
 
-// catchUpIfUnknown brings the catalog here up to date if it has never heard of the group, which another node may have just created.
+// catchUpIfUnknown brings the catalog here up to date if it has never heard of the group, which
+// another node may have just created.
 func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 	if _, found := g.host.catalog.View().FindGroup(g.id); found {
 		return nil
@@ -331,7 +344,8 @@ func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 }
 
 // confirmUnknown lets CodeUnknownGroup, which is final, pass only if the cluster has no such group.
-// If the replicas are only being created or moved, it returns a retryable error. Other errors pass unchanged.
+// If the replicas are only being created or moved, it returns a retryable error. Other errors pass
+// unchanged.
 func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if err == nil || CodeOf(err) != CodeUnknownGroup {
 		return err

@@ -11,21 +11,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Comparable is a StateMachine whose replicas can check each other. That is off unless Config.CheckInterval is set. In every such
-// interval in which the group has changed, they hash their state at one index. A replica that differs from a majority of the voters
-// twice in a row goes out of service and is rebuilt, as after ErrDamaged. Nothing is discarded if no majority agrees, if the group
-// needs the replica, or if no copy of its state can be kept. Health reports each case.
+// Comparable is a StateMachine whose replicas can check each other. That is off unless
+// Config.CheckInterval is set. In every such interval in which the group has changed, they hash
+// their state at one index. A replica that differs from a majority of the voters twice in a row
+// goes out of service and is rebuilt, as after ErrDamaged. Nothing is discarded if no majority
+// agrees, if the group needs the replica, or if no copy of its state can be kept. Health reports
+// each case.
 //
-// So replicas that have applied the same commands must write the same bytes, also if one was restored from a snapshot. Otherwise
-// intact replicas are discarded. Package raft/multiraft/machinetest tests that.
+// So replicas that have applied the same commands must write the same bytes, also if one was
+// restored from a snapshot. Otherwise intact replicas are discarded. Package
+// raft/multiraft/machinetest tests that.
 type Comparable interface {
 	StateMachine
-	// FreezeToCompare returns the present state, to be written while Apply goes on. It must be quick and change nothing. A Snapshotter
-	// can return what Freeze returns, if two of those may be open at once. An error or a panic, also of the Frozen, only leaves this
-	// replica out of this check.
+	// FreezeToCompare returns the present state, to be written while Apply goes on. It must be
+	// quick and change nothing. A Snapshotter can return what Freeze returns, if two of those may
+	// be open at once. An error or a panic, also of the Frozen, only leaves this replica out of
+	// this check.
 	//
-	// format names the way in which the state is written, in up to 64 bytes. States of different formats are never compared. Change it
-	// with any version of your program that writes other bytes after the same commands.
+	// format names the way in which the state is written, in up to 64 bytes. States of different
+	// formats are never compared. Change it with any version of your program that writes other
+	// bytes after the same commands.
 	FreezeToCompare() (state Frozen, format string, err error)
 }
 

@@ -86,29 +86,35 @@ type Host struct {
 	events        syncutil.Topic[Event]
 	views         syncutil.Topic[*catalog.View]
 
-	// ctx is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
+	// ctx is cancelled when the node closes, health when it fails. Close waits for the goroutines
+	// in tasks.
 	ctx, health  context.Context
 	cancel, fail context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
-	// stopSteward stops the reconciler, and the reopening and checking of replicas, before the node closes.
+	// stopSteward stops the reconciler, and the reopening and checking of replicas, before the
+	// node closes.
 	stopSteward context.CancelFunc
 
 	// machineTypes has the types of the machines created so far.
 	machineTypes sync.Map
 	machineUsers machineUsers
-	// initialStates has the initialState of each group that has yet to be compared with those of the peers.
+	// initialStates has the initialState of each group that has yet to be compared with those of
+	// the peers.
 	initialStates sync.Map
 	// allowedLeaders has the argument of Group.LimitLeaders, by group.
 	allowedLeaders sync.Map
-	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
+	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the
+	// program that lose data.
 	alertLog *slog.Logger
 
-	// firstStart is set if this start has founded or joined the cluster. Any other asks the peers first, and sets started afterwards.
+	// firstStart is set if this start has founded or joined the cluster. Any other asks the peers
+	// first, and sets started afterwards.
 	firstStart bool
 	started    atomic.Bool
 	presence   *rollcall.Presence
-	// answers has the peers whose answer is awaited, and toNotify those to which a refusal has yet to be forwarded.
+	// answers has the peers whose answer is awaited, and toNotify those to which a refusal has yet
+	// to be forwarded.
 	answers, toNotify rollcall.Roll
 	// removalReports counts the peers that say that this node was removed.
 	removalReports    birth.Verdict
@@ -116,18 +122,22 @@ type Host struct {
 	refusedOnce       sync.Once
 
 	abandonOnce sync.Once
-	// nextGeneration is the generation that replaces this data directory if it is lost. All attempts name the same, so that they count as one.
+	// nextGeneration is the generation that replaces this data directory if it is lost. All
+	// attempts name the same, so that they count as one.
 	nextGeneration wire.Generation
 	ready          chan struct{}
 	closing        atomic.Bool
 	// bootstrapping is set while a newly bootstrapped node waits for the other listed nodes.
 	bootstrapping atomic.Bool
-	// bootstrapped is set if this start has bootstrapped the cluster. splitBrain carries the evidence of an earlier one.
+	// bootstrapped is set if this start has bootstrapped the cluster. splitBrain carries the
+	// evidence of an earlier one.
 	bootstrapped bool
 	splitBrain   chan quictransport.Event
-	// missingVotes are the groups that lack this node's vote. The pointer is nil until the node serves.
+	// missingVotes are the groups that lack this node's vote. The pointer is nil until the
+	// node serves.
 	missingVotes atomic.Pointer[[]GroupID]
-	// answersAlone says that the node has stopped waiting for a leader of group 0 after its start. See Provisional.
+	// answersAlone says that the node has stopped waiting for a leader of group 0 after its start.
+	// See Provisional.
 	answersAlone atomic.Bool
 	behind       atomic.Pointer[[]GroupID] // Health.Behind
 	// proposals made here, by outcome.
@@ -136,7 +146,8 @@ type Host struct {
 	commitTimes latency.Histogram
 	disk        diskMeter
 
-	// opened are the completed steps of Open. After Open, only the function run by closer reads them.
+	// opened are the completed steps of Open. After Open, only the function run by closer
+	// reads them.
 	opened []step
 	closer sync.Once
 	closed error
@@ -154,12 +165,13 @@ func (h *Host) Administrable() error { return h.fence.Administrable() }
 // Addr is the UDP address the node listens on, with its real port.
 func (h *Host) Addr() string { return h.cfg.Listen }
 
-// Ready is closed when this node serves and the replicas that it has lost vote again. Health names the groups that it waits for.
-// Lost replicas cannot come back while group 0 has no leader, so it does not wait for them then.
+// Ready is closed when this node serves and the replicas that it has lost vote again. Health names
+// the groups that it waits for. Lost replicas cannot come back while group 0 has no leader, so it
+// does not wait for them then.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
 
-// WaitReady blocks until Ready is closed. It returns an error if the node fails or is closed first, or if ctx ends. A node that has
-// failed since it was ready returns that failure too.
+// WaitReady blocks until Ready is closed. It returns an error if the node fails or is closed first,
+// or if ctx ends. A node that has failed since it was ready returns that failure too.
 func (h *Host) WaitReady(ctx context.Context) error {
 	select {
 	case <-h.ready:
@@ -183,9 +195,10 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Serving reports whether the node takes requests: it has caught up with group 0, the cluster knows this data directory, and the
-// node is neither closing nor failed. If group 0 has no leader but another group has, it is enough to have caught up with the peers
-// in reach. A node that rebuilds replicas serves before it is ready.
+// Serving reports whether the node takes requests: it has caught up with group 0, the cluster knows
+// this data directory, and the node is neither closing nor failed. If group 0 has no leader but
+// another group has, it is enough to have caught up with the peers in reach. A node that rebuilds
+// replicas serves before it is ready.
 func (h *Host) Serving() bool {
 	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load() && !h.isAway()
 }
@@ -193,8 +206,8 @@ func (h *Host) Serving() bool {
 // hasServed reports whether the node has begun to serve since Open.
 func (h *Host) hasServed() bool { return h.missingVotes.Load() != nil }
 
-// Failed is closed when the node cannot go on: its log or catalog has halted after a failed commit, or the cluster
-// refuses its data directory. Err says which, and is nil before.
+// Failed is closed when the node cannot go on: its log or catalog has halted after a failed commit,
+// or the cluster refuses its data directory. Err says which, and is nil before.
 func (h *Host) Failed() <-chan struct{} { return h.health.Done() }
 
 // Err returns why the node failed, nil while it has not.
@@ -209,8 +222,9 @@ func (h *Host) watch() {
 	}
 }
 
-// registerAndServe registers this data directory and its new address, if any, with the cluster, then lets the node serve.
-// A directory that has registered before needs no group 0 to serve. What is new about it is registered when that is back.
+// registerAndServe registers this data directory and its new address, if any, with the cluster,
+// then lets the node serve. A directory that has registered before needs no group 0 to serve. What
+// is new about it is registered when that is back.
 func (h *Host) registerAndServe() {
 	starting, started := context.WithCancel(h.ctx)
 	defer started()
@@ -257,7 +271,8 @@ func (h *Host) registerAndServe() {
 	}
 }
 
-// awaitLeaderless is catalogsync.Syncer.AwaitLeaderless for a directory that the cluster knows. It returns false if ctx ends.
+// awaitLeaderless is catalogsync.Syncer.AwaitLeaderless for a directory that the cluster knows. It
+// returns false if ctx ends.
 func (h *Host) awaitLeaderless(ctx context.Context, alone bool) bool {
 	for h.catalogSync.AwaitLeaderless(ctx, alone) == nil {
 		if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
@@ -267,16 +282,18 @@ func (h *Host) awaitLeaderless(ctx context.Context, alone bool) bool {
 	return false
 }
 
-// step is one stage of Open. If a later step fails or the node stops, the completed steps are undone in reverse order: gracefully
-// by close, abruptly by kill. A nil close has nothing to undo. A nil kill means close.
+// step is one stage of Open. If a later step fails or the node stops, the completed steps are
+// undone in reverse order: gracefully by close, abruptly by kill. A nil close has nothing to undo.
+// A nil kill means close.
 type step struct {
 	name        string
 	open        func(*Host, context.Context) error
 	close, kill func(*Host, context.Context) error
 }
 
-// steps lead from a Config to a running engine. The catalog is opened before the log, because its lock guards the whole directory.
-// At a first start the logs are written before the catalog. So a catalog with an identity and no log proves a loss.
+// steps lead from a Config to a running engine. The catalog is opened before the log, because its
+// lock guards the whole directory. At a first start the logs are written before the catalog. So a
+// catalog with an identity and no log proves a loss.
 func steps() []step {
 	type ctx = context.Context
 	return []step{
@@ -347,8 +364,9 @@ func steps() []step {
 	}
 }
 
-// Open starts a node and returns while it is still finding its cluster: call WaitReady. Cancelling ctx aborts Open, but
-// does not stop a running node. If Open fails, it undoes its work and closes cfg.Conn.
+// Open starts a node and returns while it is still finding its cluster: call WaitReady. Cancelling
+// ctx aborts Open, but does not stop a running node. If Open fails, it undoes its work and closes
+// cfg.Conn.
 func Open(ctx context.Context, cfg Config) (*Host, error) {
 	if err := cfg.detach(); err != nil {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
@@ -483,7 +501,8 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
 			h.courier.Serve(ctx, from, s)
 		},
-		// A silent peer is disconnected when an election would be due, and dialled again well before the next.
+		// A silent peer is disconnected when an election would be due, and dialled again well
+		// before the next.
 		Limits: quictransport.Limits{
 			Beacon:   h.cfg.Heartbeat,
 			Silence:  h.cfg.ElectionTimeout,
@@ -497,7 +516,8 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 	return err
 }
 
-// openSocket comes before bootstrap, which may need to know the port. Open closes it until the transport owns it.
+// openSocket comes before bootstrap, which may need to know the port. Open closes it until the
+// transport owns it.
 func (h *Host) openSocket(ctx context.Context) (err error) {
 	if h.cfg.Conn == nil {
 		h.cfg.Conn, err = h.addrCache.ListenUDP(ctx, h.cfg.Listen)
@@ -521,7 +541,8 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Self:            h.identity.NodeID,
 		Heartbeat:       h.cfg.Heartbeat,
 		ElectionTimeout: h.cfg.ElectionTimeout,
-		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
+		// The seed differs at every start, so a late answer to a read of an earlier process matches
+		// no new request.
 		Seed:            uint64(h.identity.Generation) ^ uint64(h.incarnation)*0x9e3779b97f4a7c15,
 		Log:             h.store,
 		Transport:       outbound{h.transport, h.calls},
@@ -591,8 +612,8 @@ func (h *Host) startUp(context.Context) error {
 	return nil
 }
 
-// startWork starts the replicas and all background work, once the peers have answered. If they have refused the node, its replicas
-// are out of service by then.
+// startWork starts the replicas and all background work, once the peers have answered. If they have
+// refused the node, its replicas are out of service by then.
 func (h *Host) startWork(stewardCtx context.Context) {
 	h.finishAsking()
 	if h.ctx.Err() != nil {
@@ -639,9 +660,9 @@ func (h *Host) startWork(stewardCtx context.Context) {
 	}
 }
 
-// Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes pending requests until ctx ends.
-// Then it notifies the peers, waits for its goroutines and closes its files. The directory can be opened again at once. Later
-// calls return the first call's error.
+// Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes
+// pending requests until ctx ends. Then it notifies the peers, waits for its goroutines and closes
+// its files. The directory can be opened again at once. Later calls return the first call's error.
 func (h *Host) Close(ctx context.Context) error { return h.stop(ctx, false) }
 
 // Kill stops the node abruptly, as kill -9 would, and closes its files. For tests.
@@ -674,5 +695,6 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 	return h.closed
 }
 
-// Names is for packages backup and etcd. It returns the names and addresses that the node remembers over a restart.
+// Names is for packages backup and etcd. It returns the names and addresses that the node remembers
+// over a restart.
 func (h *Host) Names() *peeraddr.Keeper { return h.addrCache }

@@ -20,7 +20,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkFirstStart runs the checks of a first start before the directory is created, so that a refusal leaves nothing behind.
+// checkFirstStart runs the checks of a first start before the directory is created, so that a
+// refusal leaves nothing behind.
 func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
@@ -40,8 +41,9 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 	return h.bootstrapConfig().Plan(nil, h.cfg.Listen).CheckSelf(h.cfg.NodeID, h.cfg.Advertise)
 }
 
-// identify determines the node's id and cluster. At a restart they come from the catalog, and the Config must not contradict it. At a
-// first start they come from the Config. The certificate must match in both cases.
+// identify determines the node's id and cluster. At a restart they come from the catalog, and the
+// Config must not contradict it. At a first start they come from the Config. The certificate must
+// match in both cases.
 func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	h.identity = view.Identity
 	switch {
@@ -69,7 +71,8 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	return nil
 }
 
-// bootstrapConfig returns the Config's bootstrap settings, which package birth checks and bootstraps from.
+// bootstrapConfig returns the Config's bootstrap settings, which package birth checks and
+// bootstraps from.
 func (h *Host) bootstrapConfig() *birth.Given {
 	c := &h.cfg
 	return &birth.Given{
@@ -83,8 +86,9 @@ func (h *Host) bootstrapConfig() *birth.Given {
 	}
 }
 
-// bootstrapOrJoin checks the directory at a restart, and joins or bootstraps a cluster at a first start. Bootstrap writes the logs, then the
-// catalog. A crash in between leaves untouched logs, which the next start replaces.
+// bootstrapOrJoin checks the directory at a restart, and joins or bootstraps a cluster at a first
+// start. Bootstrap writes the logs, then the catalog. A crash in between leaves untouched logs,
+// which the next start replaces.
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	bootstrapConfig := h.bootstrapConfig()
 	ca := birth.AuthorityOf(h.tls.Current())
@@ -118,18 +122,21 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	return h.catalog.Bootstrap(b)
 }
 
-// A node that bootstraps from a list cannot tell a new cluster from an old one whose disk it has lost. Two such nodes of three would
-// be a majority, and bootstrap a second cluster over the first. So a newly bootstrapped node takes no part in elections until every
-// listed node has accepted it once. A node of an old cluster refuses it for its generation, and it joins instead.
+// A node that bootstraps from a list cannot tell a new cluster from an old one whose disk it has
+// lost. Two such nodes of three would be a majority, and bootstrap a second cluster over the first.
+// So a newly bootstrapped node takes no part in elections until every listed node has accepted it
+// once. A node of an old cluster refuses it for its generation, and it joins instead.
 
 // bootstrapReminder is how often a newly bootstrapped node logs which nodes it waits for.
 const bootstrapReminder = 5 * time.Second
 
-// correctFirstStart is the advice for nodes that bootstrapped with different lists or CAs, from which a cluster's id is derived.
+// correctFirstStart is the advice for nodes that bootstrapped with different lists or CAs, from
+// which a cluster's id is derived.
 const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
-// HandleMessages keeps Raft messages from the engine while the node waits for listed nodes, or has yet to ask its peers after a
-// pause. After a start they wait in the engine, which does not run yet.
+// HandleMessages keeps Raft messages from the engine while the node waits for listed nodes, or has
+// yet to ask its peers after a pause. After a start they wait in the engine, which does not
+// run yet.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
 	if h := in.host; !h.bootstrapping.Load() && !(h.started.Load() && h.isAway()) {
 		in.Engine.HandleMessages(from, msgs)
@@ -152,7 +159,8 @@ func (h *Host) neverConnected() (ids []NodeID) {
 	return ids
 }
 
-// awaitInitialMembers lets Raft messages in once the generation of every listed node is on this disk.
+// awaitInitialMembers lets Raft messages in once the generation of every listed node is on
+// this disk.
 func (h *Host) awaitInitialMembers() {
 	poll := time.NewTicker(h.cfg.Heartbeat / 4)
 	remind := time.NewTicker(bootstrapReminder)
@@ -174,8 +182,9 @@ func (h *Host) awaitInitialMembers() {
 	h.bootstrapping.Store(false)
 }
 
-// expectedGeneration returns the data directory with which a peer must come, 0 for any. Until a listed node has registered, it is
-// the one that the cluster was bootstrapped with: that one may have voted.
+// expectedGeneration returns the data directory with which a peer must come, 0 for any. Until a
+// listed node has registered, it is the one that the cluster was bootstrapped with: that one may
+// have voted.
 func (h *Host) expectedGeneration(id NodeID) wire.Generation {
 	n, _ := h.catalog.View().Topology.Find(id)
 	if n.State == catalog.NodeListed && !h.bootstrapping.Load() {
@@ -188,8 +197,9 @@ func (h *Host) registration(peer NodeID) wire.Registration {
 	return h.catalog.View().Registration(peer)
 }
 
-// undoBootstrap lets a directory join if it bootstrapped from a list and has never taken part. It replaces the catalog by an empty
-// one. That is the state which a crash during a first start leaves, and joining drops the untouched logs.
+// undoBootstrap lets a directory join if it bootstrapped from a list and has never taken part. It
+// replaces the catalog by an empty one. That is the state which a crash during a first start
+// leaves, and joining drops the untouched logs.
 func (h *Host) undoBootstrap(ctx context.Context) error {
 	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.neverParticipated() {
 		return nil
@@ -214,9 +224,10 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 	return errors.Join(old.Close(), os.RemoveAll(filepath.Join(h.cfg.Dir, starts.FileName)))
 }
 
-// abandonDirectory fails a node that cannot go on with its data directory. If the directory never registered and the cluster knows another
-// one, it is marked, and the next Open empties it and joins. The reconciler stops, because no update reaches the catalog here any more:
-// it would never see a task done, and repeat it without any backoff.
+// abandonDirectory fails a node that cannot go on with its data directory. If the directory never
+// registered and the cluster knows another one, it is marked, and the next Open empties it and
+// joins. The reconciler stops, because no update reaches the catalog here any more: it would never
+// see a task done, and repeat it without any backoff.
 func (h *Host) abandonDirectory(why error) {
 	h.abandonOnce.Do(func() {
 		if h.stopSteward != nil { // it is nil until Open starts the node
@@ -232,8 +243,8 @@ func (h *Host) abandonDirectory(why error) {
 	})
 }
 
-// startOver empties a directory that is marked as superseded, and sets the Config up to join. The cluster does not count on its
-// data.
+// startOver empties a directory that is marked as superseded, and sets the Config up to join. The
+// cluster does not count on its data.
 func (h *Host) startOver(context.Context) error {
 	// a restart need not name them, and the catalog is about to go
 	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
@@ -283,7 +294,8 @@ func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, reques
 	return h.steward.HandleJoin(ctx, from.Name.Node, request)
 }
 
-// joinerLogBase returns the position at which a joiner's log of group 0 begins, if its catalog starts as view.
+// joinerLogBase returns the position at which a joiner's log of group 0 begins, if its catalog
+// starts as view.
 func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 	// after view was taken: changes take effect before the machine goes on
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
@@ -309,11 +321,12 @@ func (h *Host) checkInitialCluster() (err error) {
 	return err
 }
 
-// catchUpElections is for how many election timeouts checkAddress is put off if the node does not catch up.
+// catchUpElections is for how many election timeouts checkAddress is put off if the node does not
+// catch up.
 const catchUpElections = 5
 
-// checkAddress warns if the node does not listen at its registered address. The address may have been replaced while the node
-// was down, so it first tries to bring the catalog up to date.
+// checkAddress warns if the node does not listen at its registered address. The address may have
+// been replaced while the node was down, so it first tries to bring the catalog up to date.
 func (h *Host) checkAddress() {
 	self, _ := h.catalog.View().Topology.Find(h.identity.NodeID)
 	if h.cfg.Advertise != "" || !birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {

@@ -15,8 +15,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their files. If a node rejoins, Open
-// removes it with the logs.
+// KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their
+// files. If a node rejoins, Open removes it with the logs.
 const KeyspaceDir = "keyspaces"
 
 // MaxKeyspaceCommand bounds one command of a keyspace, in bytes.
@@ -27,7 +27,8 @@ var (
 	ErrNoKeyspace = steward.ErrNoKeyspace
 	// ErrKeyspaceExists says that a keyspace or an import has the name. It comes with CodeConflict.
 	ErrKeyspaceExists = steward.ErrKeyspaceExists
-	// ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes with CodeBadRequest.
+	// ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes
+	// with CodeBadRequest.
 	ErrBadFile = steward.ErrBadFile
 )
 
@@ -42,21 +43,24 @@ type (
 	StateHash = steward.StateHash
 )
 
-// KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. The node looks for it in
-// Config.EtcdFiles, which package server/keyspaces sets.
+// KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. The node
+// looks for it in Config.EtcdFiles, which package server/keyspaces sets.
 type KeyspaceFiles interface {
-	// Identify gives the store the cluster whose files it holds. Open calls it before the first machine is created.
+	// Identify gives the store the cluster whose files it holds. Open calls it before the first
+	// machine is created.
 	Identify(cluster wire.ClusterID)
-	// Scrub reads all files once, and returns how many bytes it read and how many files it found damaged. It reports those
-	// itself. It calls wait with the size of each chunk, and ends if that fails. One call runs at a time.
+	// Scrub reads all files once, and returns how many bytes it read and how many files it found
+	// damaged. It reports those itself. It calls wait with the size of each chunk, and ends if that
+	// fails. One call runs at a time.
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
 }
 
 // The node asks no more of such a store than KeyspaceFiles says.
 var _ hooks.Files = KeyspaceFiles(nil)
 
-// Keyspace returns the group of a keyspace. If this node knows the name, no other is asked. Otherwise it catches up with group 0
-// before it returns ErrNoKeyspace. A keyspace that is restored, or deleted and created again, has another group.
+// Keyspace returns the group of a keyspace. If this node knows the name, no other is asked.
+// Otherwise it catches up with group 0 before it returns ErrNoKeyspace. A keyspace that is
+// restored, or deleted and created again, has another group.
 func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	id, known := h.catalog.View().Keyspace(name)
 	if !known {
@@ -69,7 +73,8 @@ func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	return h.Group(id), nil
 }
 
-// rejectUntilReplicated wraps validate, which may be nil, so that an imported keyspace takes no command while it awaits its voters.
+// rejectUntilReplicated wraps validate, which may be nil, so that an imported keyspace takes no
+// command while it awaits its voters.
 func (h *Host) rejectUntilReplicated(id GroupID, validate func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		view := h.catalog.View()
@@ -83,7 +88,8 @@ func (h *Host) rejectUntilReplicated(id GroupID, validate func([]byte) error) fu
 	}
 }
 
-// addTimestamp gives a keyspace's command the leader's time, if there is a continuous backup. The time is then as durable as the command.
+// addTimestamp gives a keyspace's command the leader's time, if there is a continuous backup. The
+// time is then as durable as the command.
 func (h *Host) addTimestamp(command []byte) []byte {
 	if h.catalog.View().Backup().Series == 0 {
 		return command
@@ -101,7 +107,8 @@ func (c *Config) maxCommand(kind string) int {
 	return multiraft.MaxCommandBytes
 }
 
-// admitSnapshot is snapshotstream.Config.Admit. The snapshot of a keyspace is of use only if its file can be built from it.
+// admitSnapshot is snapshotstream.Config.Admit. The snapshot of a keyspace is of use only if its
+// file can be built from it.
 func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	if h.cfg.isKeyspace(h.catalogGroup(s.Group).Kind) {
 		return h.keyspaces.AdmitSnapshot(s.Group, s.Index, s.FileSize())
@@ -109,14 +116,16 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	return nil
 }
 
-// mayExceedRate reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica fetches
-// from a peer. A rate below the default may stand for a narrow link, so it always holds.
+// mayExceedRate reports whether a snapshot may travel faster than SnapshotRate: one of an imported
+// keyspace, or one that a replica fetches from a peer. A rate below the default may stand for a
+// narrow link, so it always holds.
 func (h *Host) mayExceedRate(id GroupID, at Index) bool {
 	imported := at == snapshotstream.BareStateIndex && h.catalogGroup(id).Name != ""
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate
 }
 
-// keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that directory may be the program's own.
+// keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that
+// directory may be the program's own.
 func (c *Config) keyspaceDirs() []string {
 	if !c.Keyspaces {
 		return nil
@@ -124,8 +133,8 @@ func (c *Config) keyspaceDirs() []string {
 	return []string{filepath.Join(c.Dir, KeyspaceDir)}
 }
 
-// checkNoKeyspaces refuses a first start beside the files of earlier keyspaces. New groups with their ids would overwrite them, and
-// they may be the last copy.
+// checkNoKeyspaces refuses a first start beside the files of earlier keyspaces. New groups with
+// their ids would overwrite them, and they may be the last copy.
 func (h *Host) checkNoKeyspaces() error {
 	for _, dir := range h.cfg.keyspaceDirs() {
 		files, _ := os.ReadDir(dir)

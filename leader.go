@@ -11,10 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// WaitLeader blocks until the group has a leader, and returns it. It works with or without a replica on this node, and
-// right after Admin.CreateGroup. A leader can fail at any moment, so the next request may still get a retryable error.
+// WaitLeader blocks until the group has a leader, and returns it. It works with or without a
+// replica on this node, and right after Admin.CreateGroup. A leader can fail at any moment, so the
+// next request may still get a retryable error.
 //
-// Errors are *Error: CodeNoLeader when ctx ends, with the last failure as a cause; CodeUnknownGroup; CodeStopped.
+// Errors are *Error: CodeNoLeader when ctx ends, with the last failure as a cause;
+// CodeUnknownGroup; CodeStopped.
 func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		leader, err := g.leader(ctx)
@@ -31,7 +33,8 @@ func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 	}
 }
 
-// leader returns the leader that the replica here knows. Without one that serves, it asks the members.
+// leader returns the leader that the replica here knows. Without one that serves, it asks the
+// members.
 func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	switch s, here := g.host.engine.GroupStatus(g.id); {
 	case g.host.closing.Load():
@@ -47,13 +50,15 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	}
 }
 
-// WhileLeader calls work each time that this node becomes the group's leader, and cancels work's context within a heartbeat after
-// the node learns that it no longer is. work is called once for each term, so it usually loops until its context ends. The calls
-// do not overlap, and run in the caller's goroutine. WhileLeader returns when ctx ends, or the node stops or fails.
-// It keeps no group awake.
+// WhileLeader calls work each time that this node becomes the group's leader, and cancels work's
+// context within a heartbeat after the node learns that it no longer is. work is called once for
+// each term, so it usually loops until its context ends. The calls do not overlap, and run in the
+// caller's goroutine. WhileLeader returns when ctx ends, or the node stops or fails. It keeps no
+// group awake.
 //
-// This is not a lock. A leader that is partitioned learns of it only after an election timeout or two, and a paused process later
-// still, so two nodes can be at work at once. If that would do harm, have work propose a command, and let the machine decide.
+// This is not a lock. A leader that is partitioned learns of it only after an election timeout or
+// two, and a paused process later still, so two nodes can be at work at once. If that would do
+// harm, have work propose a command, and let the machine decide.
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -67,9 +72,10 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	}
 }
 
-// LimitLeaders names the only voters to which this node gives the group's leadership for the sake of balance or of leader zones. It is
-// for a leader whose work needs something that other nodes lack. nil ends the limit. Elections, Group.TransferLeader and a leader that
-// is unhealthy, removed or stopping ignore it. So does a draining node, unless it names another voter.
+// LimitLeaders names the only voters to which this node gives the group's leadership for the sake
+// of balance or of leader zones. It is for a leader whose work needs something that other nodes
+// lack. nil ends the limit. Elections, Group.TransferLeader and a leader that is unhealthy, removed
+// or stopping ignore it. So does a draining node, unless it names another voter.
 func (g *Group) LimitLeaders(allowed []NodeID) {
 	if allowed == nil {
 		g.host.allowedLeaders.Delete(g.id)
@@ -95,8 +101,9 @@ func (h *Host) barredLeaders(s GroupStatus) []NodeID {
 	return barred
 }
 
-// HandOver gives the leadership that this node has to another voter. Unlike TransferLeader it needs no group 0, and leaves the preferred
-// leader as it is. So the leadership moves back, unless the next leader calls LimitLeaders.
+// HandOver gives the leadership that this node has to another voter. Unlike TransferLeader it needs
+// no group 0, and leaves the preferred leader as it is. So the leadership moves back, unless the
+// next leader calls LimitLeaders.
 func (g *Group) HandOver(ctx context.Context, to NodeID) error {
 	if g.ledTerm() == 0 {
 		return &Error{Code: CodeNotLeader, Group: g.id}

@@ -6,7 +6,8 @@ import (
 	"flotilla/catalog/placement"
 )
 
-// loadService reports a node's load to the leader of group 0. Its handler is steward.Steward.ServeWeighing.
+// loadService reports a node's load to the leader of group 0. Its handler is
+// steward.Steward.ServeWeighing.
 const loadService = "flotilla.weigh"
 
 // hostGauge implements steward.Gauge: it measures this node's load, for rebalancing.
@@ -14,7 +15,8 @@ type hostGauge struct{ *Host }
 
 func (h hostGauge) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
 
-// Room returns the free space and the replicas' sizes: a keyspace's from its machine, and any other's from its newest snapshot.
+// Room returns the free space and the replicas' sizes: a keyspace's from its machine, and any
+// other's from its newest snapshot.
 func (h hostGauge) Room() (freeBytes int64, sizes map[GroupID]int64, err error) {
 	freeBytes, sizes, err = h.keyspaces.Room()
 	if err != nil {

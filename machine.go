@@ -18,67 +18,81 @@ import (
 	"flotilla/raft/wire"
 )
 
-// StateMachine is what a group replicates. At each start it is created empty and the group's log is applied to it. Apply must be
-// deterministic: no clock, no randomness, no outside input. One method runs at a time. A plain StateMachine keeps its whole log. A
-// Snapshotter lets the log be shortened, and a Durable machine also avoids the replay. The replicas of a Comparable can check each other.
+// StateMachine is what a group replicates. At each start it is created empty and the group's log is
+// applied to it. Apply must be deterministic: no clock, no randomness, no outside input. One method
+// runs at a time. A plain StateMachine keeps its whole log. A Snapshotter lets the log be
+// shortened, and a Durable machine also avoids the replay. The replicas of a Comparable can check
+// each other.
 //
-// An error from Apply, but for ErrNoSpace and ErrReopen, takes the group out of service on that node until its next start. So does a panic
-// or runtime.Goexit in any method but a query. All nodes apply the same log, so one bad command stops the group everywhere. Report an
-// invalid command in its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays the log and recovers
-// everything that was acknowledged.
+// An error from Apply, but for ErrNoSpace and ErrReopen, takes the group out of service on that
+// node until its next start. So does a panic or runtime.Goexit in any method but a query. All nodes
+// apply the same log, so one bad command stops the group everywhere. Report an invalid command in
+// its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays
+// the log and recovers everything that was acknowledged.
 type StateMachine interface {
-	// Apply applies commands in log order and returns one result for each, which its caller gets; results may be nil.
-	// Commands of one entry share its index and come in one batch, so never skip a command because its index was seen. The
-	// batch is valid during the call, its commands' data forever. That data is shared with the log and must never be
-	// changed. Results are copied, so they may be part of the state.
+	// Apply applies commands in log order and returns one result for each, which its caller gets;
+	// results may be nil. Commands of one entry share its index and come in one batch, so never
+	// skip a command because its index was seen. The batch is valid during the call, its commands'
+	// data forever. That data is shared with the log and must never be changed. Results are copied,
+	// so they may be part of the state.
 	Apply(batch []Command) (results [][]byte, err error)
-	// Query answers a request from the present state and changes nothing. An error or a panic is its caller's alone.
-	// The answer is copied, so it may be part of the state.
+	// Query answers a request from the present state and changes nothing. An error or a panic is
+	// its caller's alone. The answer is copied, so it may be part of the state.
 	Query(request []byte) ([]byte, error)
 }
 
-// ConcurrentQuerier is a StateMachine that answers reads while it applies commands, so that a long read delays no write.
-// It does its own locking.
+// ConcurrentQuerier is a StateMachine that answers reads while it applies commands, so that a long
+// read delays no write. It does its own locking.
 type ConcurrentQuerier interface {
 	StateMachine
-	// QueryConcurrent is called instead of Query, by up to 32 goroutines at once and beside every method but Restore and Close.
-	// It must see all of each Apply that has returned, and of one under way whole commands in their order or nothing.
-	// The answer must not change after the call.
+	// QueryConcurrent is called instead of Query, by up to 32 goroutines at once and beside every
+	// method but Restore and Close. It must see all of each Apply that has returned, and of one
+	// under way whole commands in their order or nothing. The answer must not change after
+	// the call.
 	QueryConcurrent(request []byte) ([]byte, error)
 }
 
-// Snapshotter is a StateMachine whose state can be saved and restored. A node writes a snapshot after Config.SnapshotThreshold
-// bytes of log and discards the log before it. It restores the snapshot at its next start, and sends it to nodes that are too far
-// behind. Package raft/multiraft/machinetest tests an implementation.
+// Snapshotter is a StateMachine whose state can be saved and restored. A node writes a snapshot
+// after Config.SnapshotThreshold bytes of log and discards the log before it. It restores the
+// snapshot at its next start, and sends it to nodes that are too far behind. Package
+// raft/multiraft/machinetest tests an implementation.
 type Snapshotter interface {
 	StateMachine
-	// Freeze returns the present state, to be written while Apply goes on. It must be quick: nothing is applied meanwhile.
+	// Freeze returns the present state, to be written while Apply goes on. It must be quick:
+	// nothing is applied meanwhile.
 	Freeze() (Frozen, error)
-	// Restore replaces the whole state by a snapshot that includes all entries up to at. It must read state until io.EOF; after
-	// any other error the bytes read so far are invalid. An error or a crash must leave the machine as it was. After ErrNoSpace
-	// the call is repeated later. Any other error takes the group out of service on this node, and so does nil before the end of state.
+	// Restore replaces the whole state by a snapshot that includes all entries up to at. It must
+	// read state until io.EOF; after any other error the bytes read so far are invalid. An error or
+	// a crash must leave the machine as it was. After ErrNoSpace the call is repeated later. Any
+	// other error takes the group out of service on this node, and so does nil before the end
+	// of state.
 	Restore(at Index, state io.Reader) error
 }
 
-// Durable is a Snapshotter that keeps its state on disk itself, so that a start does not depend on its size. The rules:
+// Durable is a Snapshotter that keeps its state on disk itself, so that a start does not depend on
+// its size. The rules:
 //
-//   - The applied index is part of the state: it is stored in the same transaction as the commands' effects.
-//   - What Apply has done need not be on disk when it returns. A crash may roll it back, but only from the end: what is left is
-//     the state after some earlier batch, with its index, and the node applies the rest again. So many small batches
-//     may be made durable as one.
+//   - The applied index is part of the state: it is stored in the same transaction as the commands'
+//     effects.
+//   - What Apply has done need not be on disk when it returns. A crash may roll it back, but only
+//     from the end: what is left is the state after some earlier batch, with its index, and the
+//     node applies the rest again. So many small batches may be made durable as one.
 //   - When Freeze returns, all of the state is durable: the log that led to it may be discarded.
 //   - Restore is one transaction with the index at, and durable when it returns.
-//   - The state lasts only as long as the replica. A machine that is an io.Closer is closed when its replica was removed from this
-//     node, and removes what it keeps; rebuilt, it begins at 0. Host.Close does not close it, and a machine may be created and never
-//     used. So the program should own the files, and close them after Host.Close.
-//   - A new replica begins empty. State that the node did not write is refused: see ErrForeignState and StateReporter.
-//   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be corrupt, see ErrReopen,
-//     ErrDamaged and Host.ReportDamage.
+//   - The state lasts only as long as the replica. A machine that is an io.Closer is closed when
+//     its replica was removed from this node, and removes what it keeps; rebuilt, it begins at 0.
+//     Host.Close does not close it, and a machine may be created and never used. So the program
+//     should own the files, and close them after Host.Close.
+//   - A new replica begins empty. State that the node did not write is refused: see ErrForeignState
+//     and StateReporter.
+//   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be
+//     corrupt, see ErrReopen, ErrDamaged and Host.ReportDamage.
 //
 // Packages examples/boltcounter and kv/ledger are examples.
 type Durable interface {
 	Snapshotter
-	// Applied returns the last index that the state on disk includes, 0 for none. It is called once, before any other method.
+	// Applied returns the last index that the state on disk includes, 0 for none. It is called
+	// once, before any other method.
 	Applied() Index
 }
 
@@ -94,7 +108,8 @@ func (c *Config) kind(name string) (Kind, error) {
 	return k, nil
 }
 
-// createMachine fills in c.Machine, c.Vet and c.Applied, or returns why the program has no machine for the group.
+// createMachine fills in c.Machine, c.Vet and c.Applied, or returns why the program has no machine
+// for the group.
 func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	k, err := h.cfg.kind(kind)
 	if err != nil {
@@ -145,8 +160,8 @@ func risksDataLoss(err error) bool {
 	return errors.Is(err, ErrForeignState) || errors.Is(err, ErrSharedMachine)
 }
 
-// admitMachine fills in c.Machine and c.Applied. An embedder's machine that is refused stays out of c, because the engine would
-// close it when the replica is destroyed, and so erase its state.
+// admitMachine fills in c.Machine and c.Applied. An embedder's machine that is refused stays out of
+// c, because the engine would close it when the replica is destroyed, and so erase its state.
 func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachine) (err error) {
 	keyspace := h.cfg.isKeyspace(kind)
 	if keyspace {
@@ -172,8 +187,9 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	return err
 }
 
-// warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable and yet is neither. The compiler cannot
-// tell, and the machine would run as a plain one. That is no error, because the names may mean something else.
+// warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable and yet
+// is neither. The compiler cannot tell, and the machine would run as a plain one. That is no error,
+// because the names may mean something else.
 func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	if _, warned := h.machineTypes.LoadOrStore(reflect.TypeOf(m), nil); warned {
 		return
@@ -200,7 +216,8 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	}
 }
 
-// callMachine runs f, which calls a machine that the engine does not have yet. If f takes long, the log names it.
+// callMachine runs f, which calls a machine that the engine does not have yet. If f takes long, the
+// log names it.
 func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 	stuck := multiraft.MachineStuck{Group: id, Method: method, For: 2 * h.cfg.ElectionTimeout}
 	defer time.AfterFunc(stuck.For, func() {
@@ -228,7 +245,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		h.guard.LeaveClosed(g.ID)
 	}
 
-	// The store of keyspaces is asked even for one that is left closed. It opens nothing then, but learns that it must keep the file.
+	// The store of keyspaces is asked even for one that is left closed. It opens nothing then, but
+	// learns that it must keep the file.
 	c.Fault = h.createMachine(&c, g.Kind)
 	if h.guard.LeftClosed(g.ID) {
 		c.Fault = guard.ErrLeftClosed
@@ -250,7 +268,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	return c
 }
 
-// catalogGroup returns the catalog's entry of group id. For a group that is being imported, only ID and Kind are set.
+// catalogGroup returns the catalog's entry of group id. For a group that is being imported, only ID
+// and Kind are set.
 func (h *Host) catalogGroup(id GroupID) *catalog.Group {
 	g, found := h.catalog.View().FindGroup(id)
 	if i, importing := h.catalog.View().FindImport(id); !found && importing {
@@ -260,8 +279,9 @@ func (h *Host) catalogGroup(id GroupID) *catalog.Group {
 	return &g
 }
 
-// leaveClosed ties the names of Config.LeaveClosed to the groups that have them at the start, or had them until a restore. So a
-// keyspace that is created under such a name afterwards is opened. Names that the catalog here lacks stay in the list, for groupConfig.
+// leaveClosed ties the names of Config.LeaveClosed to the groups that have them at the start, or
+// had them until a restore. So a keyspace that is created under such a name afterwards is opened.
+// Names that the catalog here lacks stay in the list, for groupConfig.
 func (h *Host) leaveClosed() {
 	h.cfg.LeaveClosed = slices.DeleteFunc(h.cfg.LeaveClosed, func(name string) (found bool) {
 		for g := range h.catalog.View().Live() {

@@ -12,13 +12,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// metadata is group 0's state machine. It wraps the catalog and reacts to its changes. One goroutine at a time calls Apply; any
-// may call generation.
+// metadata is group 0's state machine. It wraps the catalog and reacts to its changes. One
+// goroutine at a time calls Apply; any may call generation.
 type metadata struct{ host *Host }
 
 var _ Durable = (*metadata)(nil)
 
-// Apply implements StateMachine. The catalog commits first, so the fence and the transport follow only durable changes.
+// Apply implements StateMachine. The catalog commits first, so the fence and the transport follow
+// only durable changes.
 func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 	cmds := make([]catalog.Command, len(batch))
 	for i, c := range batch {
@@ -36,7 +37,8 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 // Applied implements Durable.
 func (m *metadata) Applied() Index { return m.host.catalog.View().Applied }
 
-// Freeze implements Snapshotter. It needs no flush, because the catalog publishes a view only after its commit.
+// Freeze implements Snapshotter. It needs no flush, because the catalog publishes a view only after
+// its commit.
 func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.catalog.View()}, nil }
 
 type frozenMetadata struct{ *catalog.View }
@@ -55,8 +57,8 @@ func (m *metadata) Restore(at Index, state io.Reader) error {
 	return nil
 }
 
-// failIfFenced fails the node if err says that the catalog has halted, and returns err. Only a restart opens the catalog again, and until
-// then the node would learn of no change to the cluster.
+// failIfFenced fails the node if err says that the catalog has halted, and returns err. Only a
+// restart opens the catalog again, and until then the node would learn of no change to the cluster.
 func (m *metadata) failIfFenced(err error) error {
 	if errors.Is(err, catalog.ErrFenced) {
 		m.host.fail(err)
@@ -64,7 +66,8 @@ func (m *metadata) failIfFenced(err error) error {
 	return err
 }
 
-// onChange updates the fence, the transport, the reconciler and listeners after the catalog has changed.
+// onChange updates the fence, the transport, the reconciler and listeners after the catalog has
+// changed.
 func (m *metadata) onChange(before *catalog.View) {
 	now := m.host.catalog.View()
 	m.host.fence.Apply(now.Epoch)
@@ -86,8 +89,8 @@ func (m *metadata) onChange(before *catalog.View) {
 	}
 }
 
-// Query implements StateMachine. It returns nothing. A caller uses it to wait until the catalog here is current, and then
-// reads Host.View.
+// Query implements StateMachine. It returns nothing. A caller uses it to wait until the catalog
+// here is current, and then reads Host.View.
 func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
 
 // dialPeers gives the transport the current peers and their addresses.
@@ -118,7 +121,8 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 // View is the catalog as applied here.
 func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 
-// CatchUp implements steward.Meta. It needs a leader of group 0, unless ctx comes from catalogsync.BestEffort.
+// CatchUp implements steward.Meta. It needs a leader of group 0, unless ctx comes from
+// catalogsync.BestEffort.
 func (m *metadata) CatchUp(ctx context.Context) error {
 	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
 	return m.host.catalogSync.TolerateNoLeader(ctx, err)
@@ -133,8 +137,9 @@ func (m *metadata) SubmitHere(ctx context.Context, command []byte) func() error 
 	}
 }
 
-// ProposeMeta proposes a command to group 0 and returns its result once it is applied here. If the command is committed and the
-// wait fails, the error is CodeUnknownOutcome: any other code would claim that nothing was done.
+// ProposeMeta proposes a command to group 0 and returns its result once it is applied here. If the
+// command is committed and the wait fails, the error is CodeUnknownOutcome: any other code would
+// claim that nothing was done.
 func (m *metadata) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
 	meta := m.host.Group(wire.MetadataGroup)
 	result, err := meta.Propose(ctx, command)

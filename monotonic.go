@@ -8,13 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node reports the outcome of a forwarded command before its own replica has applied it, and it may answer one query from another node's
-// replica and the next from its own. So a query that accepts an old state can show less than its caller has seen already.
+// A node reports the outcome of a forwarded command before its own replica has applied it, and it
+// may answer one query from another node's replica and the next from its own. So a query that
+// accepts an old state can show less than its caller has seen already.
 //
-// A monotonic handle remembers the highest index and term behind its results. Commands pay nothing for that. Only a query that
-// would fall below the index waits for the replica, or goes to another.
+// A monotonic handle remembers the highest index and term behind its results. Commands pay nothing
+// for that. Only a query that would fall below the index waits for the replica, or goes to another.
 
-// watermark is the highest index and term that a monotonic handle has observed. Other handles have a nil one, which remembers nothing.
+// watermark is the highest index and term that a monotonic handle has observed. Other handles have
+// a nil one, which remembers nothing.
 type watermark struct{ index, term atomic.Uint64 }
 
 func (s *watermark) raise(index Index, term Term) {
@@ -32,13 +34,14 @@ func (s *watermark) floor() Index {
 	return Index(s.index.Load())
 }
 
-// Monotonic returns a new handle on the group, whose QuerySerializable sees every command that was applied through it. That
-// query also avoids replicas that are behind one that has answered the handle before. If it reaches no replica that has come
-// so far, it fails as Query does.
+// Monotonic returns a new handle on the group, whose QuerySerializable sees every command that was
+// applied through it. That query also avoids replicas that are behind one that has answered the
+// handle before. If it reaches no replica that has come so far, it fails as Query does.
 func (g *Group) Monotonic() *Group { return &Group{host: g.host, id: g.id, seen: new(watermark)} }
 
-// Term returns the term of this node's replica, or 0 without one. A monotonic handle also knows the terms of the other replicas
-// that have answered it, and returns the highest. Term asks no other node and does not wake the group.
+// Term returns the term of this node's replica, or 0 without one. A monotonic handle also knows the
+// terms of the other replicas that have answered it, and returns the highest. Term asks no other
+// node and does not wake the group.
 func (g *Group) Term() Term {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if g.seen == nil {
@@ -48,8 +51,8 @@ func (g *Group) Term() Term {
 	return Term(g.seen.term.Load())
 }
 
-// hasApplied reports whether the replica here has applied floor. It waits a moment for one that serves, since the notice
-// of a commit is usually under way.
+// hasApplied reports whether the replica here has applied floor. It waits a moment for one that
+// serves, since the notice of a commit is usually under way.
 func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if s.Applied >= floor {
@@ -64,7 +67,8 @@ func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 	return g.Wait(ctx, floor) == nil
 }
 
-// recordLocalRead is called after the replica here has answered, because it may have applied more since the query began.
+// recordLocalRead is called after the replica here has answered, because it may have applied more
+// since the query began.
 func (g *Group) recordLocalRead() {
 	if g.seen != nil {
 		s, _ := g.host.engine.GroupStatus(g.id)
@@ -72,8 +76,9 @@ func (g *Group) recordLocalRead() {
 	}
 }
 
-// recordOutage raises the watermark. It is called before another replica answers. If the one here is out of service, it may have
-// shown all that it knew to be committed, even before the node was started and the handle was created.
+// recordOutage raises the watermark. It is called before another replica answers. If the one here
+// is out of service, it may have shown all that it knew to be committed, even before the node was
+// started and the handle was created.
 func (g *Group) recordOutage() {
 	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
 		stored, _ := g.host.store.State(g.id)
@@ -81,7 +86,8 @@ func (g *Group) recordOutage() {
 	}
 }
 
-// queryAt has the replica of another node answer. If stale is set, it refuses a state below the handle's floor.
+// queryAt has the replica of another node answer. If stale is set, it refuses a state below the
+// handle's floor.
 func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bool) ([]byte, error) {
 	g.recordOutage()
 	floor := g.seen.floor()

@@ -26,7 +26,8 @@ var positionService = peerrpc.NewService(
 	"flotilla.position", peerrpc.GroupID, peerrpc.Record[positionReply](new(record.Codec)),
 )
 
-// Position returns the position of this node's replica. If none serves here, it asks a member. It wakes no sleeping group.
+// Position returns the position of this node's replica. If none serves here, it asks a member. It
+// wakes no sleeping group.
 func (g *Group) Position(ctx context.Context) (Position, error) {
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil {
 		return Position{s.Leader, s.Term, s.Commit, s.Applied}, nil

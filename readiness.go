@@ -17,16 +17,18 @@ import (
 const (
 	// remindInterval is how often the log repeats which groups keep a node from being ready.
 	remindInterval = 30 * time.Second
-	// stoppedElections is after how many election timeouts a replica that is out of service and hears no leader considers its group
-	// stopped. The other voters have had time to elect one by then.
+	// stoppedElections is after how many election timeouts a replica that is out of service and
+	// hears no leader considers its group stopped. The other voters have had time to elect one
+	// by then.
 	stoppedElections = 5
 )
 
-// watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps h.missingVotes up to date until the node closes.
+// watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps
+// h.missingVotes up to date until the node closes.
 //
-// A node serves once it has caught up (see registerAndServe). It is ready once its lost replicas vote again and none is behind, because
-// operators take "ready" as permission to stop the next node. Nothing of it is stored.
-// The catalog shows which votes are missing, also after a restart.
+// A node serves once it has caught up (see registerAndServe). It is ready once its lost replicas
+// vote again and none is behind, because operators take "ready" as permission to stop the next
+// node. Nothing of it is stored. The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
 	pollInterval := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
@@ -82,13 +84,15 @@ func (h *Host) watchReadiness() {
 	}
 }
 
-// catalogLeaderless reports whether this node has known no leader of group 0 for longer than an ordinary election takes.
+// catalogLeaderless reports whether this node has known no leader of group 0 for longer than an
+// ordinary election takes.
 func (h *Host) catalogLeaderless() bool {
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
 	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.electionTicks()
 }
 
-// voteCount finds the groups that lack this node's vote. It visits only those that have changed, lacked the vote or are out of service.
+// voteCount finds the groups that lack this node's vote. It visits only those that have changed,
+// lacked the vote or are out of service.
 type voteCount struct {
 	view    *catalog.View
 	voting  map[GroupID]bool // the node votes, or is expected to
@@ -99,8 +103,9 @@ type voteCount struct {
 	noStateSource func(GroupID) bool
 }
 
-// update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node counts as
-// missing only the votes that it held: when a dead node is removed, all others get new replicas at once, and they must not all turn unready.
+// update returns the groups whose vote is missing. changed are those whose replica has changed
+// since the last call. A ready node counts as missing only the votes that it held: when a dead node
+// is removed, all others get new replicas at once, and they must not all turn unready.
 func (c *voteCount) update(
 	view *catalog.View,
 	changed []GroupID,
@@ -133,17 +138,17 @@ func (c *voteCount) update(
 	return missing
 }
 
-// stopped reports whether g is a keyspace that is out of service here, does not go on elsewhere either, and gets no state from a
-// peer. Its other nodes are probably in the same state, and if they all turned unready, one tenant's loss would take the cluster
-// from all others.
+// stopped reports whether g is a keyspace that is out of service here, does not go on elsewhere
+// either, and gets no state from a peer. Its other nodes are probably in the same state, and if
+// they all turned unready, one tenant's loss would take the cluster from all others.
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
 	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
 	return g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID) &&
 		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && !mayFetchState
 }
 
-// lacksVote reports whether g is a vote short until the replica on view's node has been created and has caught up.
-// If the node has no replica, replica is the zero value.
+// lacksVote reports whether g is a vote short until the replica on view's node has been created and
+// has caught up. If the node has no replica, replica is the zero value.
 func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool {
 	self := view.Identity.NodeID
 	votes := g.Members.IsVoter(self)
@@ -155,7 +160,8 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 	case replica.Err != nil && !repair.Damaged(replica.Err) && !multiraft.Passing(replica.Err):
 		return false // its machine failed, and waiting does not fix that
 	case !votes:
-		// A replica that only moves here is not missed: the voter that it replaces stays until it votes.
+		// A replica that only moves here is not missed: the voter that it replaces stays until
+		// it votes.
 		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool {
 			return slices.Contains(g.Lost, n)
 		})
@@ -164,7 +170,8 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		// otherwise it is never rebuilt
 		return view.DecidesWithout(g, self, func(NodeID) bool { return true })
 	}
-	// A new replica replays old memberships, so its own view of the membership counts only from the index at which it was added.
+	// A new replica replays old memberships, so its own view of the membership counts only from the
+	// index at which it was added.
 	since := g.SinceOf(self)
 	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
 }

@@ -17,11 +17,12 @@ import (
 	"flotilla/raft/logstore"
 )
 
-// replaceWait bounds how long Open waits for the cluster to readmit this node, when its log cannot be opened at all.
+// replaceWait bounds how long Open waits for the cluster to readmit this node, when its log cannot
+// be opened at all.
 const replaceWait = time.Minute
 
-// replaceDisk asks the cluster to mark this node's data as lost, then marks the directory so that the next Open empties it and joins.
-// Nothing changes before the cluster has agreed.
+// replaceDisk asks the cluster to mark this node's data as lost, then marks the directory so that
+// the next Open empties it and joins. Nothing changes before the cluster has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
 	j := h.joiner()
 	j.Generation = h.nextGeneration
@@ -50,11 +51,13 @@ func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 	return errors.Join(h.Err(), why)
 }
 
-// ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or entries that other nodes have
-// seen it store. It comes with an *UnsafeError if the node cannot rejoin by itself.
+// ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or
+// entries that other nodes have seen it store. It comes with an *UnsafeError if the node cannot
+// rejoin by itself.
 var ErrReverted = starts.ErrReverted
 
-// openStarts adds this start to the directory's history of process starts, before any peer can hear of it.
+// openStarts adds this start to the directory's history of process starts, before any peer can hear
+// of it.
 func (h *Host) openStarts(context.Context) (err error) {
 	h.starts, err = starts.Open(starts.Config{
 		Dir:         h.cfg.Dir,
@@ -86,7 +89,8 @@ func (h *Host) openStarts(context.Context) (err error) {
 	return nil
 }
 
-// closeStarts saves the last counts. If that fails the record is a second old, as after a crash, so Close succeeds all the same.
+// closeStarts saves the last counts. If that fails the record is a second old, as after a crash, so
+// Close succeeds all the same.
 func (h *Host) closeStarts(context.Context) error {
 	if err := h.starts.Save(); err != nil {
 		h.logStartsError(err)
@@ -96,8 +100,8 @@ func (h *Host) closeStarts(context.Context) error {
 
 func (h *Host) logStartsError(err error) { h.log.Warn("record of starts", "error", err) }
 
-// quarantineAll takes every replica out of service. It also stops the reconciler, which would create and destroy replicas by a catalog
-// that is out of date.
+// quarantineAll takes every replica out of service. It also stops the reconciler, which would
+// create and destroy replicas by a catalog that is out of date.
 func (h *Host) quarantineAll(why error) {
 	h.stopSteward()
 	for _, g := range h.store.Groups() {
@@ -105,7 +109,8 @@ func (h *Host) quarantineAll(why error) {
 	}
 }
 
-// handleRefusal handles refusals that concern this node's identity: it was removed, replaced or cloned.
+// handleRefusal handles refusals that concern this node's identity: it was removed, replaced
+// or cloned.
 func (h *Host) handleRefusal(e quictransport.Event) {
 	if h.detectSplitBrain(e) {
 		return
@@ -129,10 +134,12 @@ func (h rejoiner) QuarantineAll(why error)             { h.quarantineAll(why) }
 func (h rejoiner) Rejoin(ctx context.Context) error    { return h.replaceDisk(ctx) }
 func (h rejoiner) Fail(why error)                      { h.fail(why) }
 
-// peerContactElections is how many election timeouts a node that starts is given to meet the peers that run.
+// peerContactElections is how many election timeouts a node that starts is given to meet the peers
+// that run.
 const peerContactElections = 3
 
-// openRecovery shuts out the nodes that a recovery of group 0 has named, before any can connect, and serves further recoveries.
+// openRecovery shuts out the nodes that a recovery of group 0 has named, before any can connect,
+// and serves further recoveries.
 func (h *Host) openRecovery(ctx context.Context) error {
 	gone, err := recovery.LoadGone(h.cfg.Dir, h.identity.Generation)
 	if err != nil {

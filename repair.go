@@ -14,18 +14,21 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// ErrReopen may be returned, wrapped, by a constructor, Apply, Freeze or Restore, or be passed to Host.ReportDamage. The replica goes
-// out of service, and the node starts it again without a restart of its own: it calls the constructor, and gives the new machine what
-// it lacks from the snapshot and log here. The earlier machine is not called again and not closed. So a Durable machine whose state
-// is damaged sets that aside, and begins at 0. Only if snapshot and log do not suffice is the replica filled from its peers; that of
-// a keyspace repairs its file with their help, or fetches a snapshot from one.
+// ErrReopen may be returned, wrapped, by a constructor, Apply, Freeze or Restore, or be passed to
+// Host.ReportDamage. The replica goes out of service, and the node starts it again without a
+// restart of its own: it calls the constructor, and gives the new machine what it lacks from the
+// snapshot and log here. The earlier machine is not called again and not closed. So a Durable
+// machine whose state is damaged sets that aside, and begins at 0. Only if snapshot and log do not
+// suffice is the replica filled from its peers; that of a keyspace repairs its file with their
+// help, or fetches a snapshot from one.
 //
-// The node also tries again by itself if the start of a replica lacks disk space, descriptors or memory, or meets an I/O error. If the disk
-// fails a read of the log later, a machine without Close is replaced as after ErrReopen, and one with Close as after ErrDamaged.
+// The node also tries again by itself if the start of a replica lacks disk space, descriptors or
+// memory, or meets an I/O error. If the disk fails a read of the log later, a machine without Close
+// is replaced as after ErrReopen, and one with Close as after ErrDamaged.
 var ErrReopen = multiraft.ErrReopen
 
-// ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of ErrDamaged, or of ErrReopen if cause
-// is one. It does not block.
+// ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of
+// ErrDamaged, or of ErrReopen if cause is one. It does not block.
 func (h *Host) ReportDamage(id GroupID, cause error) {
 	if !guard.Aborted(cause) { // a panic in a keyspace says nothing about its data
 		cause = fmt.Errorf("%w: %w", ErrDamaged, cause)

@@ -8,8 +8,9 @@ import (
 )
 
 type (
-	// RestoreConfig names the archive, the new cluster and the node to restore. It needs Archive, Dir, NodeID, Nodes and a
-	// certificate or CADir. For all fields, run: go doc flotilla/catalog/restore Config.
+	// RestoreConfig names the archive, the new cluster and the node to restore. It needs Archive,
+	// Dir, NodeID, Nodes and a certificate or CADir. For all fields, run: go doc
+	// flotilla/catalog/restore Config.
 	RestoreConfig = restore.Config
 	// Restored describes the result of a Restore.
 	Restored = restore.Restored
@@ -17,12 +18,13 @@ type (
 	NotEmptyError = restore.NotEmptyError
 )
 
-// ErrUnfinished says that a Restore was interrupted, and has to be run again before a node can start from its directory.
+// ErrUnfinished says that a Restore was interrupted, and has to be run again before a node can
+// start from its directory.
 var ErrUnfinished = restore.ErrUnfinished
 
-// Restore creates the data directory of one node of a new cluster from an archive, atomically. Run it at each node with the same
-// archive, list, certificate authority and epoch. The new cluster has the saved contents, its own id and a higher epoch. Then Open
-// each node without InitialCluster.
+// Restore creates the data directory of one node of a new cluster from an archive, atomically. Run
+// it at each node with the same archive, list, certificate authority and epoch. The new cluster has
+// the saved contents, its own id and a higher epoch. Then Open each node without InitialCluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
 	if err := fileutil.MakeAbs(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
 		return Restored{}, err

@@ -7,16 +7,18 @@ import (
 	"sync"
 )
 
-// Shared is a StateMachine that is designed to serve several groups as one object. Those call it concurrently, each with indexes and
-// snapshots of its own. If a constructor returns any other machine with state for a second group, the node logs an error.
+// Shared is a StateMachine that is designed to serve several groups as one object. Those call it
+// concurrently, each with indexes and snapshots of its own. If a constructor returns any other
+// machine with state for a second group, the node logs an error.
 type Shared interface {
 	StateMachine
 	// SharedByGroups is never called.
 	SharedByGroups()
 }
 
-// ErrSharedMachine says that a constructor has returned one Durable machine for two groups, and that its applied index cannot be
-// that of the second. That group is out of service on this node, because repairing it would erase the state of both.
+// ErrSharedMachine says that a constructor has returned one Durable machine for two groups, and
+// that its applied index cannot be that of the second. That group is out of service on this node,
+// because repairing it would erase the state of both.
 var ErrSharedMachine = errors.New("one state machine was returned for several groups")
 
 const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
@@ -28,7 +30,8 @@ type machineUsers struct {
 	groups  map[any]map[GroupID]bool
 }
 
-// add records that group id uses object. It returns one of the other groups that do, and their number.
+// add records that group id uses object. It returns one of the other groups that do, and
+// their number.
 func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -58,8 +61,8 @@ func (u *machineUsers) remove(id GroupID) {
 	}
 }
 
-// registerMachine reports whether another group has m already, and logs that unless m is Shared. It refuses nothing, because a program
-// that predates Shared may share a machine on purpose.
+// registerMachine reports whether another group has m already, and logs that unless m is Shared. It
+// refuses nothing, because a program that predates Shared may share a machine on purpose.
 func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 	h.machineUsers.remove(id)
 	object := objectOf(reflect.ValueOf(m), maxWrappers)
@@ -78,8 +81,9 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 // maxWrappers bounds how deep objectOf looks, because pointers can form a cycle.
 const maxWrappers = 8
 
-// objectOf returns a map key that is equal for two machines if they have their state in the same memory. It returns nil for a
-// machine without state. An adapter whose only field has a method Apply counts as that field.
+// objectOf returns a map key that is equal for two machines if they have their state in the same
+// memory. It returns nil for a machine without state. An adapter whose only field has a method
+// Apply counts as that field.
 func objectOf(v reflect.Value, depth int) any {
 	if depth == 0 {
 		return nil

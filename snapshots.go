@@ -12,7 +12,8 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// openSnapshots opens the snapshot store, which finishes or removes what the previous process left half done.
+// openSnapshots opens the snapshot store, which finishes or removes what the previous process left
+// half done.
 func (h *Host) openSnapshots(context.Context) (err error) {
 	h.snapshotFiles, err = snapshotstream.Open(snapshotstream.Config{
 		Dir:       h.cfg.Dir,
@@ -38,7 +39,8 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 	return nil
 }
 
-// openCourier creates the courier, which sends and receives snapshots. It is idle until the transport starts.
+// openCourier creates the courier, which sends and receives snapshots. It is idle until the
+// transport starts.
 func (h *Host) openCourier(context.Context) error {
 	var yield func() bool
 	if h.yieldToClients {
@@ -75,15 +77,18 @@ type Transfer = courier.Transfer
 // Transfers returns the snapshots that are on their way from here and to here now.
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 
-// exportTries is how many snapshots an export asks for. One that refers to a keyspace's file becomes invalid if that is rewritten
-// before the export has opened it. The header is empty then, and nothing has been written.
+// exportTries is how many snapshots an export asks for. One that refers to a keyspace's file
+// becomes invalid if that is rewritten before the export has opened it. The header is empty then,
+// and nothing has been written.
 const exportTries = 3
 
-// Export writes a snapshot of the group to w. It includes everything acknowledged before the call. Call it on the group's leader;
-// the machine must be a Snapshotter. It holds one chunk in memory at a time. A snapshotstream.Decoder reads the output
-// (docs/internals/format.md), and package snapshotstream/archive combines the snapshots of all groups in one file.
+// Export writes a snapshot of the group to w. It includes everything acknowledged before the call.
+// Call it on the group's leader; the machine must be a Snapshotter. It holds one chunk in memory at
+// a time. A snapshotstream.Decoder reads the output (docs/internals/format.md), and package
+// snapshotstream/archive combines the snapshots of all groups in one file.
 //
-// Errors are *Error or come from w; discard the output then. With CodeNotLeader, Error.Leader is the node to ask next.
+// Errors are *Error or come from w; discard the output then. With CodeNotLeader, Error.Leader is
+// the node to ask next.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
 	if !g.local() {
 		return snapshotstream.Header{}, &Error{
@@ -125,8 +130,8 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	return h, err
 }
 
-// likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode. A voter that does not lead can
-// name the leader.
+// likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode.
+// A voter that does not lead can name the leader.
 func (g *Group) likelyLeader() NodeID {
 	entry, _ := g.host.catalog.View().FindGroup(g.id)
 	connected, likely := g.host.connected(), wire.NoNode

@@ -16,12 +16,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A cluster may go on without a node that is away. Several such nodes can be the majority of a group as they remember it, and would
-// acknowledge writes that the cluster never sees. So a node that comes back asks its peers before its replicas act, and stores a
-// refusal (ADR 0032).
+// A cluster may go on without a node that is away. Several such nodes can be the majority of a
+// group as they remember it, and would acknowledge writes that the cluster never sees. So a node
+// that comes back asks its peers before its replicas act, and stores a refusal (ADR 0032).
 
-// A process that has not run for pauseElections election timeouts, and at least for minPause, has been away as if it had restarted.
-// Its peers have closed their connections long before, so asking them again costs nothing.
+// A process that has not run for pauseElections election timeouts, and at least for minPause, has
+// been away as if it had restarted. Its peers have closed their connections long before, so asking
+// them again costs nothing.
 const (
 	pauseElections = 5
 	minPause       = 5 * time.Second
@@ -43,7 +44,8 @@ func (h *Host) beginAsking() {
 	h.transport.Redial()
 }
 
-// finishAsking waits until each member has accepted or refused this node, but no longer than an election timeout.
+// finishAsking waits until each member has accepted or refused this node, but no longer than an
+// election timeout.
 func (h *Host) finishAsking() {
 	silent := h.answers.Wait(h.ctx, h.cfg.ElectionTimeout)
 	if len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
@@ -73,8 +75,8 @@ func (h *Host) newPresence() *rollcall.Presence {
 	return rollcall.NewPresence(max(pauseElections*h.cfg.ElectionTimeout, minPause))
 }
 
-// noteAnswer records what e says about this node's membership. It follows handleRefusal, so that a refusal has taken effect when the
-// last answer lets the replicas start.
+// noteAnswer records what e says about this node's membership. It follows handleRefusal, so that a
+// refusal has taken effect when the last answer lets the replicas start.
 func (h *Host) noteAnswer(e quictransport.Event) {
 	switch reason := closeErrorOf(e.Err).Reason; reason {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
@@ -94,7 +96,8 @@ func (h *Host) handleBan(e quictransport.Event) {
 	switch {
 	case !slices.Contains(h.members(), e.Peer):
 	case e.Said() == quictransport.ReasonShutOut:
-		// One member's report must suffice. The lost nodes may be the majority, and would go on as a second cluster.
+		// One member's report must suffice. The lost nodes may be the majority, and would go on as
+		// a second cluster.
 		h.stopRefused(e)
 	default:
 		h.removalReports.Note(e.Peer)
@@ -105,7 +108,8 @@ func (h *Host) handleBan(e quictransport.Event) {
 	}
 }
 
-// checkRemovalReports believes a removal that most members report, or that no quorum of group 0 contradicts by accepting this node.
+// checkRemovalReports believes a removal that most members report, or that no quorum of group 0
+// contradicts by accepting this node.
 func (h *Host) checkRemovalReports() {
 	e, self, view := h.lastRemovalReport.Load(), h.identity.NodeID, h.catalog.View()
 	if e != nil &&
@@ -115,8 +119,9 @@ func (h *Host) checkRemovalReports() {
 	}
 }
 
-// stopRefused ends the node's work for good, because of the refusal e. The replicas stop here, since a program may be slow to close a
-// node that has failed. The node fails before it stores the refusal, since its disk may hang.
+// stopRefused ends the node's work for good, because of the refusal e. The replicas stop here,
+// since a program may be slow to close a node that has failed. The node fails before it stores the
+// refusal, since its disk may hang.
 func (h *Host) stopRefused(e quictransport.Event) {
 	h.refusedOnce.Do(func() {
 		refusal := birth.Refusal{
@@ -135,8 +140,8 @@ func (h *Host) stopRefused(e quictransport.Event) {
 	})
 }
 
-// stopRemoved fails a node whose own catalog has it as removed, which also refuses its next start. Group 0 goes on, so that a request
-// for that removal is answered.
+// stopRemoved fails a node whose own catalog has it as removed, which also refuses its next start.
+// Group 0 goes on, so that a request for that removal is answered.
 func (h *Host) stopRemoved(why error) {
 	for _, g := range h.store.Groups() {
 		if g.Group != wire.MetadataGroup {
@@ -146,7 +151,8 @@ func (h *Host) stopRemoved(why error) {
 	h.fail(why)
 }
 
-// forwardRefusal refuses the other nodes that the refusal e names, for the same reason. They may be unable to reach its sender.
+// forwardRefusal refuses the other nodes that the refusal e names, for the same reason. They may be
+// unable to reach its sender.
 func (h *Host) forwardRefusal(e quictransport.Event) {
 	others := slices.DeleteFunc(h.members(), func(id NodeID) bool {
 		return id == e.Peer || !slices.Contains(e.Banned(), id)
@@ -161,20 +167,23 @@ func (h *Host) forwardRefusal(e quictransport.Event) {
 	}
 }
 
-// closeTransport gives the nodes that forwardRefusal has named an election timeout to connect and be refused.
+// closeTransport gives the nodes that forwardRefusal has named an election timeout to connect and
+// be refused.
 func (h *Host) closeTransport(ctx context.Context) error {
 	h.toNotify.Wait(ctx, h.cfg.ElectionTimeout)
 	return h.transport.Close(ctx)
 }
 
-// A node that bootstraps a cluster alone has nobody to ask whether it has lost the disk of an earlier one. It finds out when a member
-// of that cluster dials it. Once the new cluster has a second node, such a caller is treated as stale and stops nothing.
+// A node that bootstraps a cluster alone has nobody to ask whether it has lost the disk of an
+// earlier one. It finds out when a member of that cluster dials it. Once the new cluster has a
+// second node, such a caller is treated as stale and stops nothing.
 
 // alone reports whether the cluster has never had another node.
 func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 
-// detectSplitBrain passes e to watchSplitBrain if it shows an earlier cluster, and reports whether it does. A caller with another cluster id
-// counts only until a newly bootstrapped node serves, because the old nodes also dial a node that was restored at its address.
+// detectSplitBrain passes e to watchSplitBrain if it shows an earlier cluster, and reports whether
+// it does. A caller with another cluster id counts only until a newly bootstrapped node serves,
+// because the old nodes also dial a node that was restored at its address.
 func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	foreign := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster && h.bootstrapped && !h.hasServed()
 	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
@@ -187,7 +196,8 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	return true
 }
 
-// watchSplitBrain lets the node register and serve, after Config.FoundingWait if that applies. It fails the node when an earlier cluster shows up.
+// watchSplitBrain lets the node register and serve, after Config.FoundingWait if that applies. It
+// fails the node when an earlier cluster shows up.
 func (h *Host) watchSplitBrain() {
 	var waited <-chan time.Time
 	if h.cfg.FoundingWait > 0 && h.alone() && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
@@ -211,7 +221,8 @@ func (h *Host) watchSplitBrain() {
 	}
 }
 
-// foreignAndReverted returns the unconnected members at whose address a node of another cluster answers, and those that say they are reverted.
+// foreignAndReverted returns the unconnected members at whose address a node of another cluster
+// answers, and those that say they are reverted.
 func (h *Host) foreignAndReverted() (foreign, reverted []NodeID) {
 	for _, p := range h.transport.Peers() {
 		switch end := closeErrorOf(p.LastError); {

@@ -21,7 +21,8 @@ type Status struct {
 	Cluster   string
 	ClusterID string
 	Node      NodeID
-	// Epoch is the applied one, Observed the highest heard of; they differ while this node catches up.
+	// Epoch is the applied one, Observed the highest heard of; they differ while this node
+	// catches up.
 	Epoch    Epoch
 	Observed Epoch
 	Serving  bool
@@ -40,8 +41,8 @@ type NodeStatus struct {
 	HTTP    string
 	// Version is the program version that the node reported at its last start; may be empty.
 	Version string
-	// State is "up" or "down" for an active member, depending on this node's connection to it. Otherwise it is "listed" (before
-	// the first start), "draining", "leaving" or "removed".
+	// State is "up" or "down" for an active member, depending on this node's connection to it.
+	// Otherwise it is "listed" (before the first start), "draining", "leaving" or "removed".
 	State string
 	// Zone is its Config.Zone, once that is registered.
 	Zone string
@@ -104,16 +105,19 @@ func (h *Host) Replicas() []GroupStatus { return h.engine.Status() }
 // Replica returns this node's replica of one group, if it has one. It does not wake the group.
 func (h *Host) Replica(id GroupID) (GroupStatus, bool) { return h.engine.GroupStatus(id) }
 
-// Follow returns a feed of the replicas here that come, go or change their leader or term. It loses no change. Close it after use.
+// Follow returns a feed of the replicas here that come, go or change their leader or term. It loses
+// no change. Close it after use.
 func (h *Host) Follow() *multiraft.Feed { return h.engine.Follow() }
 
-// AwakeReplicas is Replicas without those that sleep. It includes every replica that is out of service, stuck or leaderless.
+// AwakeReplicas is Replicas without those that sleep. It includes every replica that is out of
+// service, stuck or leaderless.
 func (h *Host) AwakeReplicas() []GroupStatus { return h.engine.Awake() }
 
 // Totals counts this node's replicas without visiting them.
 func (h *Host) Totals() multiraft.Totals { return h.engine.Totals() }
 
-// View returns the catalog as it is applied here: nodes, groups as wanted and as they are, routing. It is immutable.
+// View returns the catalog as it is applied here: nodes, groups as wanted and as they are, routing.
+// It is immutable.
 func (h *Host) View() *catalog.View { return h.catalog.View() }
 
 // Routing returns the shard table; it is immutable.

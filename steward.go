@@ -74,8 +74,9 @@ func (h *Host) incarnations() map[NodeID]wire.Incarnation {
 	return up
 }
 
-// stewardHost is the node as the reconciler (package steward) sees it. That decides what to do and knows neither engine nor files, so that
-// the simulator can run it too. This adapter implements its ports: steward.Engine, steward.Importer and steward.KeyspaceHost.
+// stewardHost is the node as the reconciler (package steward) sees it. That decides what to do and
+// knows neither engine nor files, so that the simulator can run it too. This adapter implements its
+// ports: steward.Engine, steward.Importer and steward.KeyspaceHost.
 type stewardHost struct{ *Host }
 
 func (h stewardHost) Held() []GroupID {
@@ -111,16 +112,18 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	}, here
 }
 
-// stableLeaderElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow
-// preferences slowly, and never during an election.
+// stableLeaderElections is for how many election timeouts a leader must have led before it is asked
+// to hand over: leaderships follow preferences slowly, and never during an election.
 const stableLeaderElections = 3
 
-// startingElections is for how many election timeouts after its start a node attributes new leaders to that start.
+// startingElections is for how many election timeouts after its start a node attributes new leaders
+// to that start.
 const startingElections = 10
 
-// electionsUntilStable is stableLeaderElections, or 1 while a large cluster starts. A node that stops first misses the last entries, so it
-// loses the first elections of the groups that prefer it. Those groups are healthy, and their leaders may hand over early.
-// One election timeout is enough for a leader to learn which followers answer.
+// electionsUntilStable is stableLeaderElections, or 1 while a large cluster starts. A node that
+// stops first misses the last entries, so it loses the first elections of the groups that prefer
+// it. Those groups are healthy, and their leaders may hand over early. One election timeout is
+// enough for a leader to learn which followers answer.
 func (h stewardHost) electionsUntilStable() int {
 	if placement.Large(h.catalog.View()) && time.Since(h.began) < startingElections*h.cfg.ElectionTimeout {
 		return 1
@@ -130,7 +133,8 @@ func (h stewardHost) electionsUntilStable() int {
 
 // Create implements steward.Engine.
 func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
-	// An earlier call may have timed out while its work goes on. The group must not get a second machine then.
+	// An earlier call may have timed out while its work goes on. The group must not get a second
+	// machine then.
 	if has, err := h.engine.HasGroup(g.ID); has || err != nil {
 		return err
 	}
@@ -141,8 +145,9 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 	return h.engine.CreateGroup(ctx, c, g.Origin)
 }
 
-// newReplicaConfig returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
-// and created again, because that state is useless without its log. A machine with any other state is refused by takeOwnership.
+// newReplicaConfig returns the configuration of a new replica. If a Durable machine still has the
+// state of an earlier replica, it is closed and created again, because that state is useless
+// without its log. A machine with any other state is refused by takeOwnership.
 func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, hasLog := h.store.State(g.ID)
 	if !hasLog {
@@ -203,7 +208,8 @@ func (h stewardHost) Barrier(ctx context.Context, g GroupID) error {
 	return err
 }
 
-// Transfer implements steward.Engine. If no replica serves here, it forwards the request to a member.
+// Transfer implements steward.Engine. If no replica serves here, it forwards the request to
+// a member.
 func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	if group := h.Group(g); !group.inService() {
 		_, err := tryOtherMembers(group, func(at NodeID) (struct{}, error) {
@@ -214,7 +220,8 @@ func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	return h.engine.TransferLeader(ctx, g, to)
 }
 
-// Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of this node.
+// Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of
+// this node.
 func (h stewardHost) Knows(kind string) error {
 	_, err := h.cfg.kind(kind)
 	if h.cfg.isKeyspace(kind) {
@@ -275,14 +282,16 @@ func (h *Host) keyspaceHost() steward.KeyspaceHost {
 	return stewardHost{h}
 }
 
-// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has said holds while it is down, because a
-// version without keyspaces refuses the data directory from then on.
+// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has said
+// holds while it is down, because a version without keyspaces refuses the data directory from
+// then on.
 func (h stewardHost) HostsKeyspaces(n catalog.Node) bool {
 	profile, generation := h.transport.Profile(n.ID)
 	return profile.Keyspaces && (n.Generation == 0 || n.Generation == generation)
 }
 
-// firstLeaderElections is how many election timeouts a first election may take if the preferred leader is down.
+// firstLeaderElections is how many election timeouts a first election may take if the preferred
+// leader is down.
 const firstLeaderElections = 3
 
 func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
@@ -306,7 +315,8 @@ func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) erro
 	return hooks.SetQuota(ctx, h.Group(id), bytes)
 }
 
-// afterBackup returns a function that closes a group once the continuous backup has taken what it lacks of it.
+// afterBackup returns a function that closes a group once the continuous backup has taken what it
+// lacks of it.
 func (h *Host) afterBackup(closeGroup func(context.Context, GroupID) error) func(context.Context, GroupID) error {
 	return func(ctx context.Context, id GroupID) error {
 		if err := h.keyspaces.BeforeDelete(ctx, id); err != nil {

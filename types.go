@@ -19,12 +19,15 @@ type (
 	Epoch   = epoch.Epoch  // the cluster's fence token
 	Shard   = wire.Shard   // one of the 1024 slots of the key space
 
-	// GroupStatus is one replica: Role, Leader, Term, Commit, Applied, members, and in Err why it is out of service.
+	// GroupStatus is one replica: Role, Leader, Term, Commit, Applied, members, and in Err why it
+	// is out of service.
 	GroupStatus = multiraft.GroupStatus
-	// Error describes a failed request. With CodeNotLeader, Leader is the node to ask. Ambiguous reports whether the request may
-	// have been applied, Retryable whether it may succeed later or elsewhere.
+	// Error describes a failed request. With CodeNotLeader, Leader is the node to ask. Ambiguous
+	// reports whether the request may have been applied, Retryable whether it may succeed later or
+	// elsewhere.
 	Error = wire.Error
-	// Code classifies an Error. Every code but CodeUnknownOutcome means that the request was not applied.
+	// Code classifies an Error. Every code but CodeUnknownOutcome means that the request was not
+	// applied.
 	Code = wire.Code
 )
 
@@ -37,8 +40,8 @@ type (
 //	}
 type Command = multiraft.Command
 
-// Frozen is a Snapshotter's state at one moment, which later commands do not change. One goroutine calls it, concurrently with the
-// machine's methods.
+// Frozen is a Snapshotter's state at one moment, which later commands do not change. One goroutine
+// calls it, concurrently with the machine's methods.
 //
 //	interface {
 //		// WriteTo writes the state and returns the number of bytes. Equal states must give equal bytes on all replicas.
@@ -82,20 +85,21 @@ const (
 func CodeOf(err error) Code { return wire.CodeOf(err) }
 
 var (
-	// ErrNotBorn says that the node is not bootstrapped: the data directory is empty and the Config has none of
-	// InitialCluster, Bootstrap and Join.
+	// ErrNotBorn says that the node is not bootstrapped: the data directory is empty and the Config
+	// has none of InitialCluster, Bootstrap and Join.
 	ErrNotBorn = birth.ErrNotBorn
 	// ErrRemoved says that this node was removed from its cluster and must not come back.
 	ErrRemoved = birth.ErrRemoved
-	// ErrSuperseded says that the cluster does not rely on the data in this directory. Open it again: the node empties it and
-	// rejoins.
+	// ErrSuperseded says that the cluster does not rely on the data in this directory. Open it
+	// again: the node empties it and rejoins.
 	ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")
-	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing because the disk is too full. The
-	// call is repeated later.
+	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing
+	// because the disk is too full. The call is repeated later.
 	ErrNoSpace = wire.ErrNoSpace
-	// ErrDamaged may be returned, wrapped or not, by an Apply that finds its stored state corrupt. The replica goes out of service.
-	// If the other voters have a majority, the machine is closed and a new replica is filled from them. Wrapped together with
-	// ErrReopen, the node first tries its own snapshot and log.
+	// ErrDamaged may be returned, wrapped or not, by an Apply that finds its stored state corrupt.
+	// The replica goes out of service. If the other voters have a majority, the machine is closed
+	// and a new replica is filled from them. Wrapped together with ErrReopen, the node first tries
+	// its own snapshot and log.
 	ErrDamaged = repair.ErrDamaged
 )
 

@@ -13,7 +13,8 @@ import (
 // UpgradeStatus is the result of Admin.UpgradeStatus.
 type UpgradeStatus = steward.UpgradeStatus
 
-// profile returns what a node that knows the levels up to top advertises to its peers about its program.
+// profile returns what a node that knows the levels up to top advertises to its peers about its
+// program.
 func (c *Config) profile(top level.Level) framing.Profile {
 	return framing.Profile{
 		Keyspaces: c.Keyspaces,
@@ -23,7 +24,8 @@ func (c *Config) profile(top level.Level) framing.Profile {
 	}
 }
 
-// profileOf returns what n advertised about its program when it last connected from its registered data directory.
+// profileOf returns what n advertised about its program when it last connected from its registered
+// data directory.
 func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	if profile, generation := h.transport.Profile(n.ID); n.Generation == 0 || n.Generation == generation {
 		return profile
@@ -31,7 +33,8 @@ func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	return framing.Profile{}
 }
 
-// validateMetadata is the command validator of group 0. It hands the engine a refusal that is transient in the form that the engine knows.
+// validateMetadata is the command validator of group 0. It hands the engine a refusal that is
+// transient in the form that the engine knows.
 func (h *Host) validateMetadata(command []byte) error {
 	err := h.steward.Vet(command)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeNotApplied {
@@ -40,7 +43,8 @@ func (h *Host) validateMetadata(command []byte) error {
 	return err
 }
 
-// logLevel logs the cluster's upgrade level: when the node begins to serve, and whenever it rises afterwards.
+// logLevel logs the cluster's upgrade level: when the node begins to serve, and whenever it rises
+// afterwards.
 func (h *Host) logLevel(message string) {
 	at := h.catalog.View().Level()
 	args := []any{"upgrade_level", at, "oldest_version", at.Release()}

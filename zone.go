@@ -9,10 +9,12 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// zoneElections is after how many election timeouts a node says that its zone is not registered yet. One attempt may take as long.
+// zoneElections is after how many election timeouts a node says that its zone is not registered
+// yet. One attempt may take as long.
 const zoneElections = 10
 
-// registerZone records Config.Zone in the catalog. It keeps trying, because in a rolling upgrade that is refused until the last node is upgraded.
+// registerZone records Config.Zone in the catalog. It keeps trying, because in a rolling upgrade
+// that is refused until the last node is upgraded.
 func (h *Host) registerZone() {
 	timeout := zoneElections * h.cfg.ElectionTimeout
 	began, warned := time.Now(), false

@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Access says who may access a keyspace besides the holders of the cluster's own certificates. The zero value lets nobody in. It
-// is part of the keyspace's group, so it ends with the keyspace, and a later one of the same name starts without it.
+// Access says who may access a keyspace besides the holders of the cluster's own certificates. The
+// zero value lets nobody in. It is part of the keyspace's group, so it ends with the keyspace, and
+// a later one of the same name starts without it.
 type Access struct {
 	// Open lets callers without a certificate in while the keyspace has Auth off.
 	Open bool
@@ -20,19 +21,22 @@ type Access struct {
 
 	// Group 0 has only the next two fields, and no other group has them.
 
-	// Revoked is sorted by kind and name. From upgrade level 5 on, the revocations of keyspaces go into RevokedNames instead.
+	// Revoked is sorted by kind and name. From upgrade level 5 on, the revocations of keyspaces go
+	// into RevokedNames instead.
 	Revoked []Revocation `max:"revocations" record:",optional"`
-	// Former are the names of deleted keyspaces whose certificates have not been revoked, the latest last.
+	// Former are the names of deleted keyspaces whose certificates have not been revoked, the
+	// latest last.
 	Former []string `max:"former" binary:"name" record:",optional"`
 
-	// Issuers are the other clusters whose certificates for its name a keyspace accepts. Group 0 has none.
+	// Issuers are the other clusters whose certificates for its name a keyspace accepts. Group 0
+	// has none.
 	Issuers []Issuer `max:"authorities" record:",optional"`
 	// RevokedNames is set only in group 0.
 	RevokedNames RevokedNames `binary:"page" record:",optional"`
 }
 
-// Authority is the certificate of a CA, in DER. The catalog never parses it, because replicas that were built with different
-// versions of Go must agree on what a command does.
+// Authority is the certificate of a CA, in DER. The catalog never parses it, because replicas that
+// were built with different versions of Go must agree on what a command does.
 type Authority string
 
 // Fingerprint returns the SHA-256 of the certificate.
@@ -54,16 +58,18 @@ func (s *View) IsOpen(id wire.GroupID) bool {
 	return found && s.Groups[i].Access.Open
 }
 
-// The commands below name the keyspace by its group, so one that is delayed never reaches a later keyspace of the same name.
+// The commands below name the keyspace by its group, so one that is delayed never reaches a later
+// keyspace of the same name.
 
-// Trust adds CAs to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and Result.Value is that limit:
-// MaxAuthorities or MaxTrustBytes.
+// Trust adds CAs to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and
+// Result.Value is that limit: MaxAuthorities or MaxTrustBytes.
 type Trust struct {
 	ID          wire.GroupID
 	Authorities []Authority `max:"authorities" binary:"authority"`
 }
 
-// Distrust removes the CAs with these fingerprints from a keyspace, also from its issuers. Without a fingerprint it removes all.
+// Distrust removes the CAs with these fingerprints from a keyspace, also from its issuers. Without
+// a fingerprint it removes all.
 type Distrust struct {
 	ID           wire.GroupID
 	Fingerprints [][32]byte `max:"authorities"`
@@ -105,7 +111,8 @@ func (c SetOpen) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Open = c.Open })
 }
 
-// changeAccess lets edit change a copy of a keyspace's Access, and keeps the result if it is within the limits.
+// changeAccess lets edit change a copy of a keyspace's Access, and keeps the result if it is within
+// the limits.
 func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 	g, _ := s.FindGroup(id)
 	if g.Name == "" {
@@ -145,7 +152,8 @@ func (s *View) trustBytes() (n int) {
 	return n
 }
 
-// validAccess checks that only keyspaces and group 0 have an Access, and only in a state that older versions refuse.
+// validAccess checks that only keyspaces and group 0 have an Access, and only in a state that older
+// versions refuse.
 func validAccess(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {

@@ -14,13 +14,14 @@ type Command struct {
 	Data []byte
 }
 
-// Apply applies commands in log order and moves the applied index to through, at least the last one's index, all
-// in one transaction. It returns one Result in bytes for each. Commands at or below the applied
-// index have been applied before: they are skipped with a nil result, so replay is harmless; all
-// commands of one entry must come in one call.
+// Apply applies commands in log order and moves the applied index to through, at least the last
+// one's index, all in one transaction. It returns one Result in bytes for each. Commands at or
+// below the applied index have been applied before: they are skipped with a nil result, so replay
+// is harmless; all commands of one entry must come in one call.
 //
-// One command that cannot be understood fails the whole call with a *CommandError, and nothing of it is applied.
-// So does wire.ErrNoSpace, after which the same call may be made again. After ErrFenced the outcome is unknown.
+// One command that cannot be understood fails the whole call with a *CommandError, and nothing of
+// it is applied. So does wire.ErrNoSpace, after which the same call may be made again. After
+// ErrFenced the outcome is unknown.
 func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	var results [][]byte
 	err := c.change("apply metadata", func(s View) (next View, err error) {
@@ -41,7 +42,8 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	return results, nil
 }
 
-// After returns the view and the results that Apply would produce. It changes neither s nor any file.
+// After returns the view and the results that Apply would produce. It changes neither s nor
+// any file.
 func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error) {
 	return s.after(&pendingView{}, through, cmds)
 }
@@ -72,7 +74,8 @@ func (s *View) after(d *pendingView, through wire.Index, cmds []Command) (View, 
 	return next, results, nil
 }
 
-// apply raises the epoch at most once per term. A delayed bump that reaches the log in a later term is refused.
+// apply raises the epoch at most once per term. A delayed bump that reaches the log in a later term
+// is refused.
 func (c EpochBump) apply(s *pendingView, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}

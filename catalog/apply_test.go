@@ -44,8 +44,8 @@ func wantResults(t *testing.T, got []Result, want ...Result) {
 	}
 }
 
-// Each term counts once, a node that wins again counts again, and a bump that reaches the log in another term than it
-// was proposed for does not count.
+// Each term counts once, a node that wins again counts again, and a bump that reaches the log in
+// another term than it was proposed for does not count.
 func TestEpochCountsTerms(t *testing.T) {
 	c, _ := bootstrapped(t)
 	wantResults(t, apply(t, c, 3, EpochBump{3}, EpochBump{3}), Result{Done, 1}, Result{Unchanged, 1})
@@ -192,7 +192,8 @@ func TestConcurrentChanges(t *testing.T) {
 	}
 }
 
-// A command that parses but is not allowed gives a refusal as its result, never an error: every replica refuses it alike.
+// A command that parses but is not allowed gives a refusal as its result, never an error: every
+// replica refuses it alike.
 func TestRefusals(t *testing.T) {
 	c, _ := bootstrapped(t)
 	long := strings.Repeat("x", maxText+1)
@@ -229,8 +230,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// An unknown command stops the catalog before anything of the batch is applied, so that a newer version can resume from
-// there.
+// An unknown command stops the catalog before anything of the batch is applied, so that a newer
+// version can resume from there.
 func TestUnknownCommandStops(t *testing.T) {
 	bump := EpochBump{1}.Append(nil)
 	for name, bad := range map[string][]byte{
@@ -284,7 +285,8 @@ func TestEncodeRefusesWhatNobodyReads(t *testing.T) {
 	}
 }
 
-// Nodes that applied the same commands, in whatever batches, hold the same state; their own identity differs.
+// Nodes that applied the same commands, in whatever batches, hold the same state; their own
+// identity differs.
 func TestDigestIsOfTheCluster(t *testing.T) {
 	a, _ := bootstrapped(t)
 	b := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})

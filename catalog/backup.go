@@ -6,25 +6,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Backup says where the cluster's continuous backup goes. The zero value says that there is none. The catalog only keeps it: package
-// server/backup checks and follows it. It holds no secret.
+// Backup says where the cluster's continuous backup goes. The zero value says that there is none.
+// The catalog only keeps it: package server/backup checks and follows it. It holds no secret.
 type Backup struct {
 	// To is an absolute directory that all nodes share, or s3://BUCKET/PREFIX.
 	To string `max:"text" json:"to"`
 	// Endpoint is the URL of the S3 server, and Region its region. Either may be empty.
 	Endpoint string `max:"text" json:"endpoint,omitzero"`
 	Region   string `max:"text" json:"region,omitzero"`
-	// Credentials is the path of a file at each node, the word "metadata", or empty for each node's environment.
+	// Credentials is the path of a file at each node, the word "metadata", or empty for each node's
+	// environment.
 	Credentials string `max:"text" json:"credentials,omitzero"`
 	// Recipients are the public keys of age to which all is encrypted. Without one, nothing is.
 	Recipients []string `max:"recipients" binary:"recipient" json:"recipients,omitzero"`
-	// KeepSeconds is how far back a keyspace can be restored. EverySeconds is the time between two saves of a group that is no keyspace.
+	// KeepSeconds is how far back a keyspace can be restored. EverySeconds is the time between two
+	// saves of a group that is no keyspace.
 	KeepSeconds  int64 `max:"seconds" json:"keep_seconds"`
 	EverySeconds int64 `max:"seconds" json:"every_seconds"`
-	// Series changes when what was shipped so far no longer counts, as after a change of To. Every keyspace then gets a new base.
+	// Series changes when what was shipped so far no longer counts, as after a change of To. Every
+	// keyspace then gets a new base.
 	Series uint64 `json:"series,string"`
-	// Life identifies the backup's history: it names the cluster's folder at that place, in 32 hexadecimal digits. If it is empty,
-	// the cluster's id does. It is set when that folder has another history, such as that of a lost cluster with the same id.
+	// Life identifies the backup's history: it names the cluster's folder at that place, in 32
+	// hexadecimal digits. If it is empty, the cluster's id does. It is set when that folder has
+	// another history, such as that of a lost cluster with the same id.
 	Life string `max:"text" record:",optional" json:"life,omitzero"`
 }
 
@@ -52,7 +56,8 @@ func (s *View) Backup() Backup {
 	return Backup{}
 }
 
-// SetBackup replaces View.Backup. It is refused before View.Upgraded is set, and must not be proposed before then.
+// SetBackup replaces View.Backup. It is refused before View.Upgraded is set, and must not be
+// proposed before then.
 type SetBackup struct{ Backup Backup }
 
 // Append implements Change.

@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Birth is what a node is bootstrapped with: its identity and the cluster's initial state. All nodes of a new cluster must get
-// the same Settings, Topology, Groups and Routing, because group 0's log is applied on top of them.
+// Birth is what a node is bootstrapped with: its identity and the cluster's initial state. All
+// nodes of a new cluster must get the same Settings, Topology, Groups and Routing, because group
+// 0's log is applied on top of them.
 type Birth struct {
 	Identity Identity
 	Settings Settings
@@ -92,8 +93,8 @@ func (b *Birth) view() View {
 
 func validText(s string) bool { return s != "" && len(s) <= maxText }
 
-// ValidVersion reports whether v is up to 64 visible ASCII characters. Versions come from other nodes and are printed to
-// terminals.
+// ValidVersion reports whether v is up to 64 visible ASCII characters. Versions come from other
+// nodes and are printed to terminals.
 func ValidVersion(v string) bool { return len(v) <= maxVersion && Visible(v) }
 
 // Visible reports whether s is of visible ASCII characters alone.
@@ -208,7 +209,8 @@ func (g *Group) isEmpty() bool {
 		isEmptyMembership(&g.Members)
 }
 
-// isStableMembership reports whether m is well formed, has voters and is not joint. The catalog stores no other memberships.
+// isStableMembership reports whether m is well formed, has voters and is not joint. The catalog
+// stores no other memberships.
 func isStableMembership(m *wire.Membership) bool {
 	return m.WellFormed() && !m.Joint() && len(m.Voters) > 0
 }

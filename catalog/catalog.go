@@ -22,10 +22,12 @@ type Options struct {
 	// LockTimeout is how long to wait for another process to let go of the file. Default 2 s.
 	LockTimeout time.Duration
 
-	// FreeBytes returns the free space of the file's directory. Default: what the operating system says.
+	// FreeBytes returns the free space of the file's directory. Default: what the operating
+	// system says.
 	FreeBytes func(dir string) (int64, error)
 
-	// beforeCommit is called within each transaction, before its commit; an error aborts it. Tests only.
+	// beforeCommit is called within each transaction, before its commit; an error aborts it.
+	// Tests only.
 	beforeCommit func() error
 }
 
@@ -45,8 +47,8 @@ type Catalog struct {
 	}
 }
 
-// Open opens the catalog at path, whose directory must exist, and creates an empty one where there is none.
-// Errors: *InUseError, *FormatError, *CorruptionError, or what the file system said.
+// Open opens the catalog at path, whose directory must exist, and creates an empty one where there
+// is none. Errors: *InUseError, *FormatError, *CorruptionError, or what the file system said.
 func Open(path string, opts Options) (*Catalog, error) {
 	if err := fileutil.MakeAbs(&path); err != nil {
 		return nil, err
@@ -120,10 +122,12 @@ func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 	return onDisk, s, err
 }
 
-// View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
+// View returns what the catalog holds now, as of the last committed change. It never blocks, and
+// works after Close.
 func (c *Catalog) View() *View { return c.view.Load() }
 
-// Bootstrap stores identity, settings, topology, groups and routing in one transaction. It refuses with ErrBorn if there is an identity.
+// Bootstrap stores identity, settings, topology, groups and routing in one transaction. It refuses
+// with ErrBorn if there is an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
@@ -131,7 +135,8 @@ func (c *Catalog) Bootstrap(b Birth) error {
 	return c.begin("bootstrap catalog", b.view())
 }
 
-// begin writes the first state of a catalog. If the catalog has an identity, it refuses with ErrBorn.
+// begin writes the first state of a catalog. If the catalog has an identity, it refuses with
+// ErrBorn.
 func (c *Catalog) begin(what string, s View) error {
 	return c.change(what, func(was View) (View, error) {
 		if was.Born {
@@ -179,8 +184,8 @@ func (c *Catalog) Close() error {
 // errUnchanged is returned by a step of change that leaves everything as it is: nothing is written.
 var errUnchanged = errors.New("unchanged")
 
-// change runs one step from state to state and makes it durable. step gets a copy whose slices are shared
-// with the view: it replaces them, never writes to them.
+// change runs one step from state to state and makes it durable. step gets a copy whose slices are
+// shared with the view: it replaces them, never writes to them.
 func (c *Catalog) change(what string, step func(View) (View, error)) error {
 	if err := c.changeLocked(step); err != nil && !errors.Is(err, errUnchanged) {
 		return fmt.Errorf("%s: %w", what, err)
@@ -213,7 +218,8 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	return nil
 }
 
-// assertRises asserts that no version, epoch, index or incarnation falls, and that the identity stays.
+// assertRises asserts that no version, epoch, index or incarnation falls, and that the
+// identity stays.
 func assertRises(was, now *View) {
 	assert.That(now.Topology.Version >= was.Topology.Version && now.Routing.Version >= was.Routing.Version,
 		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version,
@@ -243,8 +249,9 @@ func (c *Catalog) checkSpace(u update) error {
 	return nil
 }
 
-// ranOutOfSpace reports whether transaction id failed in a write for lack of space, before its meta page changed. Until then
-// bbolt touches only free pages, so the last commit is whole. A failed sync gives no such assurance.
+// ranOutOfSpace reports whether transaction id failed in a write for lack of space, before its meta
+// page changed. Until then bbolt touches only free pages, so the last commit is whole. A failed
+// sync gives no such assurance.
 func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 	failed, ok := errors.AsType[*fs.PathError](err)
 	if !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
@@ -260,8 +267,8 @@ func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 	return err == nil && last < id
 }
 
-// write makes u durable in one transaction. wire.ErrNoSpace says that nothing was committed; after any other error the
-// outcome is unknown, so the catalog is halted.
+// write makes u durable in one transaction. wire.ErrNoSpace says that nothing was committed; after
+// any other error the outcome is unknown, so the catalog is halted.
 func (c *Catalog) write(u update) error {
 	if err := c.checkSpace(u); err != nil {
 		return err

@@ -188,8 +188,8 @@ func TestVersionsKeptAtBootstrap(t *testing.T) {
 	}
 }
 
-// The second handle names the process that holds the file, within a bounded wait; once it is closed the next one works at
-// once.
+// The second handle names the process that holds the file, within a bounded wait; once it is closed
+// the next one works at once.
 func TestInUse(t *testing.T) {
 	c, path := bootstrapped(t)
 	start := time.Now()
@@ -392,7 +392,8 @@ func BenchmarkApplyEpochBump(b *testing.B) {
 	}
 }
 
-// The name of a directory is no pattern. Open removes its own leftovers, and not those of a directory that the name would match.
+// The name of a directory is no pattern. Open removes its own leftovers, and not those of a
+// directory that the name would match.
 func TestDirectoryNamedLikeAPattern(t *testing.T) {
 	for _, name := range []string{"node[1", "node[1]"} {
 		t.Run(name, func(t *testing.T) {

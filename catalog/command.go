@@ -7,10 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// commandVersion is the first value of every command. Fields are never added to a kind: a new kind is.
+// commandVersion is the first value of every command. Fields are never added to a kind: a new
+// kind is.
 const commandVersion = 1
 
-// errUnknownCommand says that a command is of a kind or version that this version of flotilla does not know.
+// errUnknownCommand says that a command is of a kind or version that this version of flotilla does
+// not know.
 var errUnknownCommand = errors.New("unknown command")
 
 // The kinds of commands. Values never change, and are never used again.
@@ -114,8 +116,8 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 type Change interface {
 	// Append appends the command's encoding [version, kind, fields...].
 	Append(dst []byte) []byte
-	// apply changes s, replacing slices rather than writing to them. It is deterministic, and decides by s
-	// and the entry's term alone.
+	// apply changes s, replacing slices rather than writing to them. It is deterministic, and
+	// decides by s and the entry's term alone.
 	apply(s *pendingView, term wire.Term) Result
 }
 
@@ -126,8 +128,8 @@ type EpochBump struct{ Term wire.Term }
 // Append implements Change.
 func (c EpochBump) Append(dst []byte) []byte { return appendChange(dst, kindEpochBump, &c) }
 
-// Encode returns c's encoding, or an error if ParseChange would reject it. An unreadable command in the log stops group 0, so
-// check every command with Encode or ParseChange before proposing it.
+// Encode returns c's encoding, or an error if ParseChange would reject it. An unreadable command in
+// the log stops group 0, so check every command with Encode or ParseChange before proposing it.
 func Encode(c Change) ([]byte, error) {
 	b := c.Append(nil)
 	if _, err := ParseChange(b); err != nil {
@@ -136,7 +138,8 @@ func Encode(c Change) ([]byte, error) {
 	return b, nil
 }
 
-// VetChange validates that the bytes are a command of group 0. If not, an application most likely meant them for a data group.
+// VetChange validates that the bytes are a command of group 0. If not, an application most likely
+// meant them for a data group.
 func VetChange(command []byte) error {
 	if _, err := ParseChange(command); err != nil {
 		return fmt.Errorf("group 0 is the cluster's own, data groups begin at 1: %w", err)
@@ -144,7 +147,8 @@ func VetChange(command []byte) error {
 	return nil
 }
 
-// ParseChange reads what Append appends. Whatever it cannot read is an error: skipping it would make replicas differ.
+// ParseChange reads what Append appends. Whatever it cannot read is an error: skipping it would
+// make replicas differ.
 func ParseChange(b []byte) (Change, error) {
 	r := wire.NewReader(b)
 	fields := r.ArrayLen(maxText)
@@ -174,14 +178,16 @@ func appendChange(dst []byte, kind uint64, c Change) []byte {
 	return codec.Append(dst, c, commandVersion, kind)
 }
 
-// read reads a command that has that many fields. Its texts may be of any length: apply refuses a long one.
+// read reads a command that has that many fields. Its texts may be of any length: apply refuses a
+// long one.
 func read[C Change](r *wire.Reader, fields int) Change {
 	var c C
 	codec.ReadFields(r, &c, fields)
 	return c
 }
 
-// hasName reports whether c names a keyspace. It has a kind of its own then, because 0.1 cannot read the name.
+// hasName reports whether c names a keyspace. It has a kind of its own then, because 0.1 cannot
+// read the name.
 func hasName(c Change) bool {
 	create, _ := c.(CreateGroup)
 	begin, _ := c.(BeginImport)

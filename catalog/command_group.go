@@ -6,8 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateGroup creates a group with the members that are wanted. ID 0 stands for the lowest id that never was a group's. Result.Value
-// is the group's id; an id that is or was taken by another group is refused.
+// CreateGroup creates a group with the members that are wanted. ID 0 stands for the lowest id that
+// never was a group's. Result.Value is the group's id; an id that is or was taken by another group
+// is refused.
 type CreateGroup struct {
 	ID               wire.GroupID
 	Kind             string
@@ -17,11 +18,12 @@ type CreateGroup struct {
 	Name string `max:"name" record:",optional"`
 }
 
-// DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are routed to the group. Result.Value
-// is the topology's version.
+// DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are
+// routed to the group. Result.Value is the topology's version.
 type DeleteGroup struct{ ID wire.GroupID }
 
-// PlaceGroup says where a group is wanted. IfVersion is as in SetNodeState. Result.Value is the topology's version.
+// PlaceGroup says where a group is wanted. IfVersion is as in SetNodeState. Result.Value is the
+// topology's version.
 type PlaceGroup struct {
 	ID               wire.GroupID
 	Voters, Learners []wire.NodeID
@@ -29,15 +31,17 @@ type PlaceGroup struct {
 	IfVersion        uint64
 }
 
-// ReportMembers records the membership that a group's leader has applied. It must not be joint. A report with an index that is not
-// higher than the known one is Unchanged. Result.Value is the index known afterwards.
+// ReportMembers records the membership that a group's leader has applied. It must not be joint. A
+// report with an index that is not higher than the known one is Unchanged. Result.Value is the
+// index known afterwards.
 type ReportMembers struct {
 	ID      wire.GroupID
 	Members wire.Membership
 }
 
-// ReplicaEnded records that Node has durably deleted its replica of a group. Generation is the node's data directory. Index
-// identifies the removal (Group.LeftAt); a late command about an earlier removal is Unchanged. Result.Value is Index.
+// ReplicaEnded records that Node has durably deleted its replica of a group. Generation is the
+// node's data directory. Index identifies the removal (Group.LeftAt); a late command about an
+// earlier removal is Unchanged. Result.Value is Index.
 type ReplicaEnded struct {
 	ID         wire.GroupID
 	Node       wire.NodeID
@@ -213,8 +217,8 @@ type Claim struct {
 	Group    wire.GroupID
 }
 
-// AssignShards moves shards to data groups other than keyspaces. IfVersion, when not 0, is the routing version it was
-// decided on. Result.Value is the routing's version.
+// AssignShards moves shards to data groups other than keyspaces. IfVersion, when not 0, is the
+// routing version it was decided on. Result.Value is the routing's version.
 type AssignShards struct {
 	Claims    []Claim `max:"claims"`
 	IfVersion uint64

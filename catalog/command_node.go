@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ListNode adds a node to the topology, which then may register. Result.Value is the topology's version.
+// ListNode adds a node to the topology, which then may register. Result.Value is the topology's
+// version.
 type ListNode struct {
 	ID   wire.NodeID
 	Addr string
@@ -31,9 +32,9 @@ func (c ListNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// RegisterNode records a listed node's data directory (Generation), addresses and program version. Version must pass ValidVersion,
-// and not be too old (View.Bars). The first generation to register wins; others are refused. Result.Value is the registered
-// generation.
+// RegisterNode records a listed node's data directory (Generation), addresses and program version.
+// Version must pass ValidVersion, and not be too old (View.Bars). The first generation to register
+// wins; others are refused. Result.Value is the registered generation.
 type RegisterNode struct {
 	ID         wire.NodeID
 	Generation wire.Generation
@@ -74,8 +75,9 @@ func (c RegisterNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, uint64(n.Generation)}
 }
 
-// SetNodeState drains a node, ends its drain, or removes it permanently. IfVersion, when not 0, is the topology version
-// it was decided on; it is refused on another. Result.Value is the topology's version.
+// SetNodeState drains a node, ends its drain, or removes it permanently. IfVersion, when not 0, is
+// the topology version it was decided on; it is refused on another. Result.Value is the topology's
+// version.
 type SetNodeState struct {
 	ID        wire.NodeID
 	State     NodeState
@@ -109,8 +111,9 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// AdmitNode registers a joining data directory as node ID. Old must be the generation registered so far, 0 if there is none. All
-// replicas of the old directory count as lost. Result.Value is the registered generation, or the node's id with RefusedRemoved.
+// AdmitNode registers a joining data directory as node ID. Old must be the generation registered so
+// far, 0 if there is none. All replicas of the old directory count as lost. Result.Value is the
+// registered generation, or the node's id with RefusedRemoved.
 type AdmitNode struct {
 	ID              wire.NodeID
 	Generation, Old wire.Generation
@@ -187,7 +190,8 @@ func (c MoveNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// forgetRemovedReplicas drops n from every group's removed members (Left), because its disk is lost. Afterwards s owns its groups.
+// forgetRemovedReplicas drops n from every group's removed members (Left), because its disk is
+// lost. Afterwards s owns its groups.
 func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {

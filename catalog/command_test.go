@@ -22,8 +22,8 @@ func group(t *testing.T, c *Catalog, id wire.GroupID) Group {
 	return g
 }
 
-// A node that restarts with a new disk is admitted once, by naming its previous generation. All its replicas count as lost
-// until a report shows that they were removed; earlier reports do not count.
+// A node that restarts with a new disk is admitted once, by naming its previous generation. All its
+// replicas count as lost until a report shows that they were removed; earlier reports do not count.
 func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
 	c, _ := bootstrapped(t)
 	wiped := AdmitNode{ID: 3, Generation: 78, Old: 77, Addr: "a:3"}
@@ -70,7 +70,8 @@ func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
 	wantResults(t, apply(t, c, 1, RegisterNode{ID: 3, Generation: 77, Addr: "a:3"}), Result{RefusedGeneration, 78})
 }
 
-// A node that was removed by force before it was removed from its groups has no replica that anybody waits for.
+// A node that was removed by force before it was removed from its groups has no replica that
+// anybody waits for.
 func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
 	c, _ := bootstrapped(t)
 	without := ReportMembers{ID: 1, Members: wire.Membership{Index: 9, Voters: nodes(1, 2)}}
@@ -93,7 +94,8 @@ func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
 	}
 }
 
-// A new node is admitted as often as it asks, and is active at once; a second one under its id is refused.
+// A new node is admitted as often as it asks, and is active at once; a second one under its id is
+// refused.
 func TestAdmitNewNode(t *testing.T) {
 	c, _ := bootstrapped(t)
 	join := AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}
@@ -168,8 +170,8 @@ func TestReportsRise(t *testing.T) {
 	}
 }
 
-// A removed member does not host the group again before it has destroyed its old replica, whatever the group reports and
-// however late that is confirmed.
+// A removed member does not host the group again before it has destroyed its old replica, whatever
+// the group reports and however late that is confirmed.
 func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	c, _ := bootstrapped(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
@@ -207,7 +209,8 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 		t.Errorf("removed again, and added: %+v", g)
 	}
 
-	// The node is removed again, and confirms the first removal late. Then it loses its disk, or leaves the cluster.
+	// The node is removed again, and confirms the first removal late. Then it loses its disk, or
+	// leaves the cluster.
 	apply(t, c, 1, report(14, nodes(1, 2)), ended(10))
 	if g := group(t, c, 1); g.LeftAt(3) != 14 {
 		t.Errorf("told of an earlier time: %+v", g)
@@ -229,8 +232,8 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	}
 }
 
-// A rebuilt replica that is due for deletion before it has caught up loses its index in the list of members. If it restarts before it
-// is deleted, it must not count for more than before.
+// A rebuilt replica that is due for deletion before it has caught up loses its index in the list of
+// members. If it restarts before it is deleted, it must not count for more than before.
 func TestReplicaDueForDeletionNeverCounts(t *testing.T) {
 	c, _ := bootstrapped(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
@@ -283,7 +286,8 @@ func TestDeletedGroupStaysDeleted(t *testing.T) {
 	}
 }
 
-// An id that was skipped is taken before those above it, and taking the highest id leaves the lower ones free.
+// An id that was skipped is taken before those above it, and taking the highest id leaves the lower
+// ones free.
 func TestNextGroup(t *testing.T) {
 	c, _ := bootstrapped(t)
 	anywhere := CreateGroup{Voters: nodes(1)}
@@ -509,7 +513,8 @@ func emptyCatalog(t *testing.T) (*Catalog, string) {
 	return open(t, path, Options{}), path
 }
 
-// The state that a joiner receives is untrusted input: it is bounded, and refused unless it is valid.
+// The state that a joiner receives is untrusted input: it is bounded, and refused unless it
+// is valid.
 func FuzzReadShared(f *testing.F) {
 	s := populatedView()
 	b := s.AppendShared(nil)
@@ -527,8 +532,9 @@ func FuzzReadShared(f *testing.F) {
 	})
 }
 
-// A damaged replica counts as lost, and must be destroyed before its node is a member again. A late report, or one about another replica,
-// changes nothing. If the other voters have no quorum, the replica is kept.
+// A damaged replica counts as lost, and must be destroyed before its node is a member again. A late
+// report, or one about another replica, changes nothing. If the other voters have no quorum, the
+// replica is kept.
 func TestBrokenReplica(t *testing.T) {
 	c, path := bootstrapped(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {

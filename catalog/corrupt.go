@@ -6,12 +6,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ReplicaBroken reports that Node's replica of a group is corrupt on disk and out of service. Generation names the data
-// directory, and Since, the join index (Group.SinceOf), names the replica, so a late report cannot hit a newer one.
+// ReplicaBroken reports that Node's replica of a group is corrupt on disk and out of service.
+// Generation names the data directory, and Since, the join index (Group.SinceOf), names the
+// replica, so a late report cannot hit a newer one.
 //
-// The replica then counts as lost: the group removes the node, the node destroys the replica, and the group adds it again. If the
-// other voters are no quorum, the outcome is RefusedQuorum and the replica is kept for salvage. That check knows only of the
-// corruption that was reported before, so Done does not prove a quorum: the node keeps the replica until the group has removed it.
+// The replica then counts as lost: the group removes the node, the node destroys the replica, and
+// the group adds it again. If the other voters are no quorum, the outcome is RefusedQuorum and the
+// replica is kept for salvage. That check knows only of the corruption that was reported before, so
+// Done does not prove a quorum: the node keeps the replica until the group has removed it.
 // Result.Value is Since.
 type ReplicaBroken struct {
 	ID         wire.GroupID
@@ -48,8 +50,8 @@ func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, uint64(c.Since)}
 }
 
-// ReplaceNode is AdmitNode for a node that discards a partly readable disk with all its replicas. If some group has no quorum
-// without the node, the outcome is RefusedQuorum.
+// ReplaceNode is AdmitNode for a node that discards a partly readable disk with all its replicas.
+// If some group has no quorum without the node, the outcome is RefusedQuorum.
 type ReplaceNode struct{ AdmitNode }
 
 // Append implements Change.
@@ -66,10 +68,12 @@ func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 	return c.AdmitNode.apply(s, term)
 }
 
-// withCorruptReplica returns g with the replica of member n marked as lost. The node must destroy it before it can be added again.
+// withCorruptReplica returns g with the replica of member n marked as lost. The node must destroy
+// it before it can be added again.
 func (g Group) withCorruptReplica(n wire.NodeID) Group {
 	g = g.withLost(n)
-	// record the removal index, which is unique: a node that is added again is reported at a higher one
+	// record the removal index, which is unique: a node that is added again is reported at a
+	// higher one
 	if g.LeftAt(n) == 0 {
 		g.Left = insertNodeIndex(g.Left, Since{n, max(g.Members.Index, 1)})
 	}

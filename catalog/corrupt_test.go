@@ -38,8 +38,8 @@ func isCorruption(err error) bool {
 	return errors.As(err, &bad) && bad.File != ""
 }
 
-// Any flipped bit is detected, or lies in unused space. It never kills the process, and never yields another state, an
-// earlier one included.
+// Any flipped bit is detected, or lies in unused space. It never kills the process, and never
+// yields another state, an earlier one included.
 func TestFlippedBits(t *testing.T) {
 	file, want := catalogFile(t)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -189,7 +189,8 @@ func TestCorruptionErrorNamesTheRecord(t *testing.T) {
 	}
 }
 
-// Records with valid checksums and invalid contents are refused, because the rest of the package trusts an opened catalog.
+// Records with valid checksums and invalid contents are refused, because the rest of the package
+// trusts an opened catalog.
 func TestStateValidatedAtOpen(t *testing.T) {
 	_, s := catalogFile(t)
 	for name, damage := range map[string]func(*View){
@@ -207,7 +208,8 @@ func TestStateValidatedAtOpen(t *testing.T) {
 	}
 }
 
-// A newer format is refused with an error that names it and the next step, whatever its other records are; the file is not touched.
+// A newer format is refused with an error that names it and the next step, whatever its other
+// records are; the file is not touched.
 func TestNewerFormatRefused(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, createFile(path, newestFormat()+1))

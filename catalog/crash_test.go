@@ -13,10 +13,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// crashImages returns what a kill can leave on the disk between before and after one commit: bbolt writes data pages
-// to places that before does not use, syncs, writes one meta page, syncs. So: any number of the data
-// pages in either order, and a write that ends in the middle of a page; then all of them with the meta
-// cut at each sector.
+// crashImages returns what a kill can leave on the disk between before and after one commit: bbolt
+// writes data pages to places that before does not use, syncs, writes one meta page, syncs. So: any
+// number of the data pages in either order, and a write that ends in the middle of a page; then all
+// of them with the meta cut at each sector.
 func crashImages(before, after []byte) (old, new [][]byte) {
 	const page, sector = 4096, 512
 	grown := make([]byte, max(len(before), len(after)))
@@ -154,8 +154,8 @@ func TestBootstrapRepeatedAfterKill(t *testing.T) {
 	must(t, c.Bootstrap(testBootstrap()))
 }
 
-// Killed at any write of a join, the catalog is empty or has the whole state; an empty one joins again, with the
-// cluster's current state, and ends where it would have without the kill.
+// Killed at any write of a join, the catalog is empty or has the whole state; an empty one joins
+// again, with the cluster's current state, and ends where it would have without the kill.
 func TestJoinKilledAtEveryWrite(t *testing.T) {
 	c, _ := bootstrapped(t)
 	apply(t, c, 3, EpochBump{3}, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, PutToken{[32]byte{1}, 100, 10})
@@ -202,8 +202,8 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 	}
 }
 
-// After a commit that failed no change is accepted, memory shows what was known to be on disk, and a restart goes on
-// from there.
+// After a commit that failed no change is accepted, memory shows what was known to be on disk, and
+// a restart goes on from there.
 func TestFencedAfterFailedCommit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	var fail error

@@ -12,14 +12,17 @@ var (
 	ErrInUse = errors.New("catalog in use")
 	// ErrNewerFormat says that a newer version wrote the file; the error is a *FormatError.
 	ErrNewerFormat = errors.New("catalog format is newer than this version")
-	// ErrBorn says that the catalog is bootstrapped already: the flags of a first start do not apply.
+	// ErrBorn says that the catalog is bootstrapped already: the flags of a first start do
+	// not apply.
 	ErrBorn = errors.New("data directory already belongs to a cluster: restart without the flags of a first start")
 	// ErrUnborn says that the catalog is not bootstrapped: it has no identity yet.
 	ErrUnborn = errors.New("data directory does not belong to a cluster yet: bootstrap or join first")
-	// ErrNotAdmitted says that a joiner was sent a state that does not know it by this data directory. It asks again.
+	// ErrNotAdmitted says that a joiner was sent a state that does not know it by this data
+	// directory. It asks again.
 	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")
-	// ErrFenced says that the catalog is halted: an earlier commit failed with unknown outcome. Restart the node to find out.
-	// Despite its name, it has nothing to do with the fence of epochs.
+	// ErrFenced says that the catalog is halted: an earlier commit failed with unknown outcome.
+	// Restart the node to find out. Despite its name, it has nothing to do with the fence
+	// of epochs.
 	ErrFenced = errors.New("catalog fenced after a failed commit: check the disk, then restart the node")
 	// ErrOlder says that a snapshot's state is not newer than the present one. Nothing was changed.
 	ErrOlder = errors.New("the state is older than the one this node holds")
@@ -101,8 +104,9 @@ func (e *CorruptionError) Error() string {
 // Unwrap returns the cause.
 func (e *CorruptionError) Unwrap() error { return e.Cause }
 
-// CommandError says that a committed command cannot be understood. Skipping it would make replicas differ by
-// version, so the group is quarantined here until a version that knows the command is started.
+// CommandError says that a committed command cannot be understood. Skipping it would make replicas
+// differ by version, so the group is quarantined here until a version that knows the command is
+// started.
 type CommandError struct {
 	Index wire.Index
 	Cause error

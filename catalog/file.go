@@ -21,8 +21,9 @@ import (
 // tmpInfix marks files that are being created.
 const tmpInfix = ".new-"
 
-// createFile creates an empty catalog at path unless there is one. It is written whole under a temporary name
-// and linked into place, so no crash leaves half a file, and concurrent calls are harmless.
+// createFile creates an empty catalog at path unless there is one. It is written whole under a
+// temporary name and linked into place, so no crash leaves half a file, and concurrent calls are
+// harmless.
 func createFile(path string, format uint64) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err // nil: it is there
@@ -58,7 +59,8 @@ func createFile(path string, format uint64) error {
 	return fileutil.SyncDir(dir)
 }
 
-// removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds path's lock.
+// removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds
+// path's lock.
 func removeTempFiles(path string) error {
 	dir := filepath.Dir(path) // it may contain characters that are special in a pattern
 	found, err := fs.Glob(os.DirFS(dir), filepath.Base(path)+tmpInfix+"*")
@@ -78,8 +80,8 @@ const (
 	forReading
 )
 
-// openFile opens the bbolt file at path, which must exist, after its length has been compared with its meta pages. It also returns
-// bbolt's own descriptor, for abandon.
+// openFile opens the bbolt file at path, which must exist, after its length has been compared with
+// its meta pages. It also returns bbolt's own descriptor, for abandon.
 func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file *os.File, err error) {
 	opts := &bbolt.Options{
 		Timeout: timeout, ReadOnly: a == forReading,
@@ -122,8 +124,8 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	return nil, nil, err
 }
 
-// abandon frees the file of a database in which bbolt has panicked. bbolt may still hold its locks then, and its Close would wait
-// forever. The mapping stays until the process ends.
+// abandon frees the file of a database in which bbolt has panicked. bbolt may still hold its locks
+// then, and its Close would wait forever. The mapping stays until the process ends.
 func abandon(file *os.File) error { return errors.Join(unlock(file), file.Close()) }
 
 // guard runs f, which may read damaged pages. Where bbolt trusts a flipped bit it panics, or
@@ -142,18 +144,20 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// A bbolt file begins with two meta pages. The catalog's page size is that of the machine that created it.
+// A bbolt file begins with two meta pages. The catalog's page size is that of the machine that
+// created it.
 const (
 	metaPageCount = 2
 	minPageSize   = 1 << 10
 	maxPageSize   = 64 << 10
 )
 
-// checkLength compares the length of f with its meta pages, because touching a missing page kills the process with SIGBUS.
-// It also refuses an empty file, which bbolt would initialise as a new one.
+// checkLength compares the length of f with its meta pages, because touching a missing page kills
+// the process with SIGBUS. It also refuses an empty file, which bbolt would initialise as a
+// new one.
 //
-// Both meta pages must be valid. With one damaged, bbolt uses the other and may silently undo the last transaction.
-// A crash cannot damage a meta page, since its content lies within one sector.
+// Both meta pages must be valid. With one damaged, bbolt uses the other and may silently undo the
+// last transaction. A crash cannot damage a meta page, since its content lies within one sector.
 func checkLength(f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -198,7 +202,8 @@ func checkLength(f *os.File) error {
 				info.Size(), needed, pageSize),
 		}
 	}
-	// bbolt reads through a mapping, where a read that the disk fails would look like a damaged page.
+	// bbolt reads through a mapping, where a read that the disk fails would look like a
+	// damaged page.
 	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, needed*pageSize))
 	return err
 }

@@ -44,8 +44,8 @@ func TestChangesRoundTrip(t *testing.T) {
 	}
 }
 
-// Whatever is read writes back to bytes that read the same; applying it never panics, and never leaves a
-// state that could not be opened again.
+// Whatever is read writes back to bytes that read the same; applying it never panics, and never
+// leaves a state that could not be opened again.
 func FuzzParseChange(f *testing.F) {
 	for _, c := range someChanges() {
 		b := c.Append(nil)
@@ -152,7 +152,8 @@ func FuzzParseState(f *testing.F) {
 	})
 }
 
-// One description serves writing and reading, so a round trip would not notice fields that change places.
+// One description serves writing and reading, so a round trip would not notice fields that
+// change places.
 func TestStoredChanges(t *testing.T) {
 	stored := []string{
 		"930101ce00011170",

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group holds the wanted placement of a group and its last reported membership. The membership in effect is in the group's own
-// log. It is immutable, like all of a View.
+// Group holds the wanted placement of a group and its last reported membership. The membership in
+// effect is in the group's own log. It is immutable, like all of a View.
 type Group struct {
 	ID wire.GroupID
 	// Kind names the state machine; "" is the default kind.
@@ -19,28 +19,34 @@ type Group struct {
 	Leader           wire.NodeID
 	// Origin is the membership that the group's log begins with; its Index is 0. It never changes.
 	Origin wire.Membership
-	// Members are those in effect as the group's leader reported last; Origin before the first report.
+	// Members are those in effect as the group's leader reported last; Origin before the
+	// first report.
 	Members wire.Membership
-	// Since has the join index of each member added after Origin: that of the first reported membership with it. Sorted by node.
+	// Since has the join index of each member added after Origin: that of the first reported
+	// membership with it. Sorted by node.
 	Since []Since `max:"members"`
 	// Lost are members whose disk is lost, sorted: they are removed before they are placed again.
 	Lost []wire.NodeID
-	// Left are the nodes that were removed or reported corruption (ReplicaBroken) and may still hold their old replica, sorted by node.
-	// Index is that of the reported membership. A node is not added again before it has deleted that replica (ReplicaEnded).
-	// Otherwise it could hear of its removal late, delete a replica that has voted since its return, and vote again with a new
+	// Left are the nodes that were removed or reported corruption (ReplicaBroken) and may still
+	// hold their old replica, sorted by node. Index is that of the reported membership. A node is
+	// not added again before it has deleted that replica (ReplicaEnded). Otherwise it could hear of
+	// its removal late, delete a replica that has voted since its return, and vote again with a new
 	// one. Left is empty for group 0, whose replicas are never deleted.
 	Left []Since `max:"nodes"`
 	// Deleted is a tombstone: the id never comes back. All other fields are zero then.
 	Deleted bool
-	// Name is that of a keyspace, and empty for other groups. It stands here because the fields are stored in this order.
+	// Name is that of a keyspace, and empty for other groups. It stands here because the fields are
+	// stored in this order.
 	Name string `max:"name" record:",optional"`
-	// Spreading is set while an imported keyspace is copied, until it first has a majority of its voters. See View.AwaitsVoters.
+	// Spreading is set while an imported keyspace is copied, until it first has a majority of its
+	// voters. See View.AwaitsVoters.
 	Spreading bool `record:",optional"`
 	// Access is who else may access a keyspace or, in group 0, whose certificates are revoked.
 	Access Access `record:",optional"`
 	// Wishes are the operator's settings of a keyspace or, in group 0, of the whole cluster.
 	Wishes Wishes `record:",optional"`
-	// Until is when a keyspace that is set aside for a Swap is deleted, in Unix seconds. It is 0 for all others.
+	// Until is when a keyspace that is set aside for a Swap is deleted, in Unix seconds. It is 0
+	// for all others.
 	Until int64 `record:",optional"`
 	// Backup is set only in group 0.
 	Backup Backup `record:",optional"`
@@ -56,7 +62,8 @@ type Group struct {
 	Standby Standby `record:",optional"`
 }
 
-// Since is a join index or a removal index: Node became a member (or, in Group.Left, was removed) not after Index.
+// Since is a join index or a removal index: Node became a member (or, in Group.Left, was removed)
+// not after Index.
 type Since struct {
 	Node  wire.NodeID
 	Index wire.Index
@@ -67,19 +74,21 @@ func (g *Group) Wants(n wire.NodeID) bool {
 	return slices.Contains(g.Voters, n) || slices.Contains(g.Learners, n)
 }
 
-// Hosted reports whether node n should hold a replica now: it is a member and its replica is not lost.
+// Hosted reports whether node n should hold a replica now: it is a member and its replica is
+// not lost.
 func (g *Group) Hosted(n wire.NodeID) bool {
 	return !g.Deleted && g.Members.Contains(n) && !slices.Contains(g.Lost, n)
 }
 
-// SinceOf returns n's join index, which its replica must reach before it may stand for election or be counted; 0 for a member of Origin.
-// For example, n is removed at index 10 and added again at 20. At index 5 its new replica would take itself for a voter of the old
-// membership (ADR 0006).
+// SinceOf returns n's join index, which its replica must reach before it may stand for election or
+// be counted; 0 for a member of Origin. For example, n is removed at index 10 and added again at
+// 20. At index 5 its new replica would take itself for a voter of the old membership (ADR 0006).
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 
-// ReplicaSince returns raft.Config.Since for n's replica. If the replica is due for deletion, the catalog no longer has its join index,
-// and it may not have caught up. It then gets the highest index, so it never counts. A replica that was reported as damaged counts
-// until its removal: if it runs, the damage has passed, and the group may need its vote.
+// ReplicaSince returns raft.Config.Since for n's replica. If the replica is due for deletion, the
+// catalog no longer has its join index, and it may not have caught up. It then gets the highest
+// index, so it never counts. A replica that was reported as damaged counts until its removal: if it
+// runs, the damage has passed, and the group may need its vote.
 func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	known := g.Deleted || len(g.Members.Voters) > 0
 	// an earlier index is that of a removal
@@ -102,7 +111,8 @@ func indexOf(list []Since, n wire.NodeID) wire.Index {
 	return 0
 }
 
-// Settled reports whether the group has converged to the members that placement wants, as far as is known.
+// Settled reports whether the group has converged to the members that placement wants, as far as
+// is known.
 func (g *Group) Settled() bool {
 	return g.Deleted ||
 		len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
@@ -130,7 +140,8 @@ func (g Group) withMembers(members wire.Membership) Group {
 	return g
 }
 
-// withRemoved returns g with the nodes that members no longer includes added to Left. Lost nodes are skipped.
+// withRemoved returns g with the nodes that members no longer includes added to Left. Lost nodes
+// are skipped.
 func (g Group) withRemoved(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {

@@ -8,19 +8,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Import reserves a group id while Node builds the first replica from an exported state. Until then the group is neither placed
-// nor routed to. An abandoned import leaves a tombstone.
+// Import reserves a group id while Node builds the first replica from an exported state. Until then
+// the group is neither placed nor routed to. An abandoned import leaves a tombstone.
 type Import struct {
 	ID   wire.GroupID
 	Kind string `max:"kind"`
 	Node wire.NodeID
-	// Token identifies the attempt. After a restart the node no longer knows it, and cancels the import.
+	// Token identifies the attempt. After a restart the node no longer knows it, and cancels
+	// the import.
 	Token uint64
 	// Name is reserved for the keyspace that is imported. It is empty for other groups.
 	Name string `max:"name" record:",optional"`
 }
 
-// BeginImport reserves a group's id for an import by an active node. Repeated with the same Token, it is Unchanged. Result.Value is the id.
+// BeginImport reserves a group's id for an import by an active node. Repeated with the same Token,
+// it is Unchanged. Result.Value is the id.
 type BeginImport struct {
 	Kind  string
 	Node  wire.NodeID
@@ -29,13 +31,15 @@ type BeginImport struct {
 	Name string `max:"name" record:",optional"`
 }
 
-// EndImport completes or cancels an import. Made says that the replica is durable and has the whole state. The group then exists, with the
-// importing node as its only voter. Otherwise a tombstone is left. Result.Value is the topology's version.
+// EndImport completes or cancels an import. Made says that the replica is durable and has the whole
+// state. The group then exists, with the importing node as its only voter. Otherwise a tombstone is
+// left. Result.Value is the topology's version.
 type EndImport struct {
 	ID    wire.GroupID
 	Token uint64
 	Made  bool
-	// Until makes the keyspace a successor for a Swap, with this Group.Until. It must be 0 before View.Upgraded is set.
+	// Until makes the keyspace a successor for a Swap, with this Group.Until. It must be 0 before
+	// View.Upgraded is set.
 	Until int64 `record:",optional"`
 }
 

@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An import reserves an id, and is not a group yet. When it ends, it becomes a group with its node as the only voter, or a tombstone.
+// An import reserves an id, and is not a group yet. When it ends, it becomes a group with its node
+// as the only voter, or a tombstone.
 func TestImports(t *testing.T) {
 	c, path := bootstrapped(t)
 	begin := BeginImport{Kind: "queue", Node: 1, Token: 7}

@@ -27,7 +27,8 @@ func CheckKeyspaceName(name string) error {
 	return nil
 }
 
-// Keyspace returns the group of the keyspace with that name. A keyspace that is being imported does not count.
+// Keyspace returns the group of the keyspace with that name. A keyspace that is being imported does
+// not count.
 func (s *View) Keyspace(name string) (wire.GroupID, bool) {
 	i, found := s.searchName(name)
 	if !found {
@@ -44,7 +45,8 @@ func (s *View) NameOf(id wire.GroupID) string {
 	return ""
 }
 
-// Keyspaces returns all keyspaces, sorted by name. The slice is part of the view and must not be changed.
+// Keyspaces returns all keyspaces, sorted by name. The slice is part of the view and must not be
+// changed.
 func (s *View) Keyspaces() []Keyspace { return slices.Clip(s.Names) }
 
 // NameHolder returns the keyspace or the import that has a name.
@@ -57,8 +59,9 @@ func (s *View) NameHolder(name string) (wire.GroupID, bool) {
 	return s.Keyspace(name)
 }
 
-// AwaitsVoters reports whether g is an imported keyspace that has yet to reach a majority of the voters that a group should
-// have. It must take no command then, because too few disks would hold it.
+// AwaitsVoters reports whether g is an imported keyspace that has yet to reach a majority of the
+// voters that a group should have. It must take no command then, because too few disks would
+// hold it.
 func (s *View) AwaitsVoters(g *Group) bool {
 	if !g.Spreading {
 		return false
@@ -89,7 +92,8 @@ func namesOf(groups []Group) (names []Keyspace) {
 	return names
 }
 
-// indexName updates s.Names before g is put into the table. A name changes only by a deletion or a Swap.
+// indexName updates s.Names before g is put into the table. A name changes only by a deletion or
+// a Swap.
 func (s *pendingView) indexName(g *Group) {
 	old, _ := s.FindGroup(g.ID)
 	if old.Name == g.Name {

@@ -188,7 +188,8 @@ func TestTombstonesAreGarbageCollected(t *testing.T) {
 	wantRoundTrips(t, c, path)
 }
 
-// Below level 5 the table must stay as version 0.4 has it. From there on it follows the tenants that exist.
+// Below level 5 the table must stay as version 0.4 has it. From there on it follows the tenants
+// that exist.
 func TestTombstonesGoEarlyFromLevel5(t *testing.T) {
 	const past = 3 * sweepEvery
 	for at, swept := range map[Level]bool{level.Numbered: false, level.Version05: true} {

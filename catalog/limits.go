@@ -8,12 +8,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Limits of the catalog. A well-formed command that exceeds one gets a refusal as its result. An encoding that exceeds one fails
-// to parse.
+// Limits of the catalog. A well-formed command that exceeds one gets a refusal as its result. An
+// encoding that exceeds one fails to parse.
 const (
 	// maxText bounds names and addresses: a DNS name has 253 bytes at most, a port adds six.
 	maxText = 512
-	// maxVersion bounds the version of a node's program: Go's pseudo-versions have some 50 characters.
+	// maxVersion bounds the version of a node's program: Go's pseudo-versions have some 50
+	// characters.
 	maxVersion = 64
 	// maxKind bounds the name of a kind of state machines.
 	maxKind = 64
@@ -23,42 +24,53 @@ const (
 	maxUsedID = 1 << 62
 	// maxTokens bounds the join tokens that can be spent at a time: a person asks for each.
 	maxTokens = 64
-	// maxNodes bounds the topology, tombstones of removed nodes included: 64 nodes are tested, and a tombstone stays
-	// forever.
+	// maxNodes bounds the topology, tombstones of removed nodes included: 64 nodes are tested, and
+	// a tombstone stays forever.
 	maxNodes = 4096
-	// maxGroups bounds the group table, tombstones of deleted groups included: 10,000 groups are tested.
+	// maxGroups bounds the group table, tombstones of deleted groups included: 10,000 groups
+	// are tested.
 	maxGroups = 1 << 14
 	// maxImports bounds concurrent imports. Each has a waiting caller.
 	maxImports = 256
-	// maxShared bounds what a joiner receives of group 0's state. It is that of a snapshot, so that no state keeps a node from being
-	// replaced. A transport's reply has to hold it and a little more.
+	// maxShared bounds what a joiner receives of group 0's state. It is that of a snapshot, so that
+	// no state keeps a node from being replaced. A transport's reply has to hold it and a
+	// little more.
 	maxShared = MaxState
-	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated. WriteState enforces it too, so
-	// that every snapshot can be restored. With every table at its limit, the state takes under half of it.
+	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated.
+	// WriteState enforces it too, so that every snapshot can be restored. With every table at its
+	// limit, the state takes under half of it.
 	MaxState = 64 << 20
-	// MaxAuthorities bounds the CAs that one keyspace trusts: two chains during a rotation, with a margin.
+	// MaxAuthorities bounds the CAs that one keyspace trusts: two chains during a rotation, with
+	// a margin.
 	MaxAuthorities = 16
 	// MaxAuthorityBytes bounds the certificate of one. That of an RSA key of 4096 bits has 1.4 KiB.
 	MaxAuthorityBytes = 8 << 10
-	// MaxTrustBytes bounds the CAs of all keyspaces together, so that the state stays within maxShared.
+	// MaxTrustBytes bounds the CAs of all keyspaces together, so that the state stays within
+	// maxShared.
 	MaxTrustBytes = 4 << 20
-	// MaxRevocations bounds Access.Revoked, so that it fits one reply to a client, and the state stays within maxShared.
+	// MaxRevocations bounds Access.Revoked, so that it fits one reply to a client, and the state
+	// stays within maxShared.
 	MaxRevocations = 10_000
 	// MaxRevocationNote bounds Revocation.Note, and maxRevoked its Name: a SHA-256 in hexadecimal.
 	MaxRevocationNote = 48
 	maxRevoked        = 64
-	// maxRevokedNamesBytes is the size of Access.RevokedNames from which no tenant is deleted with a revocation. It holds 50,000
-	// of the longest names, and ten times as many numbered ones. revokedNamesReserve more are kept for emergencies and restores.
+	// maxRevokedNamesBytes is the size of Access.RevokedNames from which no tenant is deleted with
+	// a revocation. It holds 50,000 of the longest names, and ten times as many numbered ones.
+	// revokedNamesReserve more are kept for emergencies and restores.
 	maxRevokedNamesBytes = 4 << 20
 	revokedNamesReserve  = 1 << 20
-	// namesPerPage bounds what a lookup reads and a change writes of Access.RevokedNames. maxPageBytes holds that many of the largest.
+	// namesPerPage bounds what a lookup reads and a change writes of Access.RevokedNames.
+	// maxPageBytes holds that many of the largest.
 	namesPerPage = 128
 	maxPageBytes = 32 << 10
-	// revocationMargin is the seconds for which a revocation outlives its certificate, because the nodes' clocks differ.
+	// revocationMargin is the seconds for which a revocation outlives its certificate, because the
+	// nodes' clocks differ.
 	revocationMargin = 24 * 60 * 60
-	// maxFormerNames bounds the names of deleted keyspaces that are remembered. Each deletion writes all of them.
+	// maxFormerNames bounds the names of deleted keyspaces that are remembered. Each deletion
+	// writes all of them.
 	maxFormerNames = 4096
-	// maxMissing bounds Group.Missing, and maxHint the Value of each, so that they take less than 3 MiB.
+	// maxMissing bounds Group.Missing, and maxHint the Value of each, so that they take less than
+	// 3 MiB.
 	maxMissing = 4096
 	maxHint    = maxText
 	// maxURLs and maxPatterns bound the lists of a Standby.
@@ -66,34 +78,40 @@ const (
 	maxPatterns = 64
 	// MaxLeaderZones bounds Wishes.LeaderZones.
 	MaxLeaderZones = 4
-	// MaxRecipients bounds Backup.Recipients, and maxRecipient each of them. A key that resists quantum computers has 2,000 characters.
+	// MaxRecipients bounds Backup.Recipients, and maxRecipient each of them. A key that resists
+	// quantum computers has 2,000 characters.
 	MaxRecipients = 8
 	maxRecipient  = 4 << 10
 	// maxAssignments bounds the runs of one AssignShards: each shard could be its own run.
 	maxAssignments = 1024
 
-	// A recovery moves the counters by these amounts, which must exceed what the lost nodes did without any survivor hearing of
-	// it. That of the epoch is well below the lag at which a node is no longer heard (epoch.MaxJump/2), and that of the routing
-	// well below the lead by which clients recognize a restored cluster.
+	// A recovery moves the counters by these amounts, which must exceed what the lost nodes did
+	// without any survivor hearing of it. That of the epoch is well below the lag at which a node
+	// is no longer heard (epoch.MaxJump/2), and that of the routing well below the lead by which
+	// clients recognize a restored cluster.
 	recoveryEpochJump    = 10_000
 	recoveryGroupJump    = 1_000_000
 	recoveryTopologyJump = 100_000
 	recoveryRoutingJump  = 10_000
 
-	// reserveBytes is the free space below which changes are refused with wire.ErrNoSpace. ENOSPC during a commit would halt the
-	// catalog. It is less than the log's reserve (64 MiB), so entries that the log accepted can still be applied.
+	// reserveBytes is the free space below which changes are refused with wire.ErrNoSpace. ENOSPC
+	// during a commit would halt the catalog. It is less than the log's reserve (64 MiB), so
+	// entries that the log accepted can still be applied.
 	reserveBytes = 16 << 20
-	// copiesPerCommit is how often bbolt writes the records at worst within one commit, rounding to pages included.
+	// copiesPerCommit is how often bbolt writes the records at worst within one commit, rounding to
+	// pages included.
 	copiesPerCommit = 2
 
-	// maxFileBytes bounds the file before it is mapped: the largest legal state, several times over.
+	// maxFileBytes bounds the file before it is mapped: the largest legal state, several
+	// times over.
 	maxFileBytes = 1 << 30
 
 	// defaultLockTimeout is how long Open waits for another process to let go of the file.
 	defaultLockTimeout = 2 * time.Second
 )
 
-// codec encodes the commands and the state. Their structs are the format: fields keep their order, and tags name these limits.
+// codec encodes the commands and the state. Their structs are the format: fields keep their order,
+// and tags name these limits.
 var codec = record.Codec{Limits: record.Limits{
 	"text":        maxText,
 	"version":     maxVersion,

@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// holderOf returns the process that holds the lock on path, 0 when it cannot be determined. The kernel is asked rather
-// than a file with a number in it, which would outlive its writer. See proc_locks(5).
+// holderOf returns the process that holds the lock on path, 0 when it cannot be determined. The
+// kernel is asked rather than a file with a number in it, which would outlive its writer. See
+// proc_locks(5).
 func holderOf(path string) int {
 	file, err := os.Stat(path)
 	if err != nil {
@@ -29,8 +30,9 @@ func holderOf(path string) int {
 	return holderIn(locks, file)
 }
 
-// holderIn finds file in a table of locks. The inode alone does not identify it, since fresh volumes give out the same numbers.
-// Some file systems, such as btrfs, show another device there than stat does. So a holder also counts if it has the file open.
+// holderIn finds file in a table of locks. The inode alone does not identify it, since fresh
+// volumes give out the same numbers. Some file systems, such as btrfs, show another device there
+// than stat does. So a holder also counts if it has the file open.
 func holderIn(locks io.Reader, file os.FileInfo) int {
 	st := file.Sys().(*syscall.Stat_t)
 	inode := fmt.Sprint(":", st.Ino)

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// A damaged catalog would otherwise be reported as in use, by a process that has nothing to do with it.
+// A damaged catalog would otherwise be reported as in use, by a process that has nothing to do
+// with it.
 func TestLockOnAnotherVolumeIsNotOurs(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "catalog.db"))
 	must(t, err)

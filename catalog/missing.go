@@ -11,10 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Missing records that a restore has not brought back a property, such as the backup or a suspension. Status reports it until an
-// operator sets that property, to any value. docs/reference/properties.md has the names.
+// Missing records that a restore has not brought back a property, such as the backup or a
+// suspension. Status reports it until an operator sets that property, to any value.
+// docs/reference/properties.md has the names.
 type Missing struct {
-	// Keyspace is empty for a property of the cluster. It is a name and no group, so that it can be recorded before the keyspace exists.
+	// Keyspace is empty for a property of the cluster. It is a name and no group, so that it can be
+	// recorded before the keyspace exists.
 	Keyspace string `max:"name"`
 	Name     string `max:"name"`
 	// Value says what the property was. It may be empty.
@@ -25,8 +27,9 @@ func (m Missing) compare(o Missing) int {
 	return cmp.Or(strings.Compare(m.Keyspace, o.Keyspace), strings.Compare(m.Name, o.Name))
 }
 
-// WithMissing returns a sorted copy of list that has the added records too, in place of any for the same property. It leaves out a
-// Value that is too long to be stored, and the records beyond the catalog's limit.
+// WithMissing returns a sorted copy of list that has the added records too, in place of any for the
+// same property. It leaves out a Value that is too long to be stored, and the records beyond the
+// catalog's limit.
 func WithMissing(list []Missing, added ...Missing) []Missing {
 	list = slices.Clone(list)
 	for _, m := range added {
@@ -42,8 +45,8 @@ func WithMissing(list []Missing, added ...Missing) []Missing {
 	return list
 }
 
-// Missing returns what the cluster and its keyspaces are missing now, sorted. Keys are missing only while no keyspace has the name,
-// and all else only while one has.
+// Missing returns what the cluster and its keyspaces are missing now, sorted. Keys are missing only
+// while no keyspace has the name, and all else only while one has.
 func (s *View) Missing() []Missing {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	return without(meta.Missing, func(m Missing) bool {
@@ -52,8 +55,8 @@ func (s *View) Missing() []Missing {
 	})
 }
 
-// SetMissing removes the records with the Keyspace and Name of those in Back, and then adds those in Missing. If they do not fit, the
-// outcome is RefusedInvalid.
+// SetMissing removes the records with the Keyspace and Name of those in Back, and then adds those
+// in Missing. If they do not fit, the outcome is RefusedInvalid.
 type SetMissing struct {
 	Back, Missing []Missing `max:"missing"`
 }
@@ -78,7 +81,8 @@ func (c SetMissing) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// forgetMissing removes the records of a keyspace that is deleted, so that a later one of that name starts without them.
+// forgetMissing removes the records of a keyspace that is deleted, so that a later one of that name
+// starts without them.
 func (s *pendingView) forgetMissing(keyspace string) {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	kept := without(meta.Missing, func(m Missing) bool {

@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pagesBucket holds a record for each page of Access.RevokedNames, under its first name. So a revocation writes one page, however many
-// there are. The record keyPages seals them as keyGroups seals the groups. A file that has never had a page has neither.
+// pagesBucket holds a record for each page of Access.RevokedNames, under its first name. So a
+// revocation writes one page, however many there are. The record keyPages seals them as keyGroups
+// seals the groups. A file that has never had a page has neither.
 var pagesBucket = []byte("revoked names")
 
 // marshalRow returns the record of g in tableBucket, which leaves the pages out.
@@ -24,7 +25,8 @@ func marshalRow(g Group) []byte {
 // pageUpdate has the pages that one transaction removes and writes.
 type pageUpdate struct{ dropped, added RevokedNames }
 
-// withPages returns u with the change of the pages from was, which the file holds as old describes, to now.
+// withPages returns u with the change of the pages from was, which the file holds as old describes,
+// to now.
 func (u update) withPages(old stored, was, now *View) update {
 	pages := now.ClusterAccess().RevokedNames
 	if len(pages) == 0 && old.records[keyPages] == nil {

@@ -7,14 +7,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pendingView is a view that a batch of commands is changing. A batch that alters groups copies their table once.
+// pendingView is a view that a batch of commands is changing. A batch that alters groups copies
+// their table once.
 type pendingView struct {
 	*View
 	index     wire.Index // of the command that is being applied
 	owned     bool       // no other view shares Groups
 	ownsNames bool       // nor Names
-	// table is the slice that groups were last appended to. If Groups is a prefix of it, the next group is appended in place.
-	// That is safe because no published view is longer than Groups.
+	// table is the slice that groups were last appended to. If Groups is a prefix of it, the next
+	// group is appended in place. That is safe because no published view is longer than Groups.
 	table []Group
 }
 
@@ -48,8 +49,9 @@ func (s *pendingView) putGroup(g Group) {
 	s.Topology.Version++
 }
 
-// ChangedSince yields the groups of s that are missing or different in was, by id. It skips a table that the views share.
-// Then it yields a tombstone for each group that exists in was and was garbage-collected in s.
+// ChangedSince yields the groups of s that are missing or different in was, by id. It skips a table
+// that the views share. Then it yields a tombstone for each group that exists in was and was
+// garbage-collected in s.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups

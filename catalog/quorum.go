@@ -7,25 +7,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absence says how a voter goes missing. That determines the set in which the others must be a majority.
+// Absence says how a voter goes missing. That determines the set in which the others must be a
+// majority.
 //
-// The two kinds differ on purpose. One of two voters may leave: it helps to commit its own removal, and the other is then a
-// majority of one. One of two must not be wiped: the other could never commit that removal alone.
+// The two kinds differ on purpose. One of two voters may leave: it helps to commit its own removal,
+// and the other is then a majority of one. One of two must not be wiped: the other could never
+// commit that removal alone.
 type Absence uint8
 
 const (
-	// Wiped means that the voter loses its replica while it is a member. The others must be a majority of all voters.
+	// Wiped means that the voter loses its replica while it is a member. The others must be a
+	// majority of all voters.
 	Wiped Absence = iota
-	// Departed means that the voter keeps its replica until a membership change has removed it. The others must be a majority of
-	// the remaining voters. A sole voter may depart if it can vote, because a successor is added first.
+	// Departed means that the voter keeps its replica until a membership change has removed it. The
+	// others must be a majority of the remaining voters. A sole voter may depart if it can vote,
+	// because a successor is added first.
 	Departed
 )
 
-// QuorumWithout reports whether g still has a quorum when node n is absent. Package internal/cluster/voters has the rule. If n is no voter,
-// the answer is true.
+// QuorumWithout reports whether g still has a quorum when node n is absent. Package
+// internal/cluster/voters has the rule. If n is no voter, the answer is true.
 //
-// Commands are refused by this answer when they are applied, so it must be the same in every version for each group that a catalog can
-// hold. No such group is in a joint configuration.
+// Commands are refused by this answer when they are applied, so it must be the same in every
+// version for each group that a catalog can hold. No such group is in a joint configuration.
 func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wire.NodeID) bool) bool {
 	if !g.Members.IsVoter(n) {
 		return true
@@ -48,7 +52,8 @@ func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wi
 	return voters.CountMembers(&members, factsOf).HasQuorum()
 }
 
-// afterDeparture returns the voters that need a quorum for n to depart. A sole voter stays until it has added its successor.
+// afterDeparture returns the voters that need a quorum for n to depart. A sole voter stays until it
+// has added its successor.
 func afterDeparture(ids []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	if len(ids) == 1 {
 		return ids
@@ -56,7 +61,8 @@ func afterDeparture(ids []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(x wire.NodeID) bool { return x == n })
 }
 
-// DecidesWithout reports whether g has a quorum without n's replica: it is QuorumWithout with Wiped. alive is not called for n.
+// DecidesWithout reports whether g has a quorum without n's replica: it is QuorumWithout with
+// Wiped. alive is not called for n.
 func (s *View) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
 	return s.QuorumWithout(g, n, Wiped, alive)
 }
@@ -71,8 +77,9 @@ func (s *View) LostVoters(g *Group) (lost int) {
 	return lost
 }
 
-// VotersDue returns a function that says how many voters a group needs in order not to be under-replicated. That is the replication
-// factor, or the number of nodes in a smaller cluster. Draining nodes count, although placement has stopped using them.
+// VotersDue returns a function that says how many voters a group needs in order not to be
+// under-replicated. That is the replication factor, or the number of nodes in a smaller cluster.
+// Draining nodes count, although placement has stopped using them.
 func (s *View) VotersDue() func(*Group) int {
 	var nodes uint64
 	for _, n := range s.Topology.Nodes {

@@ -40,7 +40,8 @@ func TestWhetherAGroupKeepsItsQuorumWithoutANode(t *testing.T) {
 	}
 }
 
-// Nodes of 0.3 apply the same commands, so another answer would make the catalogs differ. This tries all groups of up to five voters.
+// Nodes of 0.3 apply the same commands, so another answer would make the catalogs differ. This
+// tries all groups of up to five voters.
 func TestQuorumWithoutAnswersAsVersion03Does(t *testing.T) {
 	const down, lost, removed, bitsEach = 1, 2, 4, 3
 	for size := 1; size <= 5; size++ {

@@ -64,7 +64,8 @@ func unframe(key string, v []byte) ([]byte, error) {
 	return body, nil
 }
 
-// seal returns the body of the record that lists all others with their checksums. It exposes a missing or outdated record.
+// seal returns the body of the record that lists all others with their checksums. It exposes a
+// missing or outdated record.
 func (r records) seal() []byte {
 	b := wire.AppendArray(nil, len(r))
 	for _, key := range slices.Sorted(maps.Keys(r)) {

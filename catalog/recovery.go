@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Recovery records the times that group 0 went on without a majority of its voters (ADR 0032). Without any, only Gone may be set.
+// Recovery records the times that group 0 went on without a majority of its voters (ADR 0032).
+// Without any, only Gone may be set.
 type Recovery struct {
 	// Index is that of the last recovery's first Recover command.
 	Index wire.Index
@@ -17,7 +18,8 @@ type Recovery struct {
 	Epoch epoch.Epoch `max:"number"`
 	// FirstFree is the lowest id that a new group can get.
 	FirstFree wire.GroupID `max:"spent"`
-	// Gone are the lost nodes of all recoveries, sorted. Every node shuts them out, also one with a disk that is newer than the recovery.
+	// Gone are the lost nodes of all recoveries, sorted. Every node shuts them out, also one with a
+	// disk that is newer than the recovery.
 	Gone []wire.NodeID
 	// Forks has one element for each Recover command, oldest first.
 	Forks []Fork
@@ -25,12 +27,13 @@ type Recovery struct {
 
 // Fork says where the history of the lost nodes may differ from that of the survivors.
 type Fork struct {
-	// Epoch is that of the recovery. It is 0 if the recovery was in a cluster from which this one was restored.
+	// Epoch is that of the recovery. It is 0 if the recovery was in a cluster from which this one
+	// was restored.
 	Epoch epoch.Epoch `max:"number"`
 	// Shared is the last index of group 0 that is certain to be in both histories.
 	Shared wire.Index
-	// The free ids in [FirstSkipped, FirstFree) were skipped, because the lost nodes may have given them to groups. They count as
-	// unknown and never as deleted, so no node removes their files.
+	// The free ids in [FirstSkipped, FirstFree) were skipped, because the lost nodes may have given
+	// them to groups. They count as unknown and never as deleted, so no node removes their files.
 	FirstSkipped, FirstFree wire.GroupID `max:"spent"`
 }
 
@@ -42,7 +45,8 @@ func (r *Recovery) equal(o *Recovery) bool {
 		slices.Equal(r.Forks, o.Forks)
 }
 
-// skipped reports whether id is in a range that a recovery has skipped. An older group with an explicit id may be there too.
+// skipped reports whether id is in a range that a recovery has skipped. An older group with an
+// explicit id may be there too.
 func (s *View) skipped(id wire.GroupID) bool {
 	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool {
 		return f.FirstSkipped <= id && id < f.FirstFree
@@ -57,18 +61,21 @@ func (s *View) Recovery() Recovery {
 	return Recovery{}
 }
 
-// Recover is the first command after group 0 has lost its majority permanently. It removes the lost nodes, and moves each counter
-// far beyond what they can have used. Result.Value is the epoch after it.
+// Recover is the first command after group 0 has lost its majority permanently. It removes the lost
+// nodes, and moves each counter far beyond what they can have used. Result.Value is the epoch
+// after it.
 //
-// It also takes the cluster to upgrade level 4, which nothing else could do without a majority. So every survivor must know that level.
+// It also takes the cluster to upgrade level 4, which nothing else could do without a majority. So
+// every survivor must know that level.
 type Recover struct {
 	Gone []wire.NodeID
 	// Observed is the highest epoch that a survivor has heard of.
 	Observed epoch.Epoch `max:"spent"`
 	// Unknown are the groups that a survivor has a replica of, and did not find in its catalog.
 	Unknown []wire.GroupID
-	// Applied is the highest index that a survivor has applied. The recovery also keeps the entries after it, but those may be from a
-	// deposed leader, and the lost nodes may have committed others in their place.
+	// Applied is the highest index that a survivor has applied. The recovery also keeps the entries
+	// after it, but those may be from a deposed leader, and the lost nodes may have committed
+	// others in their place.
 	Applied wire.Index
 }
 
@@ -114,8 +121,8 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	return Result{Done, uint64(s.Epoch)}
 }
 
-// ShutOut removes nodes that are lost for good while group 0 has its majority, and adds them to Recovery.Gone. Group 0 has lost
-// nothing, so no counter leaps and no Fork is recorded.
+// ShutOut removes nodes that are lost for good while group 0 has its majority, and adds them to
+// Recovery.Gone. Group 0 has lost nothing, so no counter leaps and no Fork is recorded.
 type ShutOut struct{ Gone []wire.NodeID }
 
 // Append implements Change.

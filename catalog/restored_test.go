@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A catalog that is initialized from another cluster's state holds all of it, also after a restart. Refound refuses a catalog
-// with an identity, and a state that was not prepared for a new cluster.
+// A catalog that is initialized from another cluster's state holds all of it, also after a restart.
+// Refound refuses a catalog with an identity, and a state that was not prepared for a new cluster.
 func TestInitializeFromRestoredState(t *testing.T) {
 	source, _ := bootstrapped(t)
 	applyEveryKind(t, source)

@@ -15,7 +15,8 @@ const (
 	Done Outcome = 1
 	// Unchanged: everything was as asked for already.
 	Unchanged Outcome = 2
-	// RefusedGeneration: another data directory holds the node's identity. The refused one must not serve.
+	// RefusedGeneration: another data directory holds the node's identity. The refused one must
+	// not serve.
 	RefusedGeneration Outcome = 3
 	// RefusedUnknown: no such node or group.
 	RefusedUnknown Outcome = 4
@@ -25,13 +26,15 @@ const (
 	RefusedVersion Outcome = 6
 	// RefusedTerm: the command belongs to another term than the entry that carries it.
 	RefusedTerm Outcome = 7
-	// RefusedInvalid: the command is malformed, exceeds a limit or would break an invariant of the catalog.
+	// RefusedInvalid: the command is malformed, exceeds a limit or would break an invariant of the
+	// catalog.
 	RefusedInvalid Outcome = 8
 	// RefusedQuorum: too few voters of the group would be left.
 	RefusedQuorum Outcome = 9
 	// RefusedName: the keyspace or import in Result.Value has the name.
 	RefusedName Outcome = 10
-	// RefusedSkipped: a recovery of group 0 has skipped the id. Result.Value is the first id after the skipped ones.
+	// RefusedSkipped: a recovery of group 0 has skipped the id. Result.Value is the first id after
+	// the skipped ones.
 	RefusedSkipped Outcome = 11
 
 	maxOutcome = RefusedSkipped

@@ -13,26 +13,31 @@ import (
 
 // The kinds of a Revocation.
 const (
-	// RevokedSerial is the certificate of the cluster whose serial is Name, in hexadecimal without leading zeros.
+	// RevokedSerial is the certificate of the cluster whose serial is Name, in hexadecimal without
+	// leading zeros.
 	RevokedSerial = "serial"
-	// RevokedForeign is a certificate of another CA. Name is the SHA-256 of its signed part, in hexadecimal. Its serial would not
-	// do, because many CAs count from 1.
+	// RevokedForeign is a certificate of another CA. Name is the SHA-256 of its signed part, in
+	// hexadecimal. Its serial would not do, because many CAs count from 1.
 	RevokedForeign = "foreign"
-	// RevokedKeyspace stands for all certificates of the cluster for the keyspace Name that were issued at At or before.
+	// RevokedKeyspace stands for all certificates of the cluster for the keyspace Name that were
+	// issued at At or before.
 	RevokedKeyspace = "keyspace"
 )
 
-// Revocation says that the nodes refuse a certificate, or those of one keyspace (ADR 0025). Kind and Name identify it.
+// Revocation says that the nodes refuse a certificate, or those of one keyspace (ADR 0025). Kind
+// and Name identify it.
 type Revocation struct {
 	Kind string `max:"kind"`
 	Name string `max:"revoked"`
-	// At is when it was created. Until is when its certificates have expired anyway. Both are Unix seconds.
+	// At is when it was created. Until is when its certificates have expired anyway. Both are Unix
+	// seconds.
 	At, Until uint64 `max:"number"`
 	// Node is the node whose certificate it is, if that is known.
 	Node wire.NodeID
 	// Note is free text that says whose certificate it is. It may be empty.
 	Note string `max:"note"`
-	// Origin is 0 unless a standby has copied the revocation. It is then the View.Life of the cluster that has made it.
+	// Origin is 0 unless a standby has copied the revocation. It is then the View.Life of the
+	// cluster that has made it.
 	Origin uint64 `record:",optional"`
 }
 
@@ -59,8 +64,9 @@ func (r Revocation) Compare(o Revocation) int {
 	return cmp.Or(strings.Compare(r.Kind, o.Kind), strings.Compare(r.Name, o.Name))
 }
 
-// Revocations returns all revocations, sorted by kind and name. The slice must not be changed. It unpacks Access.RevokedNames, which
-// grows with past tenants, so FindRevocation is the better way to look one up.
+// Revocations returns all revocations, sorted by kind and name. The slice must not be changed. It
+// unpacks Access.RevokedNames, which grows with past tenants, so FindRevocation is the better way
+// to look one up.
 func (s *View) Revocations() []Revocation {
 	a := s.ClusterAccess()
 	all := slices.AppendSeq(slices.Clip(a.Revoked), a.RevokedNames.All())
@@ -88,14 +94,14 @@ func (s *View) ClusterAccess() Access { return s.accessOf(wire.MetadataGroup) }
 // IsSuspended reports whether group id is a keyspace that is suspended.
 func (s *View) IsSuspended(id wire.GroupID) bool { return s.accessOf(id).Suspended }
 
-// HadTenant reports whether a keyspace of this name was deleted, and its certificates have not been revoked since. It knows only of
-// the last deletions since upgrade level 3.
+// HadTenant reports whether a keyspace of this name was deleted, and its certificates have not been
+// revoked since. It knows only of the last deletions since upgrade level 3.
 func (s *View) HadTenant(name string) bool {
 	return slices.Contains(s.accessOf(wire.MetadataGroup).Former, name)
 }
 
-// AfterVersion02 reports whether the cluster was bootstrapped after version 0.2, or has reached upgrade level 3. Defaults that would
-// surprise the operators of older versions apply only then.
+// AfterVersion02 reports whether the cluster was bootstrapped after version 0.2, or has reached
+// upgrade level 3. Defaults that would surprise the operators of older versions apply only then.
 func (s *View) AfterVersion02() bool { return s.Upgraded || s.bootstrappedUpgraded() }
 
 func (s *View) accessOf(id wire.GroupID) Access {
@@ -105,8 +111,9 @@ func (s *View) accessOf(id wire.GroupID) Access {
 	return Access{}
 }
 
-// Revoke adds a revocation, and drops those that had expired a day before its At. If it does not fit, the outcome is RefusedInvalid.
-// Result.Value then is MaxRevocations, or the limit on the bytes of Access.RevokedNames.
+// Revoke adds a revocation, and drops those that had expired a day before its At. If it does not
+// fit, the outcome is RefusedInvalid. Result.Value then is MaxRevocations, or the limit on the
+// bytes of Access.RevokedNames.
 type Revoke struct{ Revocation Revocation }
 
 // Unrevoke removes a revocation.
@@ -175,8 +182,8 @@ func (r Revocation) repeatedBy(later Revocation) Revocation {
 // expired reports whether a revocation with this Until can be dropped at a time.
 func expired(until, now uint64) bool { return until+revocationMargin < now }
 
-// Packed returns the Access of group 0 in a cluster below upgrade level 5 as that level stores it: the revocations of keyspaces
-// are in RevokedNames. It is exported for flotilla's own packages.
+// Packed returns the Access of group 0 in a cluster below upgrade level 5 as that level stores it:
+// the revocations of keyspaces are in RevokedNames. It is exported for flotilla's own packages.
 func (a Access) Packed() Access {
 	a.RevokedNames = packNames(without(a.Revoked, func(r Revocation) bool {
 		return r.Kind != RevokedKeyspace
@@ -200,7 +207,8 @@ func (c SetSuspended) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
 }
 
-// rememberTenant records the name of a keyspace that is deleted. Below upgrade level 3 it does nothing, as older versions do.
+// rememberTenant records the name of a keyspace that is deleted. Below upgrade level 3 it does
+// nothing, as older versions do.
 func (s *pendingView) rememberTenant(name string) {
 	if name == "" || !s.Upgraded {
 		return
@@ -224,7 +232,8 @@ func (s *pendingView) putClusterAccess(a Access) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// without returns a copy of list without some elements. An empty one is nil, as it is when it has been read from a record.
+// without returns a copy of list without some elements. An empty one is nil, as it is when it has
+// been read from a record.
 func without[T any](list []T, drop func(T) bool) []T {
 	list = slices.DeleteFunc(slices.Clone(list), drop)
 	if len(list) == 0 {

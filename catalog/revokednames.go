@@ -11,17 +11,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokedNames has the revocations of the kind RevokedKeyspace from upgrade level 5 on. Each tenant that leaves adds one for years, so
-// they are kept apart from those of single certificates, and take little space (ADR 0025).
+// RevokedNames has the revocations of the kind RevokedKeyspace from upgrade level 5 on. Each tenant
+// that leaves adds one for years, so they are kept apart from those of single certificates, and
+// take little space (ADR 0025).
 //
-// Each element is a page of revocations, and all are sorted by name. A change replaces one page, and views share the others.
-// docs/internals/format.md has the layout. The methods are safe for pages of any content.
+// Each element is a page of revocations, and all are sorted by name. A change replaces one page,
+// and views share the others. docs/internals/format.md has the layout. The methods are safe for
+// pages of any content.
 type RevokedNames []string
 
 const (
-	// pageHeaderBytes hold the earliest Until of a page, so that only the pages with an expired entry have to be read.
+	// pageHeaderBytes hold the earliest Until of a page, so that only the pages with an expired
+	// entry have to be read.
 	pageHeaderBytes = 8
-	// ownTerms is set in the first byte of an entry if its Until, Node, Origin and Note differ from those of the entry before.
+	// ownTerms is set in the first byte of an entry if its Until, Node, Origin and Note differ from
+	// those of the entry before.
 	ownTerms = 0x80
 )
 
@@ -77,7 +81,8 @@ func (t RevokedNames) find(name string) (Revocation, bool) {
 	return Revocation{}, false
 }
 
-// pageOf returns the index of the last page that begins with name or before it, and 0 if there is none.
+// pageOf returns the index of the last page that begins with name or before it, and 0 if there
+// is none.
 func (t RevokedNames) pageOf(name string) int {
 	return max(sort.Search(len(t), func(i int) bool { return firstName(t[i]) > name })-1, 0)
 }
@@ -130,7 +135,8 @@ func (t RevokedNames) withoutExpired(now uint64) (kept RevokedNames) {
 	return kept
 }
 
-// validate checks that the names are valid and sorted, and that each page is as encodePage writes it.
+// validate checks that the names are valid and sorted, and that each page is as encodePage
+// writes it.
 func (t RevokedNames) validate() error {
 	last := ""
 	for i, page := range t {
@@ -148,7 +154,8 @@ func (t RevokedNames) validate() error {
 	return nil
 }
 
-// packNames returns the fewest pages that hold a sorted list. They are equally full, so a page that overflows splits in the middle.
+// packNames returns the fewest pages that hold a sorted list. They are equally full, so a page that
+// overflows splits in the middle.
 func packNames(list []Revocation) (t RevokedNames) {
 	for pages := (len(list) + namesPerPage - 1) / namesPerPage; pages > 0; pages-- {
 		n := len(list) / pages
@@ -183,10 +190,12 @@ func encodePage(list []Revocation) string {
 	return string(b)
 }
 
-// pageReader reads what encodePage writes. It takes what is missing from a malformed page for zeros, and leaves it to validate to notice.
+// pageReader reads what encodePage writes. It takes what is missing from a malformed page for
+// zeros, and leaves it to validate to notice.
 type pageReader struct {
 	rest string
-	// entry is the last one that was read. Its name is kept in the array, so that reading allocates nothing.
+	// entry is the last one that was read. Its name is kept in the array, so that reading allocates
+	// nothing.
 	entry     Revocation
 	name      [maxName]byte
 	nameBytes int

@@ -128,7 +128,8 @@ func TestRevokedNamesBehaveAsTheList(t *testing.T) {
 	wantRoundTrips(t, c, path)
 }
 
-// docs/reference/limits.md states these sizes. Pages that have just split are half full, which is the worst case.
+// docs/reference/limits.md states these sizes. Pages that have just split are half full, which is
+// the worst case.
 func TestBytesOfAPastTenant(t *testing.T) {
 	const n = namesPerPage / 2
 	longest := func(i int) string { return fmt.Sprintf("%x", sha256.Sum256([]byte{byte(i)}))[:maxName] }

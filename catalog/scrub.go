@@ -10,9 +10,10 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Scrub makes sure that the next start can read the file, and reports whether it had to repair it for that. A running node reads
-// the catalog only from memory, so nothing else would notice damage. wait is called with the size of each chunk that was read from
-// the disk, and may sleep without delaying changes.
+// Scrub makes sure that the next start can read the file, and reports whether it had to repair it
+// for that. A running node reads the catalog only from memory, so nothing else would notice damage.
+// wait is called with the size of each chunk that was read from the disk, and may sleep without
+// delaying changes.
 func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 	repaired, err = c.replaceIfDamaged()
 	if err == nil && !repaired {
@@ -27,7 +28,8 @@ func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 	return repaired, err
 }
 
-// replaceIfDamaged verifies the file as Open does, through the page cache, and writes a new one from memory if that finds damage.
+// replaceIfDamaged verifies the file as Open does, through the page cache, and writes a new one
+// from memory if that finds damage.
 func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,8 +53,9 @@ func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 	return true, nil
 }
 
-// replaceFile puts a new file with the present view in the place of the old one. The new file is locked before it gets the name, so
-// no other process can open the catalog in between. The caller holds c.mu.
+// replaceFile puts a new file with the present view in the place of the old one. The new file is
+// locked before it gets the name, so no other process can open the catalog in between. The caller
+// holds c.mu.
 func (c *Catalog) replaceFile() error {
 	path := c.path + tmpInfix + "mended" // a start removes it
 	if err := removeTempFiles(c.path); err != nil {

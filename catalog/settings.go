@@ -10,8 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Wishes are the settings that an operator can change at run time, mostly for placement (ADR 0022). Those of group 0 hold for the
-// whole cluster, and those of a keyspace override them for it. A zero field is not set.
+// Wishes are the settings that an operator can change at run time, mostly for placement (ADR 0022).
+// Those of group 0 hold for the whole cluster, and those of a keyspace override them for it. A zero
+// field is not set.
 type Wishes struct {
 	// Replication is the number of voters of a data group.
 	Replication uint64 `max:"members"`
@@ -19,22 +20,27 @@ type Wishes struct {
 	LeaderZones []string `max:"zones" binary:"zone"`
 	// ReadReplicas is the number of learners that a keyspace keeps.
 	ReadReplicas uint64 `max:"members"`
-	// ReplaceAfter is the seconds for which a node may be down before its replicas are rebuilt elsewhere, or Never. Only group 0 has it.
+	// ReplaceAfter is the seconds for which a node may be down before its replicas are rebuilt
+	// elsewhere, or Never. Only group 0 has it.
 	ReplaceAfter uint64 `max:"seconds"`
-	// Maintenance are the nodes that are not replaced however long they are down, sorted. Only group 0 has them.
+	// Maintenance are the nodes that are not replaced however long they are down, sorted. Only
+	// group 0 has them.
 	Maintenance []wire.NodeID
 	// CountOnly says that nothing is to move for measured work or bytes. Only group 0 has it.
 	CountOnly bool `record:",optional"`
-	// AuditWrites has the nodes put the writes of a keyspace into their audit logs. Group 0 does not have it.
+	// AuditWrites has the nodes put the writes of a keyspace into their audit logs. Group 0 does
+	// not have it.
 	AuditWrites bool `record:",optional"`
 	// HistorySeconds is the age from which a keyspace's history is compacted, or Never.
 	HistorySeconds uint64 `max:"seconds" record:",optional"`
-	// HistoryRevisions is the number of earlier revisions that a keyspace keeps. It excludes HistorySeconds.
+	// HistoryRevisions is the number of earlier revisions that a keyspace keeps. It excludes
+	// HistorySeconds.
 	HistoryRevisions uint64 `max:"number" record:",optional"`
 }
 
 const (
-	// Never is the Wishes.ReplaceAfter with which no node is ever replaced, and the Wishes.HistorySeconds that keeps all history.
+	// Never is the Wishes.ReplaceAfter with which no node is ever replaced, and the
+	// Wishes.HistorySeconds that keeps all history.
 	Never = 1<<32 - 1
 	// defaultReplaceAfter outlasts a reboot, and a slow start after it.
 	defaultReplaceAfter = 15 * time.Minute
@@ -80,8 +86,9 @@ func (s *View) ReplicationOf(g *Group) uint64 {
 	return cmp.Or(g.Wishes.Replication, s.Replication())
 }
 
-// ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0 for never. The
-// default is never in a cluster that version 0.2 or older has bootstrapped, because its operators do not expect it.
+// ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0
+// for never. The default is never in a cluster that version 0.2 or older has bootstrapped, because
+// its operators do not expect it.
 func (s *View) ReplaceAfter() time.Duration {
 	switch seconds := s.Wishes().ReplaceAfter; {
 	case seconds == Never:
@@ -96,8 +103,8 @@ func (s *View) ReplaceAfter() time.Duration {
 
 var zoneName = regexp.MustCompile(`^[A-Za-z0-9]([-_.A-Za-z0-9]*[A-Za-z0-9])?$`)
 
-// CheckZone returns an error unless zone can name a zone. The rule is that of the value of a label in Kubernetes. The two words that
-// settings use for an empty list are no names.
+// CheckZone returns an error unless zone can name a zone. The rule is that of the value of a label
+// in Kubernetes. The two words that settings use for an empty list are no names.
 func CheckZone(zone string) error {
 	if len(zone) > maxName || !zoneName.MatchString(zone) || zone == "none" || zone == "default" {
 		return fmt.Errorf("zone %.80q: up to %d letters, digits, '-', '_' and '.', with a letter or digit at either end, and neither none nor default",
@@ -106,7 +113,8 @@ func CheckZone(zone string) error {
 	return nil
 }
 
-// SetWishes replaces the settings of group 0 or of a keyspace. If they are no longer Was, the outcome is RefusedVersion.
+// SetWishes replaces the settings of group 0 or of a keyspace. If they are no longer Was, the
+// outcome is RefusedVersion.
 type SetWishes struct {
 	ID          wire.GroupID
 	Was, Wishes Wishes

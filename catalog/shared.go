@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// AppendShared appends group 0's part of s, which is the same on all nodes at the same Applied: everything but the file's format,
-// the identity and the incarnation.
+// AppendShared appends group 0's part of s, which is the same on all nodes at the same Applied:
+// everything but the file's format, the identity and the incarnation.
 func (s *View) AppendShared(dst []byte) []byte {
 	format := uint64(sharedFormat)
 	if s.UsesKeyspaces {
@@ -51,8 +51,9 @@ func ReadShared(b []byte) (View, error) {
 	return s, nil
 }
 
-// Join stores a joiner's identity and group 0's state in one transaction. If there is an identity, it returns ErrBorn. If shared
-// has not admitted id's generation, it returns ErrNotAdmitted: such a state would not show which replicas this directory lacks.
+// Join stores a joiner's identity and group 0's state in one transaction. If there is an identity,
+// it returns ErrBorn. If shared has not admitted id's generation, it returns ErrNotAdmitted: such a
+// state would not show which replicas this directory lacks.
 func (c *Catalog) Join(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0
@@ -66,8 +67,9 @@ func (c *Catalog) Join(id Identity, shared *View) error {
 	return c.begin("join catalog", s)
 }
 
-// Refound bootstraps a node of a restored cluster with its identity and group 0's state, in one transaction. If there is an identity, it
-// returns ErrBorn. It refuses a state with a registered node or without an epoch, which was not prepared for a new cluster.
+// Refound bootstraps a node of a restored cluster with its identity and group 0's state, in one
+// transaction. If there is an identity, it returns ErrBorn. It refuses a state with a registered
+// node or without an epoch, which was not prepared for a new cluster.
 func (c *Catalog) Refound(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0

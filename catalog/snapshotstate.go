@@ -12,8 +12,9 @@ import (
 // stateName is what errors call a state that comes from a snapshot.
 const stateName = "group 0's state in a snapshot"
 
-// WriteState writes group 0's part of s as the body of a snapshot (docs/internals/format.md, "group 0's state"). Equal states give equal
-// bytes. The applied index is left out: the snapshot's header has it, and nodes differ in how they count entries without commands.
+// WriteState writes group 0's part of s as the body of a snapshot (docs/internals/format.md, "group
+// 0's state"). Equal states give equal bytes. The applied index is left out: the snapshot's header
+// has it, and nodes differ in how they count entries without commands.
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Applied = 0
@@ -37,9 +38,10 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-// Restore replaces group 0's state by a snapshot's and sets the applied index to at, in one transaction. Identity and incarnation
-// stay. It refuses an invalid state, one that is not newer (ErrOlder) and an unknown format (*FormatError). After ErrFenced the
-// outcome is unknown. Any other error leaves the catalog unchanged.
+// Restore replaces group 0's state by a snapshot's and sets the applied index to at, in one
+// transaction. Identity and incarnation stay. It refuses an invalid state, one that is not newer
+// (ErrOlder) and an unknown format (*FormatError). After ErrFenced the outcome is unknown. Any
+// other error leaves the catalog unchanged.
 func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
 	r, err := readState(state)
 	if err != nil {
@@ -62,8 +64,8 @@ func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
 	return s.restored(at, r)
 }
 
-// ReadState reads and validates the output of WriteState, as of index at. The view belongs to no node: Born is false and Identity
-// is zero. Errors: *FormatError, *CorruptionError, the reader's.
+// ReadState reads and validates the output of WriteState, as of index at. The view belongs to no
+// node: Born is false and Identity is zero. Errors: *FormatError, *CorruptionError, the reader's.
 func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	all, err := readState(state)
 	if err != nil {
@@ -86,7 +88,8 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	return s, nil
 }
 
-// readState splits the output of WriteState into records. It completes formatWithoutImports to sharedFormat.
+// readState splits the output of WriteState into records. It completes formatWithoutImports to
+// sharedFormat.
 func readState(state io.Reader) (records, error) {
 	b, err := io.ReadAll(io.LimitReader(state, MaxState+1))
 	if err != nil {

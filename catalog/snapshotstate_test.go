@@ -62,8 +62,8 @@ func applyEveryKind(t testing.TB, c *Catalog) {
 	)
 }
 
-// After a restore the catalog has the snapshot's shared state and keeps the node's own records, also after a restart. It
-// then applies commands as the snapshot's source does.
+// After a restore the catalog has the snapshot's shared state and keeps the node's own records,
+// also after a restart. It then applies commands as the snapshot's source does.
 func TestRestoreReplacesTheState(t *testing.T) {
 	source, _ := bootstrapped(t)
 	applyEveryKind(t, source)
@@ -108,7 +108,8 @@ func TestRestoreReplacesTheState(t *testing.T) {
 	}
 }
 
-// Nodes that applied the same commands write the same bytes, whatever their identity and however each counts entries without a command.
+// Nodes that applied the same commands write the same bytes, whatever their identity and however
+// each counts entries without a command.
 func TestEqualStatesAreEqualBytes(t *testing.T) {
 	a, _ := bootstrapped(t)
 	b, _ := bootstrappedAs(t, 3)
@@ -230,8 +231,8 @@ func TestContract(t *testing.T) {
 	})
 }
 
-// Killed at any write of a restore, the catalog is the old one or the new one with its applied index; the old one
-// accepts the state again.
+// Killed at any write of a restore, the catalog is the old one or the new one with its applied
+// index; the old one accepts the state again.
 func TestRestoreKilledAtEveryWrite(t *testing.T) {
 	source, _ := bootstrapped(t)
 	applyEveryKind(t, source)

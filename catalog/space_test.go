@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Without free space every change is refused with ErrNoSpace before any write. Reads still work, and the same changes
-// succeed once there is space.
+// Without free space every change is refused with ErrNoSpace before any write. Reads still work,
+// and the same changes succeed once there is space.
 func TestChangesResumeAfterNoSpace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	free, fault := int64(1<<40), error(nil)
@@ -49,7 +49,8 @@ func TestChangesResumeAfterNoSpace(t *testing.T) {
 	}
 }
 
-// A quota does not show in the free space. A write that meets it can be repeated; a sync that meets it cannot.
+// A quota does not show in the free space. A write that meets it can be repeated; a sync that meets
+// it cannot.
 func TestQuotaIsNoBrokenDisk(t *testing.T) {
 	for fault, recovers := range map[error]bool{
 		&fs.PathError{Op: "write", Err: syscall.EDQUOT}: true,

@@ -12,17 +12,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Standby declares the cluster the standby of another one, its source (ADR 0048). The zero value declares nothing. The catalog only
-// keeps it: package internal/link/standby checks and follows it. It holds no secret.
+// Standby declares the cluster the standby of another one, its source (ADR 0048). The zero value
+// declares nothing. The catalog only keeps it: package internal/link/standby checks and follows it.
+// It holds no secret.
 type Standby struct {
 	// Of has the URLs of the source's etcd ports.
 	Of []string `max:"urls" binary:"text" json:"of,omitzero"`
 	// Credentials is a directory that every node has, or empty.
 	Credentials string `max:"text" json:"credentials,omitzero"`
-	// Keyspaces and Except are patterns of names, in which * stands for any characters and ? for one. No Keyspaces stands for all.
+	// Keyspaces and Except are patterns of names, in which * stands for any characters and ? for
+	// one. No Keyspaces stands for all.
 	Keyspaces []string `max:"patterns" binary:"name" json:"keyspaces,omitzero"`
 	Except    []string `max:"patterns" binary:"name" json:"except,omitzero"`
-	// Life is the View.Life of the source that was last accepted. A source with another one was rebuilt or restored.
+	// Life is the View.Life of the source that was last accepted. A source with another one was
+	// rebuilt or restored.
 	Life uint64 `json:"life,string,omitzero"`
 }
 
@@ -80,9 +83,11 @@ func (s *View) Standby() Standby {
 	return Standby{}
 }
 
-// Life identifies the history of this catalog, and is never 0. It changes whenever the catalog may have lost changes. A restored cluster
-// has another id, and a recovery of group 0 leaves its epoch. A cluster that is bootstrapped again with the same flags has the same id,
-// but its nodes have other generations. So the life also changes if the first node gets a new disk, which errs on the safe side.
+// Life identifies the history of this catalog, and is never 0. It changes whenever the catalog may
+// have lost changes. A restored cluster has another id, and a recovery of group 0 leaves its epoch.
+// A cluster that is bootstrapped again with the same flags has the same id, but its nodes have
+// other generations. So the life also changes if the first node gets a new disk, which errs on the
+// safe side.
 func (s *View) Life() uint64 {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	id := s.Identity.ClusterID
@@ -93,8 +98,9 @@ func (s *View) Life() uint64 {
 	return hashedID(b)
 }
 
-// PausesLink reports whether a suspension stops the link of keyspace id. It does not if the declaration covers the keyspace. That
-// copies the source's suspension, and a suspended tenant must stay protected and take part in a failover.
+// PausesLink reports whether a suspension stops the link of keyspace id. It does not if the
+// declaration covers the keyspace. That copies the source's suspension, and a suspended tenant must
+// stay protected and take part in a failover.
 func (s *View) PausesLink(id wire.GroupID) bool {
 	return s.IsSuspended(id) && !s.Standby().Covers(s.NameOf(id))
 }
@@ -120,15 +126,17 @@ func (c SetStandby) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// Issuer is a CA of another flotilla cluster. A keyspace that has it accepts the certificates which that cluster has issued for the
-// keyspace's name, with the role that each names. It accepts no other certificate of the CA, so none of an administrator or a node.
+// Issuer is a CA of another flotilla cluster. A keyspace that has it accepts the certificates which
+// that cluster has issued for the keyspace's name, with the role that each names. It accepts no
+// other certificate of the CA, so none of an administrator or a node.
 type Issuer struct {
 	// Cluster is the name in those certificates. One CA may sign for several clusters.
 	Cluster string    `max:"text"`
 	CA      Authority `max:"authority"`
 }
 
-// Issuers returns those of the keyspace with this name. The slice is part of the view and must not be changed.
+// Issuers returns those of the keyspace with this name. The slice is part of the view and must not
+// be changed.
 func (s *View) Issuers(keyspace string) []Issuer {
 	id, _ := s.Keyspace(keyspace) // group 0 has none
 	return slices.Clip(s.accessOf(id).Issuers)

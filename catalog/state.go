@@ -125,7 +125,8 @@ func (s *View) part(key string) any {
 	return &s.Format
 }
 
-// appendRecord appends the record of key. A node's Version and its suffixes are stored in one text, which all versions read.
+// appendRecord appends the record of key. A node's Version and its suffixes are stored in one text,
+// which all versions read.
 func (s *View) appendRecord(dst []byte, key string) []byte {
 	if key != keyTopology {
 		return codec.Append(dst, s.part(key))

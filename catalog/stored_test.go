@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// One description serves writing and reading, so a round trip would not notice fields that change places. Here all fields differ.
+// One description serves writing and reading, so a round trip would not notice fields that change
+// places. Here all fields differ.
 func TestStoredRecords(t *testing.T) {
 	s := &View{
 		Format: 1, Born: true, Incarnation: 2,

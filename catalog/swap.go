@@ -9,18 +9,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A keyspace is replaced by building its successor under another name, and then swapping the names. Whichever of the two does not have the
-// real name has Group.Until set, so that it is deleted in the end even if the node that did the work has died. It is also suspended: its
-// users' passwords would open it otherwise, and its leases would expire and delete their keys.
+// A keyspace is replaced by building its successor under another name, and then swapping the names.
+// Whichever of the two does not have the real name has Group.Until set, so that it is deleted in
+// the end even if the node that did the work has died. It is also suspended: its users' passwords
+// would open it otherwise, and its leases would expire and delete their keys.
 //
-// PrepareSwap gives the successor ID, which EndImport has created, the settings of the keyspace called Name, if there is one.
+// PrepareSwap gives the successor ID, which EndImport has created, the settings of the keyspace
+// called Name, if there is one.
 type PrepareSwap struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
 }
 
-// Swap gives Name to the successor ID. Old is the group that has the name, or 0 if it is free; otherwise the outcome is RefusedVersion. That
-// group is called OldName from then on, until Until. Its access and settings go with the name.
+// Swap gives Name to the successor ID. Old is the group that has the name, or 0 if it is free;
+// otherwise the outcome is RefusedVersion. That group is called OldName from then on, until Until.
+// Its access and settings go with the name.
 type Swap struct {
 	ID, Old wire.GroupID
 	Name    string `max:"name"`
@@ -28,8 +31,9 @@ type Swap struct {
 	Until   int64
 }
 
-// Discard deletes the keyspace ID if it is set aside under Name. So one that is late, or was decided on an old view, keeps a successor
-// that has got the real name meanwhile. The outcome is then RefusedVersion.
+// Discard deletes the keyspace ID if it is set aside under Name. So one that is late, or was
+// decided on an old view, keeps a successor that has got the real name meanwhile. The outcome is
+// then RefusedVersion.
 type Discard struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
@@ -126,12 +130,12 @@ func validSwaps(s *View) error {
 	return nil
 }
 
-// ReplacedSuffix ends the name under which keyspace id is kept once a restore or a new copy has replaced it.
-// It is exported for flotilla's own packages.
+// ReplacedSuffix ends the name under which keyspace id is kept once a restore or a new copy has
+// replaced it. It is exported for flotilla's own packages.
 func ReplacedSuffix(id wire.GroupID) string { return fmt.Sprint("-replaced-", id) }
 
-// IsReplaced reports whether keyspace id, which has this name, was replaced. It goes by the name, because a node's status has no other sign
-// of that. It is exported for flotilla's own packages.
+// IsReplaced reports whether keyspace id, which has this name, was replaced. It goes by the name,
+// because a node's status has no other sign of that. It is exported for flotilla's own packages.
 func IsReplaced(name string, id wire.GroupID) bool {
 	return strings.HasSuffix(name, ReplacedSuffix(id))
 }

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// withSuccessor returns an upgraded catalog in which group 3 is the keyspace a, and group 4 its successor next.
+// withSuccessor returns an upgraded catalog in which group 3 is the keyspace a, and group 4 its
+// successor next.
 func withSuccessor(t *testing.T) (*Catalog, string) {
 	t.Helper()
 	c, path := bootstrapped(t)

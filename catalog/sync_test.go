@@ -11,7 +11,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// TestNeverUnsynced: bbolt is configured to sync each commit; where there is no strace, this is all that is known of it.
+// TestNeverUnsynced: bbolt is configured to sync each commit; where there is no strace, this is all
+// that is known of it.
 func TestNeverUnsynced(t *testing.T) {
 	c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	if c.mu.db.NoSync || c.mu.db.NoGrowSync {
@@ -19,8 +20,9 @@ func TestNeverUnsynced(t *testing.T) {
 	}
 }
 
-// TestSyncs counts what the kernel sees: two fdatasyncs for each change, the pages and then the meta page. A kill of the
-// process loses nothing that was written, so no test that kills finds a commit without them.
+// TestSyncs counts what the kernel sees: two fdatasyncs for each change, the pages and then the
+// meta page. A kill of the process loses nothing that was written, so no test that kills finds a
+// commit without them.
 func TestSyncs(t *testing.T) {
 	if path := os.Getenv("CATALOG_TEST_SYNC_PATH"); path != "" {
 		n, _ := strconv.Atoi(os.Getenv("CATALOG_TEST_SYNC_CHANGES"))

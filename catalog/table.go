@@ -12,8 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// tableBucket holds a record for each group. The sealed record keyGroups holds their number and the sum of their checksums.
-// That exposes a missing or outdated record, and a change updates it without reading the others.
+// tableBucket holds a record for each group. The sealed record keyGroups holds their number and the
+// sum of their checksums. That exposes a missing or outdated record, and a change updates it
+// without reading the others.
 var tableBucket = []byte("groups")
 
 func groupKey(id wire.GroupID) string { return fmt.Sprintf("group %016x", uint64(id)) }
@@ -70,7 +71,8 @@ func (s stored) updateTo(was, now *View) update {
 	return u
 }
 
-// removeSwept has u delete the records of the groups that was has, and that now has garbage-collected.
+// removeSwept has u delete the records of the groups that was has, and that now has
+// garbage-collected.
 func (u *update) removeSwept(was, now *View) {
 	for i := range was.Groups {
 		if g := &was.Groups[i]; now.Swept(g.ID) {
@@ -81,7 +83,8 @@ func (u *update) removeSwept(was, now *View) {
 	}
 }
 
-// size returns how many bytes of the file u may rewrite. Each changed group may lie on a page of its own.
+// size returns how many bytes of the file u may rewrite. Each changed group may lie on a page of
+// its own.
 func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.records {
 		n += int64(len(body))
@@ -123,7 +126,8 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 	return u.records.store(tx, old)
 }
 
-// load reads and checks all of the file. whole has all groups in one record, as parseState reads them.
+// load reads and checks all of the file. whole has all groups in one record, as parseState
+// reads them.
 func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 	s.records, err = loadRecords(tx)
 	if err != nil || s.records[keyGroups] == nil || wire.NewReader(s.records[keyFormat]).Uint() < currentFormat {

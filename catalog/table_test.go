@@ -61,7 +61,8 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 	}
 }
 
-// Neither a failed change nor Inspect converts the file. TestFormat3Bytes pins the bytes that this test writes.
+// Neither a failed change nor Inspect converts the file. TestFormat3Bytes pins the bytes that this
+// test writes.
 func TestFormat3IsConverted(t *testing.T) {
 	old := testBootstrap().viewForTest()
 	path := filepath.Join(t.TempDir(), "catalog.db")

@@ -10,10 +10,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A restore gives a keyspace another group, and a restored cluster has another id. The tenant id stays the same through both. So a link
-// can tell the successor of its source from a keyspace that only has the same name and address (ADR 0040).
+// A restore gives a keyspace another group, and a restored cluster has another id. The tenant id
+// stays the same through both. So a link can tell the successor of its source from a keyspace that
+// only has the same name and address (ADR 0040).
 
-// EtcdClusterID returns the cluster id that etcd's clients see for the keyspace that is group id of a cluster.
+// EtcdClusterID returns the cluster id that etcd's clients see for the keyspace that is group id of
+// a cluster.
 func EtcdClusterID(cluster wire.ClusterID, id wire.GroupID) uint64 {
 	return hashedID(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
 }
@@ -24,8 +26,8 @@ func hashedID(b []byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:]) | 1
 }
 
-// TenantID returns the tenant id of a keyspace of the given cluster. One that was made below level 5 goes by its EtcdClusterID, which
-// the links of version 0.4 know.
+// TenantID returns the tenant id of a keyspace of the given cluster. One that was made below level
+// 5 goes by its EtcdClusterID, which the links of version 0.4 know.
 func (g *Group) TenantID(cluster wire.ClusterID) uint64 {
 	return cmp.Or(g.Tenant, EtcdClusterID(cluster, g.ID))
 }
@@ -36,8 +38,9 @@ func (s *View) TenantOf(id wire.GroupID) uint64 {
 	return g.TenantID(s.Identity.ClusterID)
 }
 
-// newTenant returns the Group.Tenant of a group that is being made. A cluster that is bootstrapped again with the same flags has the
-// same id, and gives out the same group ids. So the result depends on the generations of the nodes, which are random.
+// newTenant returns the Group.Tenant of a group that is being made. A cluster that is bootstrapped
+// again with the same flags has the same id, and gives out the same group ids. So the result
+// depends on the generations of the nodes, which are random.
 func (s *View) newTenant(g *Group) uint64 {
 	if g.Name == "" || s.Level() < level.Version05 {
 		return 0

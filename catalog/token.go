@@ -15,14 +15,16 @@ type Token struct {
 	Expires int64
 }
 
-// PutToken adds a token that is valid until Expires, and drops tokens that have expired at Now. Do not repeat it after the token
-// was handed out: a spent token would become valid again. Result.Value is the number of tokens.
+// PutToken adds a token that is valid until Expires, and drops tokens that have expired at Now. Do
+// not repeat it after the token was handed out: a spent token would become valid again.
+// Result.Value is the number of tokens.
 type PutToken struct {
 	Hash         [32]byte
 	Expires, Now int64
 }
 
-// SpendToken uses a token up, once, for Node. A token that is unknown, spent or out of date at Now is refused as unknown.
+// SpendToken uses a token up, once, for Node. A token that is unknown, spent or out of date at Now
+// is refused as unknown.
 type SpendToken struct {
 	Hash [32]byte
 	Now  int64
@@ -35,7 +37,8 @@ func (c PutToken) Append(dst []byte) []byte { return appendChange(dst, kindPutTo
 // Append implements Change.
 func (c SpendToken) Append(dst []byte) []byte { return appendChange(dst, kindSpendToken, &c) }
 
-// validTokens checks that tokens are sorted and each is there once: one that is there twice could be spent twice.
+// validTokens checks that tokens are sorted and each is there once: one that is there twice could
+// be spent twice.
 func validTokens(tokens []Token) error {
 	for i := range tokens {
 		if i > 0 && bytes.Compare(tokens[i-1].Hash[:], tokens[i].Hash[:]) >= 0 {

@@ -8,12 +8,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Level is an upgrade level: it says which commands and formats a cluster may write, and so which versions can take part in it.
-// docs/upgrading.md lists the levels.
+// Level is an upgrade level: it says which commands and formats a cluster may write, and so which
+// versions can take part in it. docs/upgrading.md lists the levels.
 type Level = level.Level
 
-// Level returns the cluster's upgrade level. It never falls. It is at least that of version 0.2, because every node of this
-// version writes that version's log. Whether all programs host keyspaces is a separate question, which UsesKeyspaces answers.
+// Level returns the cluster's upgrade level. It never falls. It is at least that of version 0.2,
+// because every node of this version writes that version's log. Whether all programs host keyspaces
+// is a separate question, which UsesKeyspaces answers.
 func (s *View) Level() Level {
 	if s.Upgraded {
 		return max(level.Tenants, s.Finalized)
@@ -29,8 +30,9 @@ func (s *View) setLevel(l Level) {
 	}
 }
 
-// Require refuses what needs a level that only the operator can take the cluster to. The error has CodeConflict and names the
-// command for that. Lower levels are not refused here, since their first use raises the cluster.
+// Require refuses what needs a level that only the operator can take the cluster to. The error has
+// CodeConflict and names the command for that. Lower levels are not refused here, since their first
+// use raises the cluster.
 func (s *View) Require(needed Level, what string) error {
 	if needed <= max(s.Level(), level.LastAutomatic) {
 		return nil
@@ -38,8 +40,8 @@ func (s *View) Require(needed Level, what string) error {
 	return &wire.Error{Code: wire.CodeConflict, Detail: s.Level().TooLowFor(needed, what)}
 }
 
-// LevelOf returns the level that the cluster must have before c is proposed, and words that name c. Older versions cannot read a
-// command of a higher level, and would take group 0 out of service.
+// LevelOf returns the level that the cluster must have before c is proposed, and words that name c.
+// Older versions cannot read a command of a higher level, and would take group 0 out of service.
 func LevelOf(c Change) (needed Level, what string) {
 	name := reflect.Indirect(reflect.ValueOf(c)).Type().Name()
 	switch c.(type) {
@@ -51,8 +53,9 @@ func LevelOf(c Change) (needed Level, what string) {
 	return max(needed, level.OfFields(c)), "the change " + name
 }
 
-// Doubtful returns the nodes that may block an upgrade by being too old: those for which fit is false. It leaves out those that
-// apply no log: removed nodes, and nodes that an operator has only announced, which are checked when they join.
+// Doubtful returns the nodes that may block an upgrade by being too old: those for which fit is
+// false. It leaves out those that apply no log: removed nodes, and nodes that an operator has only
+// announced, which are checked when they join.
 func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	for _, n := range s.Topology.Nodes {
 		mustJoin := n.State == NodeListed && !s.Eligible(n)
@@ -63,8 +66,9 @@ func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	return ids
 }
 
-// Upgrade takes the cluster to level 3. Each node must have registered as upgraded or be among Seen, the nodes that have confirmed it to the
-// proposer directly. Otherwise the outcome is RefusedVersion, and Result.Value is such a node.
+// Upgrade takes the cluster to level 3. Each node must have registered as upgraded or be among
+// Seen, the nodes that have confirmed it to the proposer directly. Otherwise the outcome is
+// RefusedVersion, and Result.Value is such a node.
 type Upgrade struct{ Seen []wire.NodeID }
 
 // Append implements Change.
@@ -83,12 +87,13 @@ func (c Upgrade) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, 0}
 }
 
-// RaiseLevel takes the cluster to a level above 3. Each node must have registered a program that knows that level. Otherwise the
-// outcome is RefusedVersion, and Result.Value is such a node.
+// RaiseLevel takes the cluster to a level above 3. Each node must have registered a program that
+// knows that level. Otherwise the outcome is RefusedVersion, and Result.Value is such a node.
 type RaiseLevel struct {
 	To Level `max:"level"`
-	// Founders are the initial members that have confirmed directly to the proposer that they know To. They count only while no node has
-	// registered, and so none has served. A later command that has them is Unchanged: from then on only the operator raises the level.
+	// Founders are the initial members that have confirmed directly to the proposer that they know
+	// To. They count only while no node has registered, and so none has served. A later command
+	// that has them is Unchanged: from then on only the operator raises the level.
 	Founders []wire.NodeID
 }
 

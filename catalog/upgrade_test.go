@@ -41,7 +41,8 @@ func TestUpgradeWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 	wantResults(t, apply(t, c, 1, joiner), Result{Done, 5})
 }
 
-// Version 0.2 refuses every format above 4, version 0.3 every one above 5, and version 0.4 every one above 6.
+// Version 0.2 refuses every format above 4, version 0.3 every one above 5, and version 0.4 every
+// one above 6.
 func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, Upgrade{Seen: nodes(1, 2, 3)}, level.Tenants, 5)
 	wantFormatAfter(t, RaiseLevel{To: level.Numbered, Founders: nodes(1, 2, 3)}, level.Numbered, 6)

@@ -13,7 +13,8 @@ type Fill struct{ Used, Limit int }
 type Usage struct {
 	// Revocations counts the entries of Access.Revoked.
 	Revocations Fill
-	// RevokedNames is in bytes. It may exceed its limit, at which only the deletion of tenants is to stop.
+	// RevokedNames is in bytes. It may exceed its limit, at which only the deletion of tenants is
+	// to stop.
 	RevokedNames Fill
 	// Groups counts imports too, and the tombstones that cannot be garbage-collected.
 	Groups Fill
@@ -21,11 +22,13 @@ type Usage struct {
 	NodeIDs, GoneNodes Fill
 	// Trust is the bytes of the CAs of all keyspaces.
 	Trust Fill
-	// Tokens counts the join tokens, and Missing the records of what restores have not brought back.
+	// Tokens counts the join tokens, and Missing the records of what restores have not
+	// brought back.
 	Tokens, Missing Fill
 }
 
-// Usage returns what is used at a time. It leaves out what has expired, because the next change drops that.
+// Usage returns what is used at a time. It leaves out what has expired, because the next change
+// drops that.
 func (s *View) Usage(now time.Time) Usage {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	seconds := uint64(max(now.Unix(), 0))

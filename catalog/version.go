@@ -8,19 +8,22 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// A node registers and joins with suffixes at the end of its program version, as in "0.4+l4+born+c5". Older versions store and pass on
-// the text as it is, so the suffixes are safe among them. One that starts on the node's directory registers its own version, which takes
-// the suffixes away. Their order is fixed, because version 0.3 looks for its two at the very end.
+// A node registers and joins with suffixes at the end of its program version, as in
+// "0.4+l4+born+c5". Older versions store and pass on the text as it is, so the suffixes are safe
+// among them. One that starts on the node's directory registers its own version, which takes the
+// suffixes away. Their order is fixed, because version 0.3 looks for its two at the very end.
 const (
 	// levelSuffix is followed by the highest level that the program knows, if that is above 3.
 	levelSuffix = "+l"
-	// bootstrappedSuffix says that the cluster was bootstrapped after version 0.2. That is how a cluster at level 2 remembers its age.
+	// bootstrappedSuffix says that the cluster was bootstrapped after version 0.2. That is how a
+	// cluster at level 2 remembers its age.
 	bootstrappedSuffix = "+born"
 	// upgradedSuffix says that the program knows level 3.
 	upgradedSuffix = "+c5"
 )
 
-// MarkVersion returns what a node of this build registers and joins with as its version. A long one is cut to make space for the suffixes.
+// MarkVersion returns what a node of this build registers and joins with as its version. A long one
+// is cut to make space for the suffixes.
 func MarkVersion(version string) string {
 	return Node{Version: version, Upgraded: true, TopLevel: level.Top}.Registered()
 }
@@ -40,7 +43,8 @@ func (n Node) Registered() string {
 	return n.Version[:min(len(n.Version), maxVersion-len(suffixes))] + suffixes
 }
 
-// parseVersion is the inverse of Registered. It takes off only suffixes that Registered puts back exactly, so all versions store the same bytes.
+// parseVersion is the inverse of Registered. It takes off only suffixes that Registered puts back
+// exactly, so all versions store the same bytes.
 func (n *Node) parseVersion(version string) {
 	n.BornUpgraded, n.TopLevel = false, 0
 	n.Version, n.Upgraded = strings.CutSuffix(version, upgradedSuffix)
@@ -57,7 +61,8 @@ func (n *Node) parseVersion(version string) {
 	}
 }
 
-// Level returns the highest upgrade level that the program which n has registered knows. Versions 0.1 and 0.2 both count as level 2.
+// Level returns the highest upgrade level that the program which n has registered knows. Versions
+// 0.1 and 0.2 both count as level 2.
 func (n Node) Level() Level {
 	if n.Upgraded {
 		return max(level.Tenants, n.TopLevel)
@@ -69,13 +74,15 @@ func (s *View) bootstrappedUpgraded() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.BornUpgraded })
 }
 
-// AnyRegistered reports whether a node has ever registered. Until then the cluster has served no request.
+// AnyRegistered reports whether a node has ever registered. Until then the cluster has served no
+// request.
 func (s *View) AnyRegistered() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
 }
 
-// VersionToRegister returns what the node of s registers, if its program has that version by MarkVersion. The first node to register
-// adds the suffix of Node.BornUpgraded, and all other nodes copy it. So s must be up to date at a node's first registration.
+// VersionToRegister returns what the node of s registers, if its program has that version by
+// MarkVersion. The first node to register adds the suffix of Node.BornUpgraded, and all other nodes
+// copy it. So s must be up to date at a node's first registration.
 func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
 	n.parseVersion(suffixed)
@@ -86,7 +93,8 @@ func (s *View) VersionToRegister(suffixed string) string {
 	return n.Registered()
 }
 
-// Bars reports whether the cluster rejects a node that joins or registers with version, because that is too old.
+// Bars reports whether the cluster rejects a node that joins or registers with version, because
+// that is too old.
 func (s *View) Bars(version string) bool {
 	var n Node
 	n.parseVersion(version)

@@ -21,7 +21,8 @@ type Identity struct {
 
 // Settings are chosen when the cluster is bootstrapped and the same on all nodes.
 type Settings struct {
-	// Groups is the number of data groups, Replication that of voters of each until a setting in Wishes replaces it (View.Replication).
+	// Groups is the number of data groups, Replication that of voters of each until a setting in
+	// Wishes replaces it (View.Replication).
 	Groups, Replication uint64
 }
 
@@ -62,7 +63,8 @@ func (s NodeState) String() string {
 // Node is one node of the topology.
 type Node struct {
 	ID wire.NodeID
-	// Addr is what peers and native clients dial, HTTP the base of its HTTP API; host:port, HTTP may be empty.
+	// Addr is what peers and native clients dial, HTTP the base of its HTTP API; host:port, HTTP
+	// may be empty.
 	Addr, HTTP string `max:"text"`
 	// Generation is that of the first data directory that registered; 0 before.
 	Generation wire.Generation
@@ -71,9 +73,11 @@ type Node struct {
 	Version string `max:"version"`
 	// Upgraded says that this program is later than version 0.2.
 	Upgraded bool `record:"-"`
-	// BornUpgraded says that the cluster was bootstrapped by such a program too. Any one node that says so decides.
+	// BornUpgraded says that the cluster was bootstrapped by such a program too. Any one node that
+	// says so decides.
 	BornUpgraded bool `record:"-"`
-	// TopLevel is the highest upgrade level that this program knows, if that is above 3. Level covers all programs.
+	// TopLevel is the highest upgrade level that this program knows, if that is above 3. Level
+	// covers all programs.
 	TopLevel Level `record:"-"`
 	// Zone names the nodes that may fail together with this one; may be empty.
 	Zone string `max:"name" record:",optional"`
@@ -109,10 +113,11 @@ type Routing struct {
 // Of returns the group that holds key.
 func (r *Routing) Of(key []byte) wire.GroupID { return r.Shards[wire.ShardOf(key)] }
 
-// View is everything the catalog holds at one moment. It is immutable: nobody writes to it or to what
-// it reaches, so it may be shared and kept.
+// View is everything the catalog holds at one moment. It is immutable: nobody writes to it or to
+// what it reaches, so it may be shared and kept.
 type View struct {
-	// Format is the version of the file's format; Born whether the node is bootstrapped. What follows is zero before.
+	// Format is the version of the file's format; Born whether the node is bootstrapped. What
+	// follows is zero before.
 	Format   uint64
 	Born     bool
 	Identity Identity
@@ -123,20 +128,25 @@ type View struct {
 
 	Settings Settings
 	Topology Topology
-	// Groups is sorted by id and holds group 0 too, and those that were deleted until they are garbage-collected (Swept).
+	// Groups is sorted by id and holds group 0 too, and those that were deleted until they are
+	// garbage-collected (Swept).
 	Groups  []Group
 	Routing Routing
 	// Tokens are the join tokens that can be spent, by hash.
 	Tokens []Token
 	// Imports are the imports under way, sorted by id.
 	Imports []Import
-	// UsesKeyspaces is set by the first keyspace, and stays set. Versions without keyspaces cannot read the state from then on.
+	// UsesKeyspaces is set by the first keyspace, and stays set. Versions without keyspaces cannot
+	// read the state from then on.
 	UsesKeyspaces bool
-	// Upgraded is set from upgrade level 3 on, and stays set. From then on no node of version 0.2 or older takes part in the cluster.
+	// Upgraded is set from upgrade level 3 on, and stays set. From then on no node of version 0.2
+	// or older takes part in the cluster.
 	Upgraded bool
-	// Finalized is the upgrade level if that is above 3, and otherwise 0. Level covers all clusters.
+	// Finalized is the upgrade level if that is above 3, and otherwise 0. Level covers all
+	// clusters.
 	Finalized Level
-	// Spent is a watermark: all lower ids have been used. One that is in neither Groups nor Imports is of a deleted group.
+	// Spent is a watermark: all lower ids have been used. One that is in neither Groups nor Imports
+	// is of a deleted group.
 	Spent wire.GroupID
 	// Names is derived from Groups, and sorted by name.
 	Names []Keyspace
@@ -150,8 +160,8 @@ type View struct {
 // Snapshot is another name of View, kept for programs that use it.
 type Snapshot = View
 
-// Eligible reports whether n may be given replicas: it is active, or an initial member that is still only listed. A node that an
-// operator has added is not eligible until it joins.
+// Eligible reports whether n may be given replicas: it is active, or an initial member that is
+// still only listed. A node that an operator has added is not eligible until it joins.
 func (s *View) Eligible(n Node) bool {
 	if n.State != NodeListed {
 		return n.State == NodeActive
@@ -181,8 +191,8 @@ func (s *View) searchGroup(id wire.GroupID) (int, bool) {
 	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) })
 }
 
-// Digest is a checksum of group 0's state but for the applied index: nodes that applied the same commands
-// have the same, and a node that differs has a bug.
+// Digest is a checksum of group 0's state but for the applied index: nodes that applied the same
+// commands have the same, and a node that differs has a bug.
 func (s *View) Digest() uint32 {
 	var b []byte
 	for _, key := range []string{keySettings, keyTopology, keyGroups, keyRouting, keyTokens, keyImports} {

@@ -18,7 +18,8 @@ type KeyspaceAccess struct {
 	Suspended bool
 }
 
-// KeyspaceAccess returns the access rules of a keyspace. If there is none of that name, the error is ErrNotFound.
+// KeyspaceAccess returns the access rules of a keyspace. If there is none of that name, the error
+// is ErrNotFound.
 func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAccess, error) {
 	op := ops.ReadAccess.Action
 	r, err := c.read(ctx, nil, &protocol.Request{
@@ -41,8 +42,9 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 	return access, nil
 }
 
-// TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port. pki.ParseAuthorities reads
-// them from a file. It needs every node to run a version after 0.2, and older ones cannot take part afterwards.
+// TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port.
+// pki.ParseAuthorities reads them from a file. It needs every node to run a version after 0.2, and
+// older ones cannot take part afterwards.
 func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	var der []byte
 	for _, a := range authorities {
@@ -51,8 +53,8 @@ func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities 
 	return c.changeAccess(ctx, protocol.KeyspaceTrust, name, der)
 }
 
-// DistrustAuthorities withdraws a keyspace's trust in some CAs, or in all if none is given, and so ends their clients'
-// connections. A fingerprint is the SHA-256 of a certificate's DER.
+// DistrustAuthorities withdraws a keyspace's trust in some CAs, or in all if none is given, and so
+// ends their clients' connections. A fingerprint is the SHA-256 of a certificate's DER.
 func (c *Client) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	var joined []byte
 	for _, f := range fingerprints {
@@ -61,8 +63,8 @@ func (c *Client) DistrustAuthorities(ctx context.Context, name string, fingerpri
 	return c.changeAccess(ctx, protocol.KeyspaceDistrust, name, joined)
 }
 
-// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Opening needs the same of the
-// nodes as TrustAuthorities.
+// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth
+// off. Opening needs the same of the nodes as TrustAuthorities.
 func (c *Client) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	if open {
 		return c.changeAccess(ctx, protocol.KeyspaceOpen, name, nil)

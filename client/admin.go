@@ -11,28 +11,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The methods in this file administer the cluster. If one returns nil, the change is committed and takes effect even if the
-// node that was asked fails; Status shows its progress. Errors are *Error. After ErrOutcomeUnknown the change may have been
-// made, or may still be made. After any other error the call has changed nothing.
+// The methods in this file administer the cluster. If one returns nil, the change is committed and
+// takes effect even if the node that was asked fails; Status shows its progress. Errors are *Error.
+// After ErrOutcomeUnknown the change may have been made, or may still be made. After any other
+// error the call has changed nothing.
 
 // AddNode makes a node known under an address, HOST:PORT, before it joins.
 func (c *Client) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
 }
 
-// RemoveNode takes a node out of the cluster for good, once its replicas have moved away. Refused as unsafe when a group would lose its
-// majority.
+// RemoveNode takes a node out of the cluster for good, once its replicas have moved away. Refused
+// as unsafe when a group would lose its majority.
 func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
 }
 
-// ForceRemoveNode takes a node out of the cluster at once. A group that loses its majority this way does not regain it.
+// ForceRemoveNode takes a node out of the cluster at once. A group that loses its majority this way
+// does not regain it.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 }
 
-// DrainNode takes leaderships and replicas from a node, which stays a member. Unlike the command "member drain", it does not
-// check that enough other nodes are up to take the replicas.
+// DrainNode takes leaderships and replicas from a node, which stays a member. Unlike the command
+// "member drain", it does not check that enough other nodes are up to take the replicas.
 func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 }
@@ -47,8 +49,9 @@ func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) erro
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
 }
 
-// JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only a node that has the
-// CA's key can make a token and certify the joiner, so after a refusal the other nodes are asked.
+// JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only
+// a node that has the CA's key can make a token and certify the joiner, so after a refusal the
+// other nodes are asked.
 func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	request := protocol.Admin{Op: protocol.OpJoinToken}
 	r, err := c.Administer(ctx, request)
@@ -75,8 +78,8 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// CreateGroup creates a group on voters, or on the nodes with the fewest replicas if voters is empty. kind names its state
-// machine, "" for the default.
+// CreateGroup creates a group on voters, or on the nodes with the fewest replicas if voters is
+// empty. kind names its state machine, "" for the default.
 func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	r, err := c.Administer(ctx, protocol.Admin{
 		Op:     protocol.OpCreateGroup,
@@ -91,8 +94,8 @@ func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
 }
 
-// ForceDeleteGroup deletes a group that has no majority, which DeleteGroup refuses as unsafe. Replicas that run but are cut off
-// may go on acknowledging writes, and these are lost.
+// ForceDeleteGroup deletes a group that has no majority, which DeleteGroup refuses as unsafe.
+// Replicas that run but are cut off may go on acknowledging writes, and these are lost.
 func (c *Client) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceDeleteGroup, Group: id})
 }
@@ -102,10 +105,10 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
 }
 
-// Administer sends any protocol.AdminOp and retries until a node answers. The methods above are shorthands for it. An
-// operation that is not repeatable is not sent again once a node may have begun it. After a try of unknown outcome only a
-// success is conclusive, because a refusal says nothing about earlier tries. If the node is too old for the operation, the
-// error is ErrUsage.
+// Administer sends any protocol.AdminOp and retries until a node answers. The methods above are
+// shorthands for it. An operation that is not repeatable is not sent again once a node may have
+// begun it. After a try of unknown outcome only a success is conclusive, because a refusal says
+// nothing about earlier tries. If the node is too old for the operation, the error is ErrUsage.
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
 	return c.change(ctx, &q, protocol.ReplyAdmin)
@@ -117,7 +120,8 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 	return err
 }
 
-// operationOf returns the entry of an administrative request in the table of operations, and nil for any other request.
+// operationOf returns the entry of an administrative request in the table of operations, and nil
+// for any other request.
 func operationOf(q *protocol.Request) *ops.Op {
 	switch q.Kind {
 	case protocol.KindAdmin:
@@ -178,7 +182,8 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 	}
 }
 
-// adminPeer chooses where to send a. It returns nil if a is for one node whose address is not known.
+// adminPeer chooses where to send a. It returns nil if a is for one node whose address is
+// not known.
 func (c *Client) adminPeer(a *protocol.Admin) *peer {
 	if !a.Op.Local() {
 		return c.anyPeer()

@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An errgroup cancels its context with the error of the first call that fails. That refusal says nothing about the other calls.
+// An errgroup cancels its context with the error of the first call that fails. That refusal says
+// nothing about the other calls.
 func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 	for name, call := range map[string]func(context.Context, *Client) error{
 		"change": func(ctx context.Context, c *Client) error { return c.DrainNode(ctx, 2) },

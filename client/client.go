@@ -31,7 +31,8 @@ type Client struct {
 	end   context.CancelCauseFunc
 	tasks sync.WaitGroup
 
-	// cluster holds the id of the client's cluster. otherCluster is signalled when a node of another one is refused.
+	// cluster holds the id of the client's cluster. otherCluster is signalled when a node of
+	// another one is refused.
 	cluster      atomic.Value
 	otherCluster chan struct{}
 	// anyCluster turns that check off, for a caller that compares the ids itself.
@@ -40,7 +41,8 @@ type Client struct {
 	routes atomic.Pointer[routes]
 	cursor atomic.Uint64 // where anyPeer begins to look, so that equally good peers share the load
 	stale  chan struct{}
-	// changedAt is the node that confirmed the last change to the cluster. The next Status asks it, because others may not have applied that yet.
+	// changedAt is the node that confirmed the last change to the cluster. The next Status asks it,
+	// because others may not have applied that yet.
 	changedAt atomic.Pointer[peer]
 
 	mu struct {
@@ -53,7 +55,8 @@ type Client struct {
 	err  error
 }
 
-// Dial connects to a cluster and learns its routes, trying the endpoints in turn until ctx ends. Errors are *Error.
+// Dial connects to a cluster and learns its routes, trying the endpoints in turn until ctx ends.
+// Errors are *Error.
 func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	c, err := newClient(cfg)
 	if err != nil {
@@ -72,8 +75,9 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Direct returns a client for administrative requests that only its endpoints are to answer. Unlike Dial it learns no routes, and so
-// needs no node that serves. It connects with its first request, and cannot read or write keys.
+// Direct returns a client for administrative requests that only its endpoints are to answer. Unlike
+// Dial it learns no routes, and so needs no node that serves. It connects with its first request,
+// and cannot read or write keys.
 func Direct(cfg Config) (*Client, error) { return newClient(cfg) }
 
 // newClient makes a client that knows only its endpoints.
@@ -118,8 +122,8 @@ func newClient(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// withRefusal adds an endpoint's refusal to the timeout w, because that explains more than the silence of the other
-// endpoints. If w holds a node's answer, it is returned unchanged.
+// withRefusal adds an endpoint's refusal to the timeout w, because that explains more than the
+// silence of the other endpoints. If w holds a node's answer, it is returned unchanged.
 func (c *Client) withRefusal(w error) error {
 	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || isOverloaded(w) || wire.CodeOf(w) != 0 {
 		return w
@@ -150,8 +154,8 @@ func (c *Client) spawn(fn func()) bool {
 	return true
 }
 
-// Close tries briefly to close the client's sessions, fails pending calls, waits for all goroutines and closes the socket. It
-// is idempotent.
+// Close tries briefly to close the client's sessions, fails pending calls, waits for all goroutines
+// and closes the socket. It is idempotent.
 func (c *Client) Close() error {
 	c.once.Do(func() {
 		c.closeSessions()

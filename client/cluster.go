@@ -11,13 +11,14 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// A client belongs to the cluster of the first node that it reaches. Certificates and addresses do not tell clusters apart,
-// because a restored cluster may reuse both while old nodes still run.
+// A client belongs to the cluster of the first node that it reaches. Certificates and addresses do
+// not tell clusters apart, because a restored cluster may reuse both while old nodes still run.
 
 // ErrOtherCluster is among the causes of an *Error if the client has met nodes of two clusters.
 var ErrOtherCluster = errors.New("two clusters")
 
-// restoreVersionGap is the gap in the routes' version that indicates a restored cluster. A restore adds at least twice as much.
+// restoreVersionGap is the gap in the routes' version that indicates a restored cluster. A restore
+// adds at least twice as much.
 const restoreVersionGap = 500_000
 
 // clusterID returns the id of the client's cluster, "" until a node has named one.
@@ -40,7 +41,8 @@ func (c *Client) checkCluster(addr, cluster string) error {
 		ErrOtherCluster, addr, cluster, c.clusterID())
 }
 
-// checkSameCluster fails an operation of several requests that began in a cluster which the client has left.
+// checkSameCluster fails an operation of several requests that began in a cluster which the client
+// has left.
 func (c *Client) checkSameCluster(began string) error {
 	if now := c.clusterID(); began != "" && now != began {
 		return fmt.Errorf("%w: %s was replaced by %s meanwhile", ErrOtherCluster, began, now)
@@ -83,8 +85,9 @@ type probeResult struct {
 	routes  *protocol.Routes
 }
 
-// successor asks all known addresses. If exactly one cluster answers, and that is a later restore than the client's, it returns it.
-// So a client never goes back to nodes that have outlived a restore.
+// successor asks all known addresses. If exactly one cluster answers, and that is a later restore
+// than the client's, it returns it. So a client never goes back to nodes that have outlived a
+// restore.
 func (c *Client) successor() (next probeResult) {
 	known := c.routes.Load()
 	if slices.ContainsFunc(known.allAddrs, func(addr string) bool { return c.peer(addr).connected() != nil }) {
@@ -124,7 +127,8 @@ func (c *Client) probe(addr string) probeResult {
 	return probeResult{l.cluster, r.Routes}
 }
 
-// identify learns the cluster of a node whose handshake reply does not name it. If the node refuses its status, the cluster stays unknown.
+// identify learns the cluster of a node whose handshake reply does not name it. If the node refuses
+// its status, the cluster stays unknown.
 func (l *link) identify(ctx context.Context) error {
 	if l.version >= protocol.VersionSurvey {
 		return nil
@@ -136,7 +140,8 @@ func (l *link) identify(ctx context.Context) error {
 	return err
 }
 
-// roundTrip makes one request on a link that nobody else reads. If ctx ends first, the link is closed.
+// roundTrip makes one request on a link that nobody else reads. If ctx ends first, the link
+// is closed.
 func (l *link) roundTrip(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	defer context.AfterFunc(ctx, l.close)()
 	if err := l.send(ctx, &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout}); err != nil {

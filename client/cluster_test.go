@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// startMember starts a node of a cluster that has been through so many restores. Its values name the cluster, and its scans never end.
+// startMember starts a node of a cluster that has been through so many restores. Its values name
+// the cluster, and its scans never end.
 func (s *fakeCluster) startMember(
 	id wire.NodeID,
 	version protocol.Version,

@@ -13,9 +13,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Command sends an administrative command by its name, and retries as Administer does. The request and the result are the records that
-// docs/internals/format.md lists for the name. If a node is too old for the command, the others are asked. If all that can be reached are too
-// old, the error is ErrUsage.
+// Command sends an administrative command by its name, and retries as Administer does. The request
+// and the result are the records that docs/internals/format.md lists for the name. If a node is too
+// old for the command, the others are asked. If all that can be reached are too old, the error is
+// ErrUsage.
 func (c *Client) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
 	op := ops.Named(name).Action
 	if err := ops.CheckRequestSize(request); err != nil {
@@ -43,9 +44,10 @@ func lacksCommand(r *protocol.Reply) bool {
 	return r.Kind == protocol.ReplyCommand && r.Outcome == protocol.OutcomeInvalid
 }
 
-// tryNewerNodes continues a try of the command q after the node old has turned out to lack it. It returns the first node that does not
-// lack it, with the results of Client.try there. All nodes are dialled at once, so that a dead one delays no other. They are asked one
-// at a time, so that at most one carries the command out.
+// tryNewerNodes continues a try of the command q after the node old has turned out to lack it. It
+// returns the first node that does not lack it, with the results of Client.try there. All nodes are
+// dialled at once, so that a dead one delays no other. They are asked one at a time, so that at
+// most one carries the command out.
 func (c *Client) tryNewerNodes(
 	ctx context.Context,
 	old *peer,

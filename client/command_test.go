@@ -18,8 +18,9 @@ var (
 	testOnce       = ops.NewCommand[ops.None, ops.None](ops.Op{Name: "test once", Retry: ops.Once})
 )
 
-// Each letter is one of five nodes: o runs 0.3, l lacks the command, k knows it, u knows it and answers with an unknown outcome,
-// b is busy at the first try, and - is dead. The client is given only the first node.
+// Each letter is one of five nodes: o runs 0.3, l lacks the command, k knows it, u knows it and
+// answers with an unknown outcome, b is busy at the first try, and - is dead. The client is given
+// only the first node.
 func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 	const many = -1
 	for _, c := range []struct {

@@ -29,9 +29,11 @@ type (
 type Config struct {
 	// Endpoints are addresses, host:port, of one or more nodes. The others are learned.
 	Endpoints []string
-	// TLS holds the client's certificate and checks the nodes'; required. The application protocol is set by Dial.
+	// TLS holds the client's certificate and checks the nodes'; required. The application protocol
+	// is set by Dial.
 	TLS *tls.Config
-	// Conn is the socket to use; nil opens one on any port. The client closes it, and so does a Dial that fails.
+	// Conn is the socket to use; nil opens one on any port. The client closes it, and so does a
+	// Dial that fails.
 	Conn net.PacketConn
 }
 

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A socket that was given is the client's from the call of Dial on, as a node's is: a refused caller has nothing left to close.
+// A socket that was given is the client's from the call of Dial on, as a node's is: a refused
+// caller has nothing left to close.
 func TestRefusedDialClosesItsSocket(t *testing.T) {
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {

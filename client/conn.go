@@ -14,17 +14,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errLost says that a connection ended while a request was under way on it: it may have been carried out.
+// errLost says that a connection ended while a request was under way on it: it may have been
+// carried out.
 var errLost = errors.New("connection lost")
 
-// call is one pending request. Calls are pooled, so done must be empty on release. Only the goroutine that removes a call from
-// its connection's table may send on done, and at most once.
+// call is one pending request. Calls are pooled, so done must be empty on release. Only the
+// goroutine that removes a call from its connection's table may send on done, and at most once.
 type call struct {
 	done  chan struct{}
 	reply protocol.Reply
 	err   error
-	// group is the group whose leader is asked, or MetadataGroup if any node can answer. since is the start of the call.
-	// Both are set before the call enters a connection's table; other goroutines read them only while it is there.
+	// group is the group whose leader is asked, or MetadataGroup if any node can answer. since is
+	// the start of the call. Both are set before the call enters a connection's table; other
+	// goroutines read them only while it is there.
 	group wire.GroupID
 	since time.Time
 }
@@ -36,7 +38,8 @@ func (c *call) release() {
 	callPool.Put(c)
 }
 
-// conn is one connection to one node. Its reader goroutine owns what is read, its Writer what is written.
+// conn is one connection to one node. Its reader goroutine owns what is read, its Writer what is
+// written.
 type conn struct {
 	*link
 	addr string
@@ -50,7 +53,8 @@ type conn struct {
 		calls map[uint64]*call
 		last  uint64
 		err   error
-		// replies counts the replies received. The watch goroutine last saw it at the value seen, at the time quietSince.
+		// replies counts the replies received. The watch goroutine last saw it at the value seen,
+		// at the time quietSince.
 		replies, seen uint64
 		quietSince    time.Time
 	}
@@ -168,7 +172,8 @@ func (c *conn) fail(err error) {
 	}
 }
 
-// call sends q and waits for the reply. g is the call's group. sent says whether q may have left the client.
+// call sends q and waits for the reply. g is the call's group. sent says whether q may have left
+// the client.
 func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_ protocol.Reply, sent bool, _ error) {
 	w := callPool.Get().(*call)
 	defer w.release()
@@ -198,7 +203,8 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 	return w.reply, true, w.err
 }
 
-// abandon removes w from the table and reports whether it was answered first. Afterwards no other goroutine touches w.
+// abandon removes w from the table and reports whether it was answered first. Afterwards no other
+// goroutine touches w.
 func (c *conn) abandon(id uint64, w *call) (answered bool) {
 	c.mu.Lock()
 	_, waiting := c.mu.calls[id]

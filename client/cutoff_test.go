@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// cutOff has node 1 know no leader and answer work with code, or not at all for 0. Node 2 leads the others.
+// cutOff has node 1 know no leader and answer work with code, or not at all for 0. Node 2 leads
+// the others.
 func cutOff(code wire.Code) script {
 	return func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		switch {
@@ -46,7 +47,8 @@ func TestCutOffEndpointIsPassedOver(t *testing.T) {
 	}
 }
 
-// A client whose only endpoint is cut off turns to the nodes it has learned of, although two of them are dead.
+// A client whose only endpoint is cut off turns to the nodes it has learned of, although two of
+// them are dead.
 func TestOnlyEndpointIsCutOff(t *testing.T) {
 	for name, code := range map[string]wire.Code{"refuses": wire.CodeNoLeader, "keeps waiting": 0} {
 		withFakeCluster(t, name, 3, cutOff(code), func(s *fakeCluster) {

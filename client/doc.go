@@ -1,16 +1,19 @@
-// Package client is the Go client of a flotilla cluster: linearizable reads, exactly-once writes, ordered scans. It takes care
-// of shards, groups, leaders, connections, sessions and retries.
+// Package client is the Go client of a flotilla cluster: linearizable reads, exactly-once writes,
+// ordered scans. It takes care of shards, groups, leaders, connections, sessions and retries.
 //
-// A write that returns nil happened exactly once. A write that fails with ErrOutcomeUnknown (Error.Ambiguous) happens at most
-// once. Any other failed write has no effect, now or later. Calls are retried with jittered back-off until their context ends;
-// sessions make it safe to retry a write.
+// A write that returns nil happened exactly once. A write that fails with ErrOutcomeUnknown
+// (Error.Ambiguous) happens at most once. Any other failed write has no effect, now or later. Calls
+// are retried with jittered back-off until their context ends; sessions make it safe to retry
+// a write.
 //
-// A Client keeps to the cluster of the first node that it reaches. It moves to a restored cluster only when no node of its own
-// answers any more, and never back. A Scan or Save that spans the move fails with ErrOtherCluster.
+// A Client keeps to the cluster of the first node that it reaches. It moves to a restored cluster
+// only when no node of its own answers any more, and never back. A Scan or Save that spans the move
+// fails with ErrOtherCluster.
 //
-// A Client owns one UDP socket, one connection to each node it talks to, and one session in each group it writes to. Export and
-// Save use separate connections. Share one Client among goroutines: concurrent requests to a node are sent together. Close
-// waits for all goroutines of the client. Example:
+// A Client owns one UDP socket, one connection to each node it talks to, and one session in each
+// group it writes to. Export and Save use separate connections. Share one Client among goroutines:
+// concurrent requests to a node are sent together. Close waits for all goroutines of the client.
+// Example:
 //
 //	c, err := client.Dial(ctx, client.Config{Endpoints: []string{"127.0.0.1:7400"}, TLS: tlsConfig})
 //	defer c.Close()

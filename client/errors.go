@@ -21,7 +21,8 @@ var (
 	ErrUnavailable = wire.NewVerdict("unavailable")
 	// ErrOutcomeUnknown: the write happened once or not at all, or may yet happen once.
 	ErrOutcomeUnknown = wire.NewVerdict("outcome unknown")
-	// ErrAuth: certificates were refused, here or there, or the certificate's role forbids the request.
+	// ErrAuth: certificates were refused, here or there, or the certificate's role forbids the
+	// request.
 	ErrAuth = wire.NewVerdict("authentication failed")
 	// ErrUsage: the request makes no sense or is over a documented limit.
 	ErrUsage = wire.NewVerdict("bad request")
@@ -57,7 +58,8 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %q: %s", e.Op, e.Key, e.Message)
 }
 
-// Unwrap returns the cause. It hides the results of other calls and, if the outcome is unknown, those of single tries.
+// Unwrap returns the cause. It hides the results of other calls and, if the outcome is unknown,
+// those of single tries.
 func (e *Error) Unwrap() error {
 	if e.Ambiguous() || ofOtherCall(e.Err) {
 		return wire.WithoutVerdicts(e.Err)
@@ -65,7 +67,8 @@ func (e *Error) Unwrap() error {
 	return e.Err
 }
 
-// ofOtherCall reports whether cause holds the failure of another call, with which the context was cancelled.
+// ofOtherCall reports whether cause holds the failure of another call, with which the context was
+// cancelled.
 func ofOtherCall(cause error) bool { return errors.As(cause, new(*Error)) }
 
 // Is matches the sentinels of this package.
@@ -86,7 +89,8 @@ func (e *Error) Is(target error) bool {
 // ExitCode returns the exit code of a command that ends with e.
 func (e *Error) ExitCode() int { return e.Class.ExitCode() }
 
-// Retryable reports whether the same call may succeed later. After Ambiguous a repeated write may happen twice.
+// Retryable reports whether the same call may succeed later. After Ambiguous a repeated write may
+// happen twice.
 func (e *Error) Retryable() bool {
 	return e.Class == protocol.ClassUnavailable ||
 		e.Class == protocol.ClassOutcomeUnknown ||
@@ -169,7 +173,8 @@ func uncertainChange(op string, err error) *Error {
 	return e
 }
 
-// plainUsage reduces a usage error to the node's own words, because the usual hint is about paths and parameters. It returns err.
+// plainUsage reduces a usage error to the node's own words, because the usual hint is about paths
+// and parameters. It returns err.
 func plainUsage(err error) error {
 	if e, refused := errors.AsType[*Error](err); refused && e.Class == protocol.ClassUsage {
 		if w, ok := errors.AsType[*wire.Error](e.Err); ok && w.Detail != "" {
@@ -226,7 +231,8 @@ func isAuth(err error) bool {
 	return errors.As(err, &t) && t.ErrorCode.IsCryptoError()
 }
 
-// asForbidden returns err as a typed refusal if a node closed the connection because of the certificate's role.
+// asForbidden returns err as a typed refusal if a node closed the connection because of the
+// certificate's role.
 func asForbidden(err error) error {
 	app, ok := errors.AsType[*quic.ApplicationError](err)
 	if ok && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseForbidden) {

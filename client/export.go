@@ -16,12 +16,13 @@ import (
 
 // Export fetches a snapshot of group g that contains every write acknowledged before the call.
 //
-// consume must read the stream to its end and check it with a snapshotstream.Decoder, because it may be truncated or corrupt. If
-// it is, or if the connection breaks or the leader changes, consume is called again with a new snapshot. Any other error from consume
-// ends the export.
+// consume must read the stream to its end and check it with a snapshotstream.Decoder, because it
+// may be truncated or corrupt. If it is, or if the connection breaks or the leader changes, consume
+// is called again with a new snapshot. Any other error from consume ends the export.
 //
-// Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. It holds one chunk in memory at
-// a time. If consume does not read for ten seconds, the node cuts it off.
+// Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. It
+// holds one chunk in memory at a time. If consume does not read for ten seconds, the node cuts
+// it off.
 func (c *Client) Export(ctx context.Context, g wire.GroupID, consume func(io.Reader) error) error {
 	links := exportLinks{}
 	defer links.close()
@@ -85,8 +86,8 @@ func (c *Client) export(
 	}
 }
 
-// exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the leader exports, so a hint is followed
-// even if no connection to that node is open.
+// exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the
+// leader exports, so a hint is followed even if no connection to that node is open.
 func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
 	refused, ok := errors.AsType[*wire.Error](last)
 	if ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
@@ -100,8 +101,8 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 	return c.target(g)
 }
 
-// beginTransfer returns the context for moving a file. It ends with the client, or if onData is not called for
-// exportTimeout. Close waits until end is called.
+// beginTransfer returns the context for moving a file. It ends with the client, or if onData is not
+// called for exportTimeout. Close waits until end is called.
 func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, end func(), _ error) {
 	ended := make(chan struct{})
 	if !c.spawn(func() { <-ended }) {
@@ -118,8 +119,9 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 	}, nil
 }
 
-// exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
-// onData for each chunk. final says that err is consume's own, which ends the export.
+// exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no
+// other request. It calls onData for each chunk. final says that err is consume's own, which ends
+// the export.
 func (c *Client) exportOnce(
 	ctx context.Context,
 	links exportLinks,
@@ -179,8 +181,9 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	return l, nil
 }
 
-// hintFromEndpoints caches the address of each connected endpoint under the name of the node that answers there. So with endpoints that
-// are IP addresses, an export reaches the leaders while their names cannot be looked up.
+// hintFromEndpoints caches the address of each connected endpoint under the name of the node that
+// answers there. So with endpoints that are IP addresses, an export reaches the leaders while their
+// names cannot be looked up.
 func (c *Client) hintFromEndpoints() {
 	for _, addr := range c.endpoints {
 		if cn := c.peer(addr).connected(); cn != nil {
@@ -189,7 +192,8 @@ func (c *Client) hintFromEndpoints() {
 	}
 }
 
-// chunkReader reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control holds the node back.
+// chunkReader reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control
+// holds the node back.
 type chunkReader struct {
 	ctx    context.Context // of the one attempt
 	link   *link

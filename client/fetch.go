@@ -21,14 +21,15 @@ const (
 	minPrefetchGroups = 64
 	prefetchGroups    = 256
 	prefetchBytes     = 64 << 10
-	// prefetchWorkers bounds the exports that run at once. The groups of one leader share two workers: while the node
-	// writes one snapshot, it commits the barrier for the next.
+	// prefetchWorkers bounds the exports that run at once. The groups of one leader share two
+	// workers: while the node writes one snapshot, it commits the barrier for the next.
 	prefetchWorkers = 2 * prefetchLeaders
 	prefetchLeaders = 8
 )
 
-// fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it
-// prefetches them from several leaders at once. Others are streamed when the archive reaches them.
+// fetcher exports the groups of a Save in order of id. Small snapshots take their time in round
+// trips and syncs, so it prefetches them from several leaders at once. Others are streamed when the
+// archive reaches them.
 type fetcher struct {
 	c          *Client
 	workers    [prefetchWorkers]exportLinks
@@ -68,8 +69,9 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 	return f.c.export(ctx, f.workers[0], id, v.Groups[at].Leader, consume)
 }
 
-// prefetch fetches the small snapshots of groups. A worker stops at its first large one, which has to be made a second time. It
-// also stops at an error, which the other workers may have caused by keeping a node busy. The group is then streamed later.
+// prefetch fetches the small snapshots of groups. A worker stops at its first large one, which has
+// to be made a second time. It also stops at an error, which the other workers may have caused by
+// keeping a node busy. The group is then streamed later.
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
 	started := make([]atomic.Bool, len(groups))

@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Prefetch workers may meet at one node and block each other for longer than an export waits. That must not fail the Save.
+// Prefetch workers may meet at one node and block each other for longer than an export waits. That
+// must not fail the Save.
 func TestGroupThatWasNotPrefetchedIsStreamed(t *testing.T) {
 	var free atomic.Bool
 	handler := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {

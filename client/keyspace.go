@@ -9,15 +9,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateKeyspace creates an empty keyspace and returns its group. name is a DNS label. If it is taken, the error is
-// ErrPrecondition. After ErrOutcomeUnknown, Keyspaces shows whether it was created.
+// CreateKeyspace creates an empty keyspace and returns its group. name is a DNS label. If it is
+// taken, the error is ErrPrecondition. After ErrOutcomeUnknown, Keyspaces shows whether it was
+// created.
 func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
 	g, _, err := c.CreateKeyspaceWithWarning(ctx, name)
 	return g, err
 }
 
-// Keyspaces returns all keyspaces, sorted by name. It sees every creation and deletion that was acknowledged before the call.
-// It wakes no keyspace.
+// Keyspaces returns all keyspaces, sorted by name. It sees every creation and deletion that was
+// acknowledged before the call. It wakes no keyspace.
 func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, error) {
 	r, err := c.read(ctx, nil, &protocol.Request{
 		Kind:     protocol.KindKeyspace,
@@ -32,20 +33,22 @@ func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, erro
 	return r.Status.Keyspaces, nil
 }
 
-// DeleteKeyspace deletes a keyspace and its data for good. If there is none of that name, the error is ErrNotFound.
+// DeleteKeyspace deletes a keyspace and its data for good. If there is none of that name, the error
+// is ErrNotFound.
 func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})
 	return err
 }
 
-// ForceDeleteKeyspace deletes a keyspace that has no majority, which DeleteKeyspace refuses as unsafe. Replicas that run but are
-// cut off may go on acknowledging writes, and these are lost.
+// ForceDeleteKeyspace deletes a keyspace that has no majority, which DeleteKeyspace refuses as
+// unsafe. Replicas that run but are cut off may go on acknowledging writes, and these are lost.
 func (c *Client) ForceDeleteKeyspace(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDelete, Name: name})
 	return err
 }
 
-// SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is ErrNotFound.
+// SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is
+// ErrNotFound.
 func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{
 		Op:    protocol.KeyspaceQuota,
@@ -70,7 +73,8 @@ func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (p
 
 const listHint = "see what there is: flotilla keyspace list"
 
-// aboutKeyspace adds the keyspace's name to e, and replaces the hints that are meant for keys and groups.
+// aboutKeyspace adds the keyspace's name to e, and replaces the hints that are meant for keys
+// and groups.
 func aboutKeyspace(name string, e *Error) *Error {
 	e.Key = name
 	if w, ok := errors.AsType[*wire.Error](e.Err); ok && e.Class == protocol.ClassUsage && w.Detail != "" {

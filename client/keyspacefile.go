@@ -17,15 +17,18 @@ import (
 type Imported struct {
 	Group    wire.GroupID
 	Revision int64
-	// Notes are for the operator: what was left out, could not be checked, or is not replicated yet.
+	// Notes are for the operator: what was left out, could not be checked, or is not
+	// replicated yet.
 	Notes []string
 }
 
-// ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions, history and leases. quota is in
-// bytes, 0 for the default. It gives up when ctx ends, or after 30 seconds without progress.
+// ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions,
+// history and leases. quota is in bytes, 0 for the default. It gives up when ctx ends, or after 30
+// seconds without progress.
 //
-// After an error there is no new keyspace, except perhaps with ErrOutcomeUnknown. A taken name is ErrPrecondition, a damaged or
-// foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
+// After an error there is no new keyspace, except perhaps with ErrOutcomeUnknown. A taken name is
+// ErrPrecondition, a damaged or foreign file ErrBadFile, and data beyond the quota ErrUsage. An
+// error of r is returned unchanged.
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
 	m := &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota},
@@ -43,10 +46,12 @@ func (c *Client) makeKeyspace(ctx context.Context, m *longOp) (Imported, error) 
 	return Imported{m.reply.Group, int64(m.reply.Revision), notes}, nil
 }
 
-// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The file has every write that was
-// acknowledged before the call. It gives up like ImportKeyspace. If w blocks for ten seconds, the node cuts it off.
+// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
+// file has every write that was acknowledged before the call. It gives up like ImportKeyspace. If w
+// blocks for ten seconds, the node cuts it off.
 //
-// After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned unchanged.
+// After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned
+// unchanged.
 func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
 	err = c.runLongOp(ctx, m)
@@ -86,8 +91,9 @@ func (m *longOp) request() *protocol.Request {
 
 func (m *longOp) operation() *ops.Op { return operationOf(m.request()) }
 
-// isFinal reports whether a command was refused for a reason other than the state of the node that was asked. Such a command has
-// waited and retried at the node already, so another try would only delay the message.
+// isFinal reports whether a command was refused for a reason other than the state of the node that
+// was asked. Such a command has waited and retried at the node already, so another try would only
+// delay the message.
 func (m *longOp) isFinal(refusal *wire.Error) bool {
 	return m.command != "" && refusal != nil &&
 		!slices.Contains(

@@ -7,8 +7,9 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// ShowKeyspace returns the figures of one keyspace with its history, and the status of its group. If there is none of that name, the
-// error is ErrNotFound. It needs no quorum and wakes no keyspace.
+// ShowKeyspace returns the figures of one keyspace with its history, and the status of its group.
+// If there is none of that name, the error is ErrNotFound. It needs no quorum and wakes no
+// keyspace.
 func (c *Client) ShowKeyspace(
 	ctx context.Context,
 	name string,

@@ -31,8 +31,8 @@ func (c *Client) Put(ctx context.Context, key, value []byte) (Result, error) {
 	return c.write(ctx, "put", protocol.Request{Kind: protocol.KindPut, Key: key, Value: value})
 }
 
-// PutIf sets key to value if the key's revision is expected, 0 meaning that it must not exist. Otherwise it fails with
-// ErrPrecondition and the present revision in the *Error.
+// PutIf sets key to value if the key's revision is expected, 0 meaning that it must not exist.
+// Otherwise it fails with ErrPrecondition and the present revision in the *Error.
 func (c *Client) PutIf(ctx context.Context, key, value []byte, expected Revision) (Result, error) {
 	return c.write(ctx, "put", protocol.Request{
 		Kind:    protocol.KindPut,
@@ -56,7 +56,8 @@ func (c *Client) DeleteIf(ctx context.Context, key []byte, expected Revision) (R
 	})
 }
 
-// Get reads key linearizably: it sees every write acknowledged before the call. ErrNotFound if it does not exist.
+// Get reads key linearizably: it sees every write acknowledged before the call. ErrNotFound if it
+// does not exist.
 func (c *Client) Get(ctx context.Context, key []byte) (Item, error) {
 	return c.get(ctx, key, protocol.Linearizable)
 }
@@ -125,11 +126,13 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 	}
 }
 
-// errNewTicket says that a write had no effect and needs a new ticket, because the session expired or the key moved.
+// errNewTicket says that a write had no effect and needs a new ticket, because the session expired
+// or the key moved.
 var errNewTicket = errors.New("the write needs a new ticket")
 
-// writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same sequence, which the group
-// applies at most once. After a try of unknown outcome, only the group's answer is conclusive; a later refusal is not.
+// writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same
+// sequence, which the group applies at most once. After a try of unknown outcome, only the group's
+// answer is conclusive; a later refusal is not.
 func (c *Client) writeOnce(
 	ctx context.Context,
 	op string,

@@ -65,14 +65,16 @@ func (p *peer) rank(now time.Time) (s peerRank, since time.Time) {
 	return s, since
 }
 
-// avoid records that p could not help. It may be cut off from its cluster, so other nodes are asked first for a while.
+// avoid records that p could not help. It may be cut off from its cluster, so other nodes are asked
+// first for a while.
 func (p *peer) avoid() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.avoided = time.Now()
 }
 
-// ensureDialing reports whether p, which may be nil, is connected. If it is not, it is dialled in the background.
+// ensureDialing reports whether p, which may be nil, is connected. If it is not, it is dialled in
+// the background.
 func (c *Client) ensureDialing(p *peer) bool {
 	if p == nil {
 		return false
@@ -86,7 +88,8 @@ func (c *Client) ensureDialing(p *peer) bool {
 	return false
 }
 
-// failureAt is how the last attempt to connect to addr ended, nil if that succeeded or there was none.
+// failureAt is how the last attempt to connect to addr ended, nil if that succeeded or there
+// was none.
 func (c *Client) failureAt(addr string) error {
 	p := c.peer(addr)
 	if p == nil {
@@ -115,7 +118,8 @@ func (p *peer) live() *conn {
 	return p.mu.conn
 }
 
-// connection returns a connection to p, dialling if necessary. If ctx ends, the dial continues for later callers.
+// connection returns a connection to p, dialling if necessary. If ctx ends, the dial continues for
+// later callers.
 func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	p.mu.Lock()
 	if cn := p.live(); cn != nil {
@@ -237,7 +241,8 @@ func (l *link) receive(ctx context.Context) (r protocol.Reply, err error) {
 	return r, nil
 }
 
-// explain returns the best explanation of a failure on l: the end of ctx, else the connection's close reason, else err.
+// explain returns the best explanation of a failure on l: the end of ctx, else the connection's
+// close reason, else err.
 func (l *link) explain(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
@@ -245,7 +250,8 @@ func (l *link) explain(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", errLost, cmp.Or(context.Cause(l.qc.Context()), err))
 }
 
-// connect makes one connection within dialTimeout, to whichever address of HOST:PORT answers first for the client's cluster.
+// connect makes one connection within dialTimeout, to whichever address of HOST:PORT answers first
+// for the client's cluster.
 func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, protocol.NoAnswer(dialTimeout))
 	defer cancel()
@@ -295,5 +301,6 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 	return l, nil
 }
 
-// jitter returns a duration between half of d and d, so that clients that failed together do not return together.
+// jitter returns a duration between half of d and d, so that clients that failed together do not
+// return together.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }

@@ -16,7 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// wantReleased compares got with a file that the same test has written on the code of version 0.3. No flag rewrites the file.
+// wantReleased compares got with a file that the same test has written on the code of version 0.3.
+// No flag rewrites the file.
 func wantReleased(t *testing.T, path, got string) {
 	t.Helper()
 	if diff := cmp.Diff(string(must(os.ReadFile(path))), got); diff != "" {
@@ -48,7 +49,8 @@ func TestEveryOperationNumberIsSentAsReleased(t *testing.T) {
 	wantReleased(t, "testdata/released-numbers.txt", got.String())
 }
 
-// The node answers a first try with an unknown outcome, and refuses a second. The transcript has each try, and the call's error.
+// The node answers a first try with an unknown outcome, and refuses a second. The transcript has
+// each try, and the call's error.
 func TestEveryOperationIsRetriedAsReleased(t *testing.T) {
 	var got strings.Builder
 	tries := make(chan string, 8)

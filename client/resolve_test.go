@@ -9,7 +9,8 @@ import (
 	"flotilla/quictransport/quictest"
 )
 
-// Neither a caller nor Close waits for a name service that does not answer. This one is silent until the test ends, so a wait hangs.
+// Neither a caller nor Close waits for a name service that does not answer. This one is silent
+// until the test ends, so a wait hangs.
 func TestSilentNameService(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -22,14 +22,15 @@ const quickTries = 2
 type backoff struct {
 	next  time.Duration
 	quick int
-	// refusal is why a node could not serve the last try, or nil. It explains the failure if the caller's deadline cuts off the next try.
+	// refusal is why a node could not serve the last try, or nil. It explains the failure if the
+	// caller's deadline cuts off the next try.
 	refusal error
 }
 
 func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries} }
 
-// wait sleeps after a try that ended with failed. The delay is jittered, and the next one is twice as long. It returns
-// nil to try again, or the error to give up with once ctx has ended.
+// wait sleeps after a try that ended with failed. The delay is jittered, and the next one is twice
+// as long. It returns nil to try again, or the error to give up with once ctx has ended.
 func (p *backoff) wait(ctx context.Context, failed error) error {
 	if p.refusal != nil && endedBy(ctx, failed) {
 		return wrapEnd(ctx, failed, p.refusal)
@@ -45,8 +46,8 @@ func endedBy(ctx context.Context, err error) bool {
 	return ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
 }
 
-// asRefusal returns err if it is a node's answer of the same class as silence, and nil otherwise. Other answers must not stand in
-// for a later silence, because callers act on the class.
+// asRefusal returns err if it is a node's answer of the same class as silence, and nil otherwise.
+// Other answers must not stand in for a later silence, because callers act on the class.
 func asRefusal(err error) error {
 	if protocol.ClassOf(wire.CodeOf(err)) != protocol.ClassUnavailable {
 		return nil
@@ -54,8 +55,9 @@ func asRefusal(err error) error {
 	return err
 }
 
-// try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error. g is the group whose leader is
-// wanted, or MetadataGroup if any node can answer. uncertain says that the attempt failed, but may have been carried out.
+// try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
+// g is the group whose leader is wanted, or MetadataGroup if any node can answer. uncertain says
+// that the attempt failed, but may have been carried out.
 func (c *Client) try(
 	ctx context.Context,
 	p *peer,
@@ -118,8 +120,8 @@ func tooOld(p *peer, g wire.GroupID) error {
 // isTransient reports whether another node, or the same one later, may answer differently.
 func isTransient(e *wire.Error) bool { return e.Retryable() || e.Code == wire.CodeUnknownGroup }
 
-// target chooses where to send the attempt: the leader where it is known, anyone otherwise. Any node answers for any
-// group, with one more hop.
+// target chooses where to send the attempt: the leader where it is known, anyone otherwise. Any
+// node answers for any group, with one more hop.
 func (c *Client) target(g wire.GroupID) *peer {
 	if p := c.leaderPeer(g); p != nil {
 		return p
@@ -127,7 +129,8 @@ func (c *Client) target(g wire.GroupID) *peer {
 	return c.anyPeer()
 }
 
-// awaitRetry decides whether to retry after err, and waits for the back-off. It returns nil to retry, or the error to give up with.
+// awaitRetry decides whether to retry after err, and waits for the back-off. It returns nil to
+// retry, or the error to give up with.
 func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
@@ -156,7 +159,8 @@ func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, p *backoff, err
 	return c.withConflict(p.wait(ctx, err))
 }
 
-// wrapEnd combines ended, the reason why ctx ended, with the last failure. It returns nil if ended is nil.
+// wrapEnd combines ended, the reason why ctx ended, with the last failure. It returns nil if ended
+// is nil.
 func wrapEnd(ctx context.Context, ended, last error) error {
 	switch {
 	case ended == nil:
@@ -167,13 +171,14 @@ func wrapEnd(ctx context.Context, ended, last error) error {
 	return fmt.Errorf("%w; last error: %w", ended, last)
 }
 
-// read retries q, which must be safe to repeat, until it succeeds. If key is not nil, each try looks up the key's group,
-// because routes change. Otherwise it asks q.Group.
+// read retries q, which must be safe to repeat, until it succeeds. If key is not nil, each try
+// looks up the key's group, because routes change. Otherwise it asks q.Group.
 func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request) (protocol.Reply, error) {
 	return c.readObserved(ctx, key, q, func(error) {})
 }
 
-// readObserved is read. It passes the outcome of each try to tried, unless the end of ctx has cut that try off.
+// readObserved is read. It passes the outcome of each try to tried, unless the end of ctx has cut
+// that try off.
 func (c *Client) readObserved(
 	ctx context.Context,
 	key []byte,

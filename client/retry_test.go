@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The error names the caller's own deadline and cause, even if the last try ended by its own deadline a moment earlier.
+// The error names the caller's own deadline and cause, even if the last try ended by its own
+// deadline a moment earlier.
 func TestEndOfTimeout(t *testing.T) {
 	mine := protocol.NoAnswer(300 * time.Millisecond)
 	ended, cancel := context.WithDeadlineCause(context.Background(), time.Unix(0, 0), mine)
@@ -40,7 +41,8 @@ func TestEndOfTimeout(t *testing.T) {
 	}
 }
 
-// A deadline falls into a backoff or into a try, by chance. The caller must learn why the nodes refused in both cases.
+// A deadline falls into a backoff or into a try, by chance. The caller must learn why the nodes
+// refused in both cases.
 func TestRefusalIsReportedWhenTheDeadlineCutsATryShort(t *testing.T) {
 	for kind, call := range map[protocol.Kind]func(*fakeCluster) error{
 		protocol.KindRoutes: func(s *fakeCluster) error {
@@ -66,7 +68,8 @@ func TestRefusalIsReportedWhenTheDeadlineCutsATryShort(t *testing.T) {
 	}
 }
 
-// A node that names the leader shows that the election is over, so the silence of that leader is not blamed on the election.
+// A node that names the leader shows that the election is over, so the silence of that leader is
+// not blamed on the election.
 func TestRefusalIsForgottenOnceALeaderIsNamed(t *testing.T) {
 	hint := &protocol.Reply{Kind: protocol.ReplyError, Err: &wire.Error{Code: wire.CodeNotLeader, Leader: 2}}
 	withFakeCluster(t, "", 2, thenSilent(protocol.KindGet, refusal(wire.CodeNoLeader), hint), func(s *fakeCluster) {
@@ -77,7 +80,8 @@ func TestRefusalIsForgottenOnceALeaderIsNamed(t *testing.T) {
 	})
 }
 
-// A write that the deadline cuts off may have happened, whatever was answered to the tries before it.
+// A write that the deadline cuts off may have happened, whatever was answered to the tries
+// before it.
 func TestEarlierRefusalLeavesAWriteUncertain(t *testing.T) {
 	withFakeCluster(t, "", 1, thenSilent(protocol.KindPut, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 		_, err := s.dial(1).Put(s.ctxWithTimeout(200*time.Millisecond), []byte("k"), nil)
@@ -138,7 +142,8 @@ func TestEarlierRefusalKeepsTheClassOfSilence(t *testing.T) {
 	}
 }
 
-// thenSilent answers the first requests of one kind with replies, and the later ones not at all. Other kinds succeed.
+// thenSilent answers the first requests of one kind with replies, and the later ones not at all.
+// Other kinds succeed.
 func thenSilent(kind protocol.Kind, replies ...*protocol.Reply) script {
 	var asked atomic.Int64
 	return func(n wire.NodeID, q *protocol.Request) *protocol.Reply {

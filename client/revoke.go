@@ -15,8 +15,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that have shown it. It may be one of the
-// cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
+// RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that
+// have shown it. It may be one of the cluster, or of a CA that a keyspace trusts. See Revoke for
+// the errors.
 func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if cert.IsCA {
 		return badRevocation(
@@ -27,9 +28,10 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 	return c.Revoke(ctx, certauth.RevocationOf(cert))
 }
 
-// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got so far. Give r.Kind and r.Name.
-// The certificate of this client and that of a node which is not removed are refused as unsafe. It needs every node to run a
-// version after 0.2, and older ones cannot take part afterwards.
+// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got
+// so far. Give r.Kind and r.Name. The certificate of this client and that of a node which is not
+// removed are refused as unsafe. It needs every node to run a version after 0.2, and older ones
+// cannot take part afterwards.
 func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return c.changeRevocation(ctx, protocol.OpRevoke, r)
 }
@@ -60,13 +62,14 @@ func badRevocation(op protocol.AdminOp, why error) error {
 	}
 }
 
-// Revocations lists those of unexpired certificates, sorted. It sees every change that was acknowledged before the call.
+// Revocations lists those of unexpired certificates, sorted. It sees every change that was
+// acknowledged before the call.
 func (c *Client) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	return c.revocations(ctx, "")
 }
 
-// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the named ones. Its cost does not grow with
-// past tenants, unless the names take more than 500 bytes.
+// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the
+// named ones. Its cost does not grow with past tenants, unless the names take more than 500 bytes.
 func (c *Client) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
 	if filter := "only " + strings.Join(deleted, " "); len(filter) <= protocol.MaxTextBytes {
 		return c.revocations(ctx, filter)
@@ -103,7 +106,8 @@ func (c *Client) revocations(ctx context.Context, filter string) (list []catalog
 	return list, nil
 }
 
-// revokedNames returns the unexpired revocations of keyspaces, sorted. There may be more of them than one reply holds.
+// revokedNames returns the unexpired revocations of keyspaces, sorted. There may be more of them
+// than one reply holds.
 func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _ error) {
 	for after := ""; ; {
 		q := ops.RevokedNamesRequest{After: after}
@@ -124,8 +128,8 @@ func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _
 	}
 }
 
-// SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do
-// not expire. Suspending needs the same of the nodes as Revoke.
+// SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses
+// all its clients, and its leases do not expire. Suspending needs the same of the nodes as Revoke.
 func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
 	if suspended {
 		return c.changeAccess(ctx, protocol.KeyspaceSuspend, name, nil)
@@ -133,7 +137,8 @@ func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspende
 	return c.changeAccess(ctx, protocol.KeyspaceResume, name, nil)
 }
 
-// DeleteKeyspaceAndRevoke is DeleteKeyspace, and also revokes all certificates that the name has got so far.
+// DeleteKeyspaceAndRevoke is DeleteKeyspace, and also revokes all certificates that the name has
+// got so far.
 func (c *Client) DeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDeleteRevoke, Name: name})
 	return err
@@ -145,8 +150,8 @@ func (c *Client) ForceDeleteKeyspaceAndRevoke(ctx context.Context, name string) 
 	return err
 }
 
-// CreateKeyspaceWithWarning is CreateKeyspace. If the certificates of an earlier tenant may open the name, it also returns a
-// sentence that says so.
+// CreateKeyspaceWithWarning is CreateKeyspace. If the certificates of an earlier tenant may open
+// the name, it also returns a sentence that says so.
 func (c *Client) CreateKeyspaceWithWarning(ctx context.Context, name string) (_ wire.GroupID, warning string, _ error) {
 	r, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
 	return r.Group, r.Text, err

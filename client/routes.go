@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// routes is the client's map of shards, leaders and addresses. It is immutable and replaced as a whole.
+// routes is the client's map of shards, leaders and addresses. It is immutable and replaced as
+// a whole.
 type routes struct {
 	version uint64
 	shards  [wire.Shards]wire.GroupID
@@ -78,8 +79,9 @@ func (c *Client) peerOf(n wire.NodeID) *peer {
 	return nil
 }
 
-// leaderPeer returns g's leader if it is known and connected, else nil. An unconnected leader is dialled in the background.
-// Other nodes serve meanwhile, so no call waits for a node that may be dead.
+// leaderPeer returns g's leader if it is known and connected, else nil. An unconnected leader is
+// dialled in the background. Other nodes serve meanwhile, so no call waits for a node that may
+// be dead.
 func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	if p := c.peerOf(c.routes.Load().leaders[g]); c.ensureDialing(p) {
 		return p
@@ -87,8 +89,9 @@ func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	return nil
 }
 
-// anyPeer returns the most promising peer, rotating among equally good ones. If all connected peers are avoided, it returns the one that failed
-// longest ago and has one more dialled. That one is not waited for, because it may be dead.
+// anyPeer returns the most promising peer, rotating among equally good ones. If all connected peers
+// are avoided, it returns the one that failed longest ago and has one more dialled. That one is not
+// waited for, because it may be dead.
 func (c *Client) anyPeer() *peer {
 	allAddrs := c.routes.Load().allAddrs
 	start := c.cursor.Add(1)
@@ -130,8 +133,8 @@ func (c *Client) peer(addr string) *peer {
 	return p
 }
 
-// forgetPeers drops unconnected addresses that are no longer in the routes. Otherwise a long-lived client would reach maxPeers
-// as nodes come and go.
+// forgetPeers drops unconnected addresses that are no longer in the routes. Otherwise a long-lived
+// client would reach maxPeers as nodes come and go.
 func (c *Client) forgetPeers() {
 	allAddrs := c.routes.Load().allAddrs
 	c.mu.Lock()
@@ -180,8 +183,8 @@ func (c *Client) refreshRoutesLoop() {
 	}
 }
 
-// nextGap returns the delay to follow a refresh. It grows while refreshes are requested back to back. last is the previous delay,
-// and idle is how long no refresh was requested after it.
+// nextGap returns the delay to follow a refresh. It grows while refreshes are requested back to
+// back. last is the previous delay, and idle is how long no refresh was requested after it.
 func nextGap(last, idle time.Duration) time.Duration {
 	if idle > last {
 		return refreshGap
@@ -200,7 +203,8 @@ func (c *Client) refresh(timeout time.Duration) error {
 	return err
 }
 
-// setRoutes installs fresh unless it is older than the present routes. A lagging node may name addresses that are no longer in use.
+// setRoutes installs fresh unless it is older than the present routes. A lagging node may name
+// addresses that are no longer in use.
 func (c *Client) setRoutes(fresh *routes) {
 	for {
 		old := c.routes.Load()

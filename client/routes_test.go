@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A client meets more addresses than it can remember. It keeps those that are being dialled, and a call that chose an address
-// before it was forgotten does not dial it.
+// A client meets more addresses than it can remember. It keeps those that are being dialled, and a
+// call that chose an address before it was forgotten does not dial it.
 func TestAddressesAreForgotten(t *testing.T) {
 	c := &Client{endpoints: []string{"endpoint:1"}}
 	c.mu.peers = make(map[string]*peer)
@@ -42,7 +42,8 @@ func TestAddressesAreForgotten(t *testing.T) {
 	}
 }
 
-// Routes from a node that has missed changes do not replace newer ones. Routes of the same version may name other leaders.
+// Routes from a node that has missed changes do not replace newer ones. Routes of the same version
+// may name other leaders.
 func TestOlderRoutesAreIgnored(t *testing.T) {
 	c := &Client{}
 	c.routes.Store(newRoutes(&protocol.Routes{}, nil))
@@ -63,7 +64,8 @@ func TestOlderRoutesAreIgnored(t *testing.T) {
 	}
 }
 
-// A hint to a node that joined after the last refresh causes another refresh. A hint to a known node is followed at once.
+// A hint to a node that joined after the last refresh causes another refresh. A hint to a known
+// node is followed at once.
 func TestHintToUnknownNode(t *testing.T) {
 	c := &Client{ctx: context.Background(), stale: make(chan struct{}, 1)}
 	c.routes.Store(newRoutes(&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: 1, Address: "a:1"}}}, nil))
@@ -87,8 +89,8 @@ func TestHintToUnknownNode(t *testing.T) {
 	}
 }
 
-// While refreshes are requested again and again, as by every request to a group without a leader, the time between them grows. After an
-// idle period it is short again.
+// While refreshes are requested again and again, as by every request to a group without a leader,
+// the time between them grows. After an idle period it is short again.
 func TestRefreshesGrowRare(t *testing.T) {
 	var gap time.Duration
 	asked, at := 0, time.Duration(0)

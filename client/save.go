@@ -16,8 +16,8 @@ import (
 
 // Saving is the progress of a Save.
 type Saving struct {
-	// Header describes the current snapshot, number Nth of Of. While the node is still writing it, only Header.Group is set. Of is
-	// 1 until group 0 is saved.
+	// Header describes the current snapshot, number Nth of Of. While the node is still writing it,
+	// only Header.Group is set. Of is 1 until group 0 is saved.
 	Header  snapshotstream.Header
 	Nth, Of int
 	// Done counts the bytes received; Total is an estimate.
@@ -28,16 +28,18 @@ type Saving struct {
 	Keyspace string
 }
 
-// Save exports all groups into f and commits f. Each snapshot contains every write acknowledged before the call. If progress is
-// not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the caller must abort f.
+// Save exports all groups into f and commits f. Each snapshot contains every write acknowledged
+// before the call. If progress is not nil, the calling goroutine reports progress to it. Errors
+// come from Export or from f; after one, the caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving)) ([]snapshotstream.Header, error) {
 	return c.SaveWithout(ctx, f, nil, progress)
 }
 
-// SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they are deleted, with two exceptions.
-// For group 0, the archive gets the newest catalog that a node can reach, which may lack the last changes. And the keys of kv must be
-// routed somewhere, so if all their groups are among ids, one of those stays as an empty group of package kv.
-// It fails if ids has every data group.
+// SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they
+// are deleted, with two exceptions. For group 0, the archive gets the newest catalog that a node
+// can reach, which may lack the last changes. And the keys of kv must be routed somewhere, so if
+// all their groups are among ids, one of those stays as an empty group of package kv. It fails if
+// ids has every data group.
 func (c *Client) SaveWithout(
 	ctx context.Context,
 	f *archive.File,
@@ -135,7 +137,8 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	return nil
 }
 
-// emptyKV is the state of a new machine of package kv, in version 1 of its format (docs/internals/format.md).
+// emptyKV is the state of a new machine of package kv, in version 1 of its format
+// (docs/internals/format.md).
 const emptyKV = "\x95\x01\x00\x00\x00\x00"
 
 // addEmpty adds g to the file as a group of kv without keys.

@@ -19,15 +19,17 @@ type ScanOptions struct {
 	After []byte
 	// Consistency applies to each page. With protocol.Stale, any node answers from its own state.
 	Consistency protocol.Consistency
-	// PageTimeout bounds the wait for each page; 0 is no bound. Unlike a deadline of the context, it lets a scan of any length finish.
+	// PageTimeout bounds the wait for each page; 0 is no bound. Unlike a deadline of the context,
+	// it lets a scan of any length finish.
 	PageTimeout time.Duration
 }
 
 // firstPages bounds how many groups are asked for their first page at the same time.
 const firstPages = 16
 
-// Scan yields the keys that start with prefix, in order over all groups. It fetches page by page; each page is
-// consistent in itself, the whole is not a snapshot. An error, always an *Error, ends it.
+// Scan yields the keys that start with prefix, in order over all groups. It fetches page by page;
+// each page is consistent in itself, the whole is not a snapshot. An error, always an *Error,
+// ends it.
 func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		cursors, err := c.cursors(ctx, prefix, o)

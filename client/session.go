@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// session is the client's session in one group. Many writes share it: each takes a sequence, and the watermark below which
-// all are finished rises as they finish, in whatever order.
+// session is the client's session in one group. Many writes share it: each takes a sequence, and
+// the watermark below which all are finished rises as they finish, in whatever order.
 type session struct {
 	group wire.GroupID
 	mu    struct {
@@ -20,16 +20,18 @@ type session struct {
 		// The sequences in [low, next) have been issued; finished marks the completed ones.
 		low, next protocol.Sequence
 		finished  [window]bool
-		// opening is set during an attempt to open the session. changed is closed when that ends, a full window gets a free slot or the
-		// session expires.
+		// opening is set during an attempt to open the session. changed is closed when that ends, a
+		// full window gets a free slot or the session expires.
 		opening bool
 		changed chan struct{}
-		// refusal is why a node could not open the session at the last try, or nil. The writes that wait for the session report it.
+		// refusal is why a node could not open the session at the last try, or nil. The writes that
+		// wait for the session report it.
 		refusal error
 	}
 }
 
-// ticket is one write's slot in a session; all sequences below low were finished when it was given out.
+// ticket is one write's slot in a session; all sequences below low were finished when it was
+// given out.
 type ticket struct {
 	id       protocol.SessionID
 	seq, low protocol.Sequence
@@ -48,8 +50,8 @@ func (c *Client) session(g wire.GroupID) *session {
 	return s
 }
 
-// acquireTicket gives the caller a slot in the session, opening it if need be and waiting while the window is full. A ticket
-// must be finished.
+// acquireTicket gives the caller a slot in the session, opening it if need be and waiting while the
+// window is full. A ticket must be finished.
 func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) {
 	for first := true; ; first = false {
 		s.mu.Lock()
@@ -95,11 +97,13 @@ func (s *session) timeoutError(ctx context.Context) error {
 	return wrapEnd(ctx, context.Cause(ctx), s.mu.refusal)
 }
 
-// open opens the session for all waiting writes. If a reply is lost, an unused session stays in the group until it is evicted.
+// open opens the session for all waiting writes. If a reply is lost, an unused session stays in the
+// group until it is evicted.
 //
-// The first sequence is random, because a cluster restored from a backup reissues session ids that running clients may still
-// hold. If two clients of session 7 both started at 1, each would get the stored results of the other's writes. With random
-// starts they are far apart, and the group refuses the lower one, which then opens a new session.
+// The first sequence is random, because a cluster restored from a backup reissues session ids that
+// running clients may still hold. If two clients of session 7 both started at 1, each would get the
+// stored results of the other's writes. With random starts they are far apart, and the group
+// refuses the lower one, which then opens a new session.
 func (c *Client) open(ctx context.Context, s *session) error {
 	r, err := c.readObserved(
 		ctx,

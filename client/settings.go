@@ -8,7 +8,8 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// Settings returns the settings of the cluster by name, as Set takes them. It sees every change that was acknowledged before the call.
+// Settings returns the settings of the cluster by name, as Set takes them. It sees every change
+// that was acknowledged before the call.
 func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 	r, err := c.read(ctx, nil, &protocol.Request{
 		Kind:  protocol.KindAdmin,
@@ -20,10 +21,10 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 	return parseSettings(r.Text), nil
 }
 
-// Set changes a setting of the cluster: compaction, replication, leader-zones, replace-after, maintenance or balance.
-// docs/reference/placement.md has their values.
-// A wrong name or value is ErrUsage, and one that the present nodes cannot meet is ErrPrecondition. It needs every node to run a version
-// after 0.2, and older ones cannot take part afterwards.
+// Set changes a setting of the cluster: compaction, replication, leader-zones, replace-after,
+// maintenance or balance. docs/reference/placement.md has their values. A wrong name or value is
+// ErrUsage, and one that the present nodes cannot meet is ErrPrecondition. It needs every node to
+// run a version after 0.2, and older ones cannot take part afterwards.
 func (c *Client) Set(ctx context.Context, name, value string) error {
 	text, err := settingText(protocol.OpSet.Action(), name, value)
 	if err == nil {
@@ -32,7 +33,8 @@ func (c *Client) Set(ctx context.Context, name, value string) error {
 	return plainUsage(err)
 }
 
-// KeyspaceSettings is Settings for one keyspace. If there is none of that name, the error is ErrNotFound.
+// KeyspaceSettings is Settings for one keyspace. If there is none of that name, the error is
+// ErrNotFound.
 func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[string]string, error) {
 	op := ops.KeyspaceSettings.Action
 	r, err := c.read(ctx, nil, &protocol.Request{
@@ -48,7 +50,8 @@ func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[str
 	return parseSettings(r.Text), nil
 }
 
-// SetKeyspace is Set for one keyspace, which has the settings compaction, replication, leader-zones, read-replicas and audit-writes.
+// SetKeyspace is Set for one keyspace, which has the settings compaction, replication,
+// leader-zones, read-replicas and audit-writes.
 func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	text, err := settingText(ops.SetKeyspace.Action, name, value)
 	if err != nil {

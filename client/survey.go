@@ -14,8 +14,9 @@ type Report struct {
 	Err    error
 }
 
-// Reports connects to all endpoints at once, asks each for what it knows by itself, and disconnects. It tries once and needs no
-// quorum. The reports follow the order of the endpoints. Nodes merge them into a survey of their cluster; programs want StatusOf.
+// Reports connects to all endpoints at once, asks each for what it knows by itself, and
+// disconnects. It tries once and needs no quorum. The reports follow the order of the endpoints.
+// Nodes merge them into a survey of their cluster; programs want StatusOf.
 func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	c, err := newClient(cfg)
 	if err != nil {
@@ -35,7 +36,8 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	return reports, nil
 }
 
-// trySurvey asks the node that gave the status own, which need not be an endpoint, for a survey. If that fails, it returns own.
+// trySurvey asks the node that gave the status own, which need not be an endpoint, for a survey. If
+// that fails, it returns own.
 func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -50,7 +52,8 @@ func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	return *own
 }
 
-// statusAt sends p a request of KindReport or KindSurvey. A node that is too old for those is asked for its plain status.
+// statusAt sends p a request of KindReport or KindSurvey. A node that is too old for those is asked
+// for its plain status.
 func (c *Client) statusAt(ctx context.Context, p *peer, kind protocol.Kind) (*Status, error) {
 	cn, err := c.connection(ctx, p)
 	if err != nil {

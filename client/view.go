@@ -10,11 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A view is what one node knows without asking its peers: its routes or its status. A node that is cut off still has one, which may be old.
+// A view is what one node knows without asking its peers: its routes or its status. A node that is
+// cut off still has one, which may be old.
 
-// StatusOf connects, asks for a survey of the cluster, and disconnects. Unlike Dial it needs no node that is ready, so it works without a
-// quorum. It prefers an endpoint that knows a leader of group 0. If that node gives no survey, the result is its plain status,
-// which has no overall health (Verdict). Errors are *Error.
+// StatusOf connects, asks for a survey of the cluster, and disconnects. Unlike Dial it needs no
+// node that is ready, so it works without a quorum. It prefers an endpoint that knows a leader of
+// group 0. If that node gives no survey, the result is its plain status, which has no overall
+// health (Verdict). Errors are *Error.
 func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 	c, err := newClient(cfg)
 	if err != nil {
@@ -28,7 +30,8 @@ func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 	return c.trySurvey(ctx, r.Status), nil
 }
 
-// Status asks one node for its plain status. If that node knows no leader of group 0, an endpoint that does is preferred. Errors are *Error.
+// Status asks one node for its plain status. If that node knows no leader of group 0, an endpoint
+// that does is preferred. Errors are *Error.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	peer := c.changedAt.Swap(nil)
 	if !c.ensureDialing(peer) {
@@ -105,8 +108,8 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 	}
 }
 
-// bestView returns view if it names a leader of group 0. Otherwise it asks all endpoints for one that does, and falls back on view.
-// It leaves most of the caller's time for what comes next.
+// bestView returns view if it names a leader of group 0. Otherwise it asks all endpoints for one
+// that does, and falls back on view. It leaves most of the caller's time for what comes next.
 func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol.Reply) protocol.Reply {
 	if hasLeader(&view) {
 		return view

@@ -9,12 +9,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errMoved says that a call was withdrawn from a node that did not answer, as another one leads its group now.
+// errMoved says that a call was withdrawn from a node that did not answer, as another one leads its
+// group now.
 var errMoved = errors.New("no answer, and another node leads now")
 
-// watch is the goroutine that redirects unanswered calls. QUIC takes seconds to notice a dead or unreachable leader. So while
-// calls wait, watch fetches routes from another node, and calls whose group has a new leader are retried there. Sessions make
-// the repetition safe. A leader that is only slow keeps its calls.
+// watch is the goroutine that redirects unanswered calls. QUIC takes seconds to notice a dead or
+// unreachable leader. So while calls wait, watch fetches routes from another node, and calls whose
+// group has a new leader are retried there. Sessions make the repetition safe. A leader that is
+// only slow keeps its calls.
 func (c *Client) watch() {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
@@ -65,8 +67,8 @@ func (c *Client) slowConns(now time.Time) []*conn {
 	return slow
 }
 
-// moveCalls fails the slow calls on cn with errMoved if their group is now led by another, connected node. If cn is silent, all its
-// calls count as slow.
+// moveCalls fails the slow calls on cn with errMoved if their group is now led by another,
+// connected node. If cn is silent, all its calls count as slow.
 func (c *Client) moveCalls(cn *conn) {
 	limit := time.Now().Add(-slowAfter)
 	cn.mu.Lock() // before the locks in leaderPeer; their holders never lock a conn
@@ -84,7 +86,8 @@ func (c *Client) moveCalls(cn *conn) {
 	}
 }
 
-// slow reports whether calls wait for too long, and records whether the node has been silent meanwhile.
+// slow reports whether calls wait for too long, and records whether the node has been silent
+// meanwhile.
 func (c *conn) slow(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,6 +1,7 @@
 // Package epoch is the cluster's fence token: its type, the two numbers a node keeps of it, and the
-// rules by which frames are admitted. It guarantees that a node's applied epoch only rises, that its
-// observed epoch is never below it, and that a frame older than the applied epoch is never admitted.
+// rules by which frames are admitted. It guarantees that a node's applied epoch only rises, that
+// its observed epoch is never below it, and that a frame older than the applied epoch is never
+// admitted.
 //
 // A Holder belongs to one node object, never to the process. It does no I/O: the catalog makes the
 // applied epoch durable, in the transaction that moves group 0's applied index.
@@ -21,23 +22,27 @@ import (
 // 0 is the epoch before the first.
 type Epoch uint64
 
-// MaxJump is how far a claimed epoch may lie above the applied one. A higher claim is refused as implausible. The bound follows the
-// applied epoch, not the observed one, so a lying peer cannot move it step by step.
+// MaxJump is how far a claimed epoch may lie above the applied one. A higher claim is refused as
+// implausible. The bound follows the applied epoch, not the observed one, so a lying peer cannot
+// move it step by step.
 const MaxJump = 1 << 20
 
-// maxLead is how far the observed epoch may rise above the applied one. A node repeats its observed epoch in every stamp, so the
-// limit is well below MaxJump: otherwise a claim accepted here would be implausible to a node one epoch behind, and honest nodes
-// would disconnect. A node that lags by more than maxLead is no longer heard (docs/internals/model/fence.pml, LIMIT_LAG).
+// maxLead is how far the observed epoch may rise above the applied one. A node repeats its observed
+// epoch in every stamp, so the limit is well below MaxJump: otherwise a claim accepted here would
+// be implausible to a node one epoch behind, and honest nodes would disconnect. A node that lags by
+// more than maxLead is no longer heard (docs/internals/model/fence.pml, LIMIT_LAG).
 const maxLead = MaxJump / 2
 
 // ErrImplausible says that an epoch lies more than MaxJump above the one this node has applied.
 var ErrImplausible = errors.New("epoch implausibly far ahead")
 
-// StaleError says that a frame or its sender's applied epoch was older than the receiver's applied epoch.
+// StaleError says that a frame or its sender's applied epoch was older than the receiver's
+// applied epoch.
 type StaleError struct {
 	// Claimed is what the frame carried, Current what the receiver has applied.
 	Claimed, Current Epoch
-	// Authority is true if the frame's observed epoch was current but the sender's applied epoch was not.
+	// Authority is true if the frame's observed epoch was current but the sender's applied epoch
+	// was not.
 	Authority bool
 }
 
@@ -60,7 +65,8 @@ func (e *BehindError) Error() string {
 		e.Applied, e.Observed)
 }
 
-// Stamp is the epoch header of a frame: the sender's observed epoch, and its applied one which authorizes administration.
+// Stamp is the epoch header of a frame: the sender's observed epoch, and its applied one which
+// authorizes administration.
 type Stamp struct{ Observed, Applied Epoch }
 
 // Holder keeps a node's two epochs. All methods are safe for concurrent use and none blocks.
@@ -85,24 +91,26 @@ func (h *Holder) Observed() Epoch { return Epoch(h.observed.Load()) }
 
 // Stamp returns what to put on a frame. Call it when the frame is written, not when it is queued.
 func (h *Holder) Stamp() Stamp {
-	// Applied first, as Apply raises observed first: a rise between the two loads then only makes Observed
-	// larger, and Applied <= Observed holds in every stamp.
+	// Applied first, as Apply raises observed first: a rise between the two loads then only makes
+	// Observed larger, and Applied <= Observed holds in every stamp.
 	applied := h.Applied()
 	return Stamp{Observed: h.Observed(), Applied: applied}
 }
 
-// Apply moves the applied epoch to e; a lower or equal e changes nothing. Call it after the catalog's
-// transaction is durable.
+// Apply moves the applied epoch to e; a lower or equal e changes nothing. Call it after the
+// catalog's transaction is durable.
 func (h *Holder) Apply(e Epoch) {
 	syncutil.StoreMax(&h.observed, uint64(e)) // first: observed is never below applied
 	syncutil.StoreMax(&h.applied, uint64(e))
 }
 
-// Observe records an epoch heard from an authenticated peer and reports whether the observed epoch rose. It rises to at most
-// MaxJump/2 above the applied one. An implausible epoch changes nothing and returns ErrImplausible.
+// Observe records an epoch heard from an authenticated peer and reports whether the observed epoch
+// rose. It rises to at most MaxJump/2 above the applied one. An implausible epoch changes nothing
+// and returns ErrImplausible.
 //
-// A member that lies can block administration this way, but not data groups. Honest nodes repeat the claim, so it lasts until that
-// epoch is applied or all nodes have been down at once (docs/internals/model/fence.pml, LIAR).
+// A member that lies can block administration this way, but not data groups. Honest nodes repeat
+// the claim, so it lasts until that epoch is applied or all nodes have been down at once
+// (docs/internals/model/fence.pml, LIAR).
 func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	applied := h.Applied()
 	if e <= applied {
@@ -114,8 +122,9 @@ func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	return syncutil.StoreMax(&h.observed, uint64(applied+min(e-applied, maxLead))), nil
 }
 
-// Admit checks a frame's stamp: nil, *StaleError, or ErrImplausible. An admitted stamp is observed. One that
-// claims to have applied more than it has observed contradicts itself: no honest node writes it.
+// Admit checks a frame's stamp: nil, *StaleError, or ErrImplausible. An admitted stamp is observed.
+// One that claims to have applied more than it has observed contradicts itself: no honest node
+// writes it.
 func (h *Holder) Admit(s Stamp) error {
 	if s.Applied > s.Observed {
 		return fmt.Errorf("admit stamp of epoch %d with applied %d: %w", s.Observed, s.Applied, ErrImplausible)

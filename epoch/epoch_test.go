@@ -89,7 +89,8 @@ func TestAdmitBoundary(t *testing.T) {
 	}
 }
 
-// Having heard of the new epoch is not enough for an administrative frame; it must have been applied.
+// Having heard of the new epoch is not enough for an administrative frame; it must have been
+// applied.
 func TestAuthorityNeedsTheAppliedEpoch(t *testing.T) {
 	pausedLeader, h := NewHolder(7), NewHolder(8)
 	_, err := pausedLeader.Observe(8)
@@ -154,8 +155,8 @@ func TestImplausibleJump(t *testing.T) {
 	}
 }
 
-// A lying peer that raises its claim step by step gets no further than with one step, and what a node has been made to
-// observe is plausible to one that has applied less.
+// A lying peer that raises its claim step by step gets no further than with one step, and what a
+// node has been made to observe is plausible to one that has applied less.
 func TestPoisonStaysPlausible(t *testing.T) {
 	poisoned, fresh := NewHolder(20), NewHolder(7)
 	for i := range Epoch(8) {
@@ -287,8 +288,8 @@ func BenchmarkAdmit(b *testing.B) {
 	}
 }
 
-// While an applier rises, no stamp taken beside it shows an applied epoch above the observed one: such a
-// stamp would be refused by every peer.
+// While an applier rises, no stamp taken beside it shows an applied epoch above the observed one:
+// such a stamp would be refused by every peer.
 func TestStampNeverContradictsItself(t *testing.T) {
 	h := NewHolder(0)
 	const top = 300_000

@@ -73,9 +73,10 @@ func (c *testCluster) lowestEpoch(t *testing.T) uint64 {
 	return lowest
 }
 
-// TestSaveUnderLoadAndRestore: three nodes are saved while they are written to and restored as three others: everything
-// acknowledged before the command is there, at the same revisions, and whatever else is there was written; epochs are higher; the new
-// cluster takes writes; and a node of the old one, which finds the new ones where its own peers were, is refused by them and
+// TestSaveUnderLoadAndRestore: three nodes are saved while they are written to and restored as
+// three others: everything acknowledged before the command is there, at the same revisions, and
+// whatever else is there was written; epochs are higher; the new cluster takes writes; and a node
+// of the old one, which finds the new ones where its own peers were, is refused by them and
 // never serves.
 func TestSaveUnderLoadAndRestore(t *testing.T) {
 	old := startCluster(t, "--snapshot-threshold", "1MiB")
@@ -156,7 +157,8 @@ func (c *testCluster) readLog(t *testing.T, id int) string {
 	return string(raw)
 }
 
-// checkConcurrentWrites compares the restored keys of the concurrent load with its acknowledged writes, and counts them.
+// checkConcurrentWrites compares the restored keys of the concurrent load with its acknowledged
+// writes, and counts them.
 func (c *testCluster) checkConcurrentWrites(t *testing.T, l *WriteLoad) (n int) {
 	t.Helper()
 	out, err := c.Command("kv", "scan", "during")
@@ -173,8 +175,8 @@ func (c *testCluster) checkConcurrentWrites(t *testing.T, l *WriteLoad) (n int) 
 	return n
 }
 
-// TestRestoreToOtherNumbers: three idle nodes are saved, and restored as one and as five. The one is saved too, and restored as three.
-// The contents are the same each time, byte for byte.
+// TestRestoreToOtherNumbers: three idle nodes are saved, and restored as one and as five. The one
+// is saved too, and restored as three. The contents are the same each time, byte for byte.
 func TestRestoreToOtherNumbers(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)

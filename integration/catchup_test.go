@@ -18,8 +18,9 @@ import (
 
 var stateMiB = flag.Int("state-mib", 4, "what is written while a node is down in TestCatchUpBySnapshot; 1024 is the long run, which checks the limits")
 
-// TestCatchUpBySnapshot: a follower that was down while much was written gets a snapshot under load. In the long run
-// the transfer takes bounded memory. With -timing, nobody is elected and commits stay fast.
+// TestCatchUpBySnapshot: a follower that was down while much was written gets a snapshot under
+// load. In the long run the transfer takes bounded memory. With -timing, nobody is elected and
+// commits stay fast.
 func TestCatchUpBySnapshot(t *testing.T) {
 	long := *stateMiB >= 1024
 	flags := []string{"--groups", "1"}
@@ -44,7 +45,8 @@ func TestCatchUpBySnapshot(t *testing.T) {
 
 	t.Logf("snapshots settled after another %v", time.Since(began).Round(time.Second))
 
-	// A chosen leader stays. Otherwise placement may hand the group to the node that returns, which raises the term.
+	// A chosen leader stays. Otherwise placement may hand the group to the node that returns, which
+	// raises the term.
 	_, err := c.Command("group", "transfer", "1", strconv.Itoa(leader))
 	must(t, err)
 	c.leaderNow(t, 0) // the victim may have led group 0
@@ -183,7 +185,8 @@ func pause(t *testing.T, d time.Duration, long bool) {
 	}
 }
 
-// steadyLoad writes at a rate that does not saturate the machine, and records the latency of each write.
+// steadyLoad writes at a rate that does not saturate the machine, and records the latency of
+// each write.
 type steadyLoad struct {
 	end context.CancelFunc
 	wg  sync.WaitGroup

@@ -12,10 +12,12 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// waitTimeout bounds every wait. It only ends a test that hangs, so it is far above what a busy machine needs.
+// waitTimeout bounds every wait. It only ends a test that hangs, so it is far above what a busy
+// machine needs.
 const waitTimeout = time.Minute
 
-// Cluster is a testbed.Cluster whose nodes are named by their ids. Its methods are for one goroutine, except those that only read.
+// Cluster is a testbed.Cluster whose nodes are named by their ids. Its methods are for one
+// goroutine, except those that only read.
 type Cluster struct {
 	*testbed.Cluster
 	bin   string  // what nodes and commands run
@@ -51,7 +53,8 @@ type Status struct {
 	} `json:"groups"`
 }
 
-// NewCluster prepares n initial nodes below dir. certDir may name another cluster's certificates. serveFlags are added to each serve.
+// NewCluster prepares n initial nodes below dir. certDir may name another cluster's certificates.
+// serveFlags are added to each serve.
 func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, error) {
 	bin, err := testbed.Flotilla.Path()
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// TestDisasters follows docs/disasters.md through two total losses in a row, with the same settings, CA and bucket. The bucket then
-// has three lives of the cluster, and moments of all three must restore exactly: keys, values and their revisions.
+// TestDisasters follows docs/disasters.md through two total losses in a row, with the same
+// settings, CA and bucket. The bucket then has three lives of the cluster, and moments of all three
+// must restore exactly: keys, values and their revisions.
 func TestDisasters(t *testing.T) {
 	ways := map[string]func(*disasters){"cluster": (*disasters).restoreCluster}
 	if !testenv.Quick() {
@@ -118,7 +119,8 @@ func (d *disasters) wantKeys(name, recorded string) {
 	}
 }
 
-// access returns the trust and the settings of keyspace a, and the serial numbers of the revoked certificates.
+// access returns the trust and the settings of keyspace a, and the serial numbers of the revoked
+// certificates.
 func (d *disasters) access() string {
 	serials := regexp.MustCompile(`[0-9a-f]{16,}`).FindAllString(d.admin("cert", "revoked", "-o", "json"), -1)
 	if len(serials) == 0 {
@@ -131,7 +133,8 @@ func momentsOf(life int) []string {
 	return []string{fmt.Sprint(life, "-early"), fmt.Sprint(life, "-last")}
 }
 
-// writeAndBackUp starts the backup, and records two moments. Each life writes less than the one before, so old logs are longer.
+// writeAndBackUp starts the backup, and records two moments. Each life writes less than the one
+// before, so old logs are longer.
 func (d *disasters) writeAndBackUp(life int) {
 	d.admin("backup", "configure", "--to", d.bucket)
 	d.admin("backup", "verify", "--latest") // it waits for the first bases
@@ -189,7 +192,8 @@ func (d *disasters) restoreTenants() {
 	}
 }
 
-// checkLife restores the moments of a life: one tenant by itself, and the other out of an archive of that time.
+// checkLife restores the moments of a life: one tenant by itself, and the other out of an archive
+// of that time.
 func (d *disasters) checkLife(life int, id string) {
 	d.offline("backup", "verify", "--from", d.bucket, "--life", id)
 	for _, moment := range momentsOf(life) {

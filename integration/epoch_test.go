@@ -17,11 +17,13 @@ const (
 	acquisitions  = "flotilla_metadata_acquisitions_total"
 )
 
-// TestPausedMetadataLeader stops the metadata leader with SIGSTOP until another one is elected, and resumes it:
-// its frames are refused, it heals without a restart, and the epoch rose by at most one per acquisition (with -timing, exactly one).
+// TestPausedMetadataLeader stops the metadata leader with SIGSTOP until another one is elected, and
+// resumes it: its frames are refused, it heals without a restart, and the epoch rose by at most one
+// per acquisition (with -timing, exactly one).
 //
-// A resumed node may happen to hear the new epoch before it has sent a single frame; then there is nothing to refuse. So
-// leaders are paused until a frame was refused, a few times at most; everything else must hold each time.
+// A resumed node may happen to hear the new epoch before it has sent a single frame; then there is
+// nothing to refuse. So leaders are paused until a frame was refused, a few times at most;
+// everything else must hold each time.
 func TestPausedMetadataLeader(t *testing.T) {
 	c := startCluster(t)
 	refused := func() float64 { return c.sum(t, refusedFrames) }
@@ -53,8 +55,8 @@ func TestPausedMetadataLeader(t *testing.T) {
 	t.Logf("%v frames refused after %d pauses", refused()-before, pauses)
 }
 
-// pauseMetadataLeader stops the leader of group 0 until the others have another one and its epoch, resumes it, and
-// waits until it has healed.
+// pauseMetadataLeader stops the leader of group 0 until the others have another one and its epoch,
+// resumes it, and waits until it has healed.
 func (c *testCluster) pauseMetadataLeader(t *testing.T) {
 	t.Helper()
 	old := c.leaderOf(t, 0)
@@ -100,7 +102,8 @@ func (c *testCluster) sum(t *testing.T, metric string) float64 {
 	return total
 }
 
-// allAtEpochOf returns an error unless every node but except has applied the epoch that node id has.
+// allAtEpochOf returns an error unless every node but except has applied the epoch that node
+// id has.
 func (c *testCluster) allAtEpochOf(id, except int) error {
 	st, err := c.Status(id)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 // leaderWait is how long the server lets an HTTP request wait for an election.
 const leaderWait = 3 * time.Second
 
-// TestFirstWrites: a node of a cluster that has just started takes writes to every group as soon as it is ready,
-// because requests wait for elections that are still under way.
+// TestFirstWrites: a node of a cluster that has just started takes writes to every group as soon as
+// it is ready, because requests wait for elections that are still under way.
 func TestFirstWrites(t *testing.T) {
 	c := startCluster(t)
 	c.Kill()

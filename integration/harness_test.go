@@ -29,7 +29,8 @@ func bounded(t *testing.T) context.Context {
 	return ctx
 }
 
-// testCluster is a cluster that ends with its test. If the test fails, the nodes' data and logs are kept.
+// testCluster is a cluster that ends with its test. If the test fails, the nodes' data and logs
+// are kept.
 type testCluster struct{ *Cluster }
 
 // prepareCluster prepares n nodes and starts none. Without -timing it makes the test parallel.
@@ -103,8 +104,9 @@ func (c *testCluster) waitReady(t *testing.T, id int) {
 	}
 }
 
-// eventually polls check until it returns nil, at most for as long as a cluster may take to recover.
-// Most checks fetch a status, and on a busy machine 50 of those a second would slow down what they wait for.
+// eventually polls check until it returns nil, at most for as long as a cluster may take to
+// recover. Most checks fetch a status, and on a busy machine 50 of those a second would slow down
+// what they wait for.
 func (c *testCluster) eventually(t *testing.T, what string, check func() error) {
 	t.Helper()
 	c.poll(t, what, max(20*time.Millisecond, 2*pace()), check)
@@ -224,7 +226,8 @@ func (c *testCluster) firstWrite(t *testing.T, s Store, key string) time.Duratio
 	return time.Since(began)
 }
 
-// mebibyte returns the key and the value of large value number i. Random bytes keep the backup from shrinking it.
+// mebibyte returns the key and the value of large value number i. Random bytes keep the backup from
+// shrinking it.
 func mebibyte(i int) (key, value []byte) {
 	value = make([]byte, 1<<20)
 	// it never fails

@@ -7,7 +7,8 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// History collects the operations of concurrent clients for history.Check. It is safe for concurrent use.
+// History collects the operations of concurrent clients for history.Check. It is safe for
+// concurrent use.
 type History struct {
 	start time.Time
 
@@ -31,8 +32,8 @@ func (h *History) Add(op history.Op) {
 	h.counts[op.Outcome]++
 }
 
-// Counts returns how many operations may have had an effect or an answer, how many writes among them have an unknown outcome,
-// and how many others failed for certain.
+// Counts returns how many operations may have had an effect or an answer, how many writes among
+// them have an unknown outcome, and how many others failed for certain.
 func (h *History) Counts() (recorded, unknownWrites, failed int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

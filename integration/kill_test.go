@@ -39,8 +39,8 @@ func (c *testCluster) termsAndEpoch(t *testing.T) termsAndEpoch {
 	return m
 }
 
-// mustFollow fails unless m can be the state after all nodes were restarted in the state old: a new metadata leader had to be
-// elected, so term and epoch of group 0 rose; no other term fell.
+// mustFollow fails unless m can be the state after all nodes were restarted in the state old: a new
+// metadata leader had to be elected, so term and epoch of group 0 rose; no other term fell.
 func (m termsAndEpoch) mustFollow(t *testing.T, old termsAndEpoch) {
 	t.Helper()
 	if m.epoch <= old.epoch {
@@ -53,8 +53,9 @@ func (m termsAndEpoch) mustFollow(t *testing.T, old termsAndEpoch) {
 	}
 }
 
-// TestLeaderKilled kills the leader of the group that is written to. With -timing, the next acknowledged write comes within three
-// seconds in 99 of 100 tries; nothing acknowledged is lost or applied twice.
+// TestLeaderKilled kills the leader of the group that is written to. With -timing, the next
+// acknowledged write comes within three seconds in 99 of 100 tries; nothing acknowledged is lost or
+// applied twice.
 func TestLeaderKilled(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)

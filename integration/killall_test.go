@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestKillAllAtOnce kills every node at the same moment under load, again and again. Every acknowledged write is
-// there afterwards, once; no term falls; the epoch rises.
+// TestKillAllAtOnce kills every node at the same moment under load, again and again. Every
+// acknowledged write is there afterwards, once; no term falls; the epoch rises.
 func TestKillAllAtOnce(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)

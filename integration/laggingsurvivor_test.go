@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// The survivor has missed writes and a keyspace, and a recovery that could not read the backup has begun a new life there. The commands
-// for one keyspace must then keep those writes, or say where they are.
+// The survivor has missed writes and a keyspace, and a recovery that could not read the backup has
+// begun a new life there. The commands for one keyspace must then keep those writes, or say where
+// they are.
 func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 	d := startDisasters(t)
 	d.admin("backup", "configure", "--to", d.bucket)

@@ -21,11 +21,12 @@ var (
 	staleReads = flag.Int64("stale-ops", 4000, "operations of TestStaleReadsAreFound")
 )
 
-// opsPerKey bounds how much of a history falls on one key; the checker's cost is in the length of a key's history.
+// opsPerKey bounds how much of a history falls on one key; the checker's cost is in the length of a
+// key's history.
 const opsPerKey = 300
 
-// TestLinearizableUnderKills runs concurrent clients against the cluster while its nodes are killed and
-// restarted at random, and asks porcupine whether what they saw is linearizable.
+// TestLinearizableUnderKills runs concurrent clients against the cluster while its nodes are killed
+// and restarted at random, and asks porcupine whether what they saw is linearizable.
 func TestLinearizableUnderKills(t *testing.T) {
 	c := startCluster(t)
 	h := NewHistory()
@@ -63,8 +64,8 @@ func TestLinearizableUnderKills(t *testing.T) {
 	must(t, h.Check())
 }
 
-// TestStaleReadsAreFound shows that the check can fail: if reads are served from whatever a node happens to have in
-// memory, the history is not linearizable.
+// TestStaleReadsAreFound shows that the check can fail: if reads are served from whatever a node
+// happens to have in memory, the history is not linearizable.
 func TestStaleReadsAreFound(t *testing.T) {
 	c := startCluster(t)
 	h := NewHistory()
@@ -91,8 +92,8 @@ type staleReader interface {
 	GetStale(ctx context.Context, key string) (value []byte, revision uint64, found bool, err error)
 }
 
-// runHistory has clients do n operations between them, half of them writes, on a few keys at a time. Each client pauses
-// before each operation.
+// runHistory has clients do n operations between them, half of them writes, on a few keys at a
+// time. Each client pauses before each operation.
 func runHistory(ctx context.Context, h *History, stores []Store, n int64, pause time.Duration,
 	read func(Store, context.Context, string) ([]byte, uint64, bool, error),
 ) {

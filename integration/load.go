@@ -25,8 +25,8 @@ type Store interface {
 // ErrPrecondition is what a Store answers to a write whose expected revision did not match.
 var ErrPrecondition = errors.New("revision does not match")
 
-// outcomeOf says what a write's error means. Only errors that are known to mean "did not happen" count as
-// that; whatever else comes may have happened.
+// outcomeOf says what a write's error means. Only errors that are known to mean "did not happen"
+// count as that; whatever else comes may have happened.
 func outcomeOf(err error) history.Outcome {
 	var refused *wire.Error
 	switch {
@@ -69,8 +69,8 @@ func (l *WriteLoad) recordAck() {
 	l.lastAck = now
 }
 
-// Fill writes n keys named prefix-NNNNNN through the stores in turn, by clients goroutines, until done or ctx ends.
-// n 0 means until ctx ends. The value of a key is "v-" and the key.
+// Fill writes n keys named prefix-NNNNNN through the stores in turn, by clients goroutines, until
+// done or ctx ends. n 0 means until ctx ends. The value of a key is "v-" and the key.
 func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefix string, n int) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -97,8 +97,8 @@ func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefi
 	wg.Wait()
 }
 
-// Verify reads every key whose put was acknowledged or refused. The error names the first that is lost, changed or there in spite
-// of its refusal.
+// Verify reads every key whose put was acknowledged or refused. The error names the first that is
+// lost, changed or there in spite of its refusal.
 func (l *WriteLoad) Verify(ctx context.Context, store Store) error {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(32)

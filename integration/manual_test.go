@@ -15,12 +15,14 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// firstPages start their own cluster and need only Go and bash, so every run of the tests follows them.
+// firstPages start their own cluster and need only Go and bash, so every run of the tests
+// follows them.
 var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
 
-// The guide is run as a reader would run it: each page from top to bottom, in a shell, against real nodes. Pages other than firstPages
-// begin with the cluster that docs/install.md leaves. docs/disasters.md needs a backup, so docs/backup.md is run as its beginning.
-// The first line of a block says how it is run:
+// The guide is run as a reader would run it: each page from top to bottom, in a shell, against real
+// nodes. Pages other than firstPages begin with the cluster that docs/install.md leaves.
+// docs/disasters.md needs a backup, so docs/backup.md is run as its beginning. The first line of a
+// block says how it is run:
 //
 //	sh                         each command runs once, and must succeed
 //	console                    the same for each line that begins with "$ ", whose output must have the lines below it (see shows)
@@ -32,7 +34,8 @@ var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
 //	sh SCRIPT.sh NAME          not run here, because the part NAME of that script in scripts/ takes these steps
 //	sh unrun, console unrun    not run; TestManualNamesRealCommands in the program still checks its commands and flags
 //
-// A line <!-- test: COMMAND --> is a step that readers do not see. It can also be "start-node ID..." or "kill-node ID...".
+// A line <!-- test: COMMAND --> is a step that readers do not see. It can also be "start-node
+// ID..." or "kill-node ID...".
 func TestManual(t *testing.T) {
 	for _, page := range guidePages(t) {
 		t.Run(page, func(t *testing.T) {
@@ -209,7 +212,8 @@ func (s step) mismatch(out string, err error) string {
 	return fmt.Sprintf("$ %s\n%s\nerror: %v; the page says:\n%s", s.command, out, err, s.want)
 }
 
-// outputMatches reports whether out has the lines of want, in order. In want, "..." stands for anything, and ports and the width of spaces may differ.
+// outputMatches reports whether out has the lines of want, in order. In want, "..." stands for
+// anything, and ports and the width of spaces may differ.
 func outputMatches(out, want string) bool {
 	var lines []string
 	for line := range strings.Lines(want) {

@@ -15,11 +15,13 @@ import (
 	"time"
 )
 
-// oldEtcdPorts is where the ports of etcd begin in a pageRunner's block: three for clients, then three for peers.
+// oldEtcdPorts is where the ports of etcd begin in a pageRunner's block: three for clients, then
+// three for peers.
 const oldEtcdPorts = 30
 
-// migrate follows a page on migration with an etcd of three members, and with a client that writes until the page ends or has the step
-// "kill-node forgotten". Every write that etcd has acknowledged to it must be in the keyspace.
+// migrate follows a page on migration with an etcd of three members, and with a client that writes
+// until the page ends or has the step "kill-node forgotten". Every write that etcd has acknowledged
+// to it must be in the keyspace.
 func (r *pageRunner) migrate(blocks []block) {
 	r.startOldEtcd()
 	ctx, stop := context.WithCancel(r.t.Context())
@@ -50,8 +52,9 @@ func (r *pageRunner) migrate(blocks []block) {
 	r.t.Logf("etcd acknowledged %d writes", len(acknowledged))
 }
 
-// failOver follows the page on standbys. Site A is a cluster of one node with a CA of its own, at the ports of the old etcd.
-// Its client must find at the end what it has written there, and what it has written at site B in between.
+// failOver follows the page on standbys. Site A is a cluster of one node with a CA of its own, at
+// the ports of the old etcd. Its client must find at the end what it has written there, and what it
+// has written at site B in between.
 func (r *pageRunner) failOver(blocks []block) {
 	r.must(`flotilla cert init --out site-a-ca
 		mkdir machine-site-a
@@ -77,7 +80,8 @@ func (r *pageRunner) failOver(blocks []block) {
 	}
 }
 
-// startOldEtcd starts three members with mTLS, and leaves a client's certificate in the directory etcd.
+// startOldEtcd starts three members with mTLS, and leaves a client's certificate in the
+// directory etcd.
 func (r *pageRunner) startOldEtcd() {
 	r.must(`etcd --version
 		flotilla cert init --out etcd-ca
@@ -108,7 +112,8 @@ func (r *pageRunner) oldEtcdClient() *http.Client {
 	}
 }
 
-// keepPutting puts new keys until ctx ends, and returns those that were acknowledged. It closes began after the first 50.
+// keepPutting puts new keys until ctx ends, and returns those that were acknowledged. It closes
+// began after the first 50.
 func keepPutting(
 	ctx context.Context,
 	client *http.Client,

@@ -21,8 +21,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// pageRunner is the shell and the machines of somebody who follows one page. It has a directory and a block of loopback ports, to which
-// localize moves the paths and addresses that the page names.
+// pageRunner is the shell and the machines of somebody who follows one page. It has a directory and
+// a block of loopback ports, to which localize moves the paths and addresses that the page names.
 type pageRunner struct {
 	t    *testing.T
 	dir  string
@@ -31,8 +31,8 @@ type pageRunner struct {
 	running map[string]*job
 }
 
-// allowedTools are all that the runner's PATH has beside flotilla. So a block that lacks its mark cannot run dpkg or kubectl on the
-// developer's machine.
+// allowedTools are all that the runner's PATH has beside flotilla. So a block that lacks its mark
+// cannot run dpkg or kubectl on the developer's machine.
 const allowedTools = "cat cp curl date etcd etcdctl grep head jq ls mkdir mv openssl rm sed seq sleep tail tr"
 
 func newPageRunner(t *testing.T) *pageRunner {
@@ -72,7 +72,8 @@ var (
 	plainCurl      = regexp.MustCompile(`^curl (?:-X (\w+) )?(http://\S+)$`)
 )
 
-// localize puts the runner's addresses, paths and programs in the place of those in text. /etc/flotilla is that of node 1.
+// localize puts the runner's addresses, paths and programs in the place of those in text.
+// /etc/flotilla is that of node 1.
 func (r *pageRunner) localize(text string) string {
 	for _, m := range exampleProgram.FindAllStringSubmatch(text, -1) {
 		if !r.has("bin/" + m[1]) {
@@ -180,7 +181,8 @@ func (r *pageRunner) shell(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-ec", ". ~/.variables; set -a\n"+script)
 	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = r.dir, testbed.EndWithParent(), waitTimeout
 	port := strconv.Itoa(r.port)
-	// The developer's own variables could name a real cluster. A reader has a terminal, and so gets tables.
+	// The developer's own variables could name a real cluster. A reader has a terminal, and so
+	// gets tables.
 	cmd.Env = []string{
 		"HOME=" + r.dir, "TMPDIR=" + r.dir, "PATH=" + r.path("bin"), "GOGC=" + os.Getenv("GOGC"),
 		"FLOTILLA_OUTPUT=table", "FLOTILLA_BASE_PORT=" + port, "FLOTILLA_ETCD_PORT=" + port,
@@ -189,7 +191,8 @@ func (r *pageRunner) shell(ctx context.Context, script string) *exec.Cmd {
 	return cmd
 }
 
-// controlNodes carries out "start-node ID..." or "kill-node ID...", and reports whether the command was one of them.
+// controlNodes carries out "start-node ID..." or "kill-node ID...", and reports whether the command
+// was one of them.
 func (r *pageRunner) controlNodes(command string) bool {
 	verb, list, _ := strings.Cut(command, " ")
 	ids := strings.Fields(list)
@@ -217,8 +220,8 @@ func (r *pageRunner) controlNodes(command string) bool {
 	return true
 }
 
-// installNode copies tls-ID and node-ID.yaml to a node's machine. It makes those that the page has not made.
-// The etcd port is told to use TLS, which is its default only off loopback.
+// installNode copies tls-ID and node-ID.yaml to a node's machine. It makes those that the page has
+// not made. The etcd port is told to use TLS, which is its default only off loopback.
 func (r *pageRunner) installNode(id string) {
 	if !r.has("tls-" + id) {
 		r.must("flotilla cert node --ca ca --node-id %[1]s --host 10.0.0.%[1]s --out tls-%[1]s", id)

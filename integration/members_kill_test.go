@@ -14,7 +14,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// killPoint is a moment of a join or a removal at which a node is killed. The moment has come when reached returns nil.
+// killPoint is a moment of a join or a removal at which a node is killed. The moment has come when
+// reached returns nil.
 type killPoint struct {
 	name string
 	// leaves says that the moment is one of the removal, else it is one of the join.
@@ -24,7 +25,8 @@ type killPoint struct {
 	victim func(t *testing.T, c *testCluster, id int) int
 }
 
-// killPoints returns ten kill points: of the joiner and of leaders, before and after each committed change.
+// killPoints returns ten kill points: of the joiner and of leaders, before and after each
+// committed change.
 func killPoints() []killPoint {
 	itself := func(_ *testing.T, _ *testCluster, id int) int { return id }
 	leads := func(group uint64) func(*testing.T, *testCluster, int) int {
@@ -93,8 +95,9 @@ func (c *testCluster) leaderNow(t *testing.T, group uint64) (leader int) {
 	return leader
 }
 
-// TestMembersUnderKills lets a fourth node join three and leave again, under load, and kills with SIGKILL the victim of a kill point.
-// Once the victim runs again, the cluster must reach the same state as without the kill, and have every acknowledged write.
+// TestMembersUnderKills lets a fourth node join three and leave again, under load, and kills with
+// SIGKILL the victim of a kill point. Once the victim runs again, the cluster must reach the same
+// state as without the kill, and have every acknowledged write.
 func TestMembersUnderKills(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)

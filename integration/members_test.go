@@ -22,7 +22,8 @@ import (
 
 var killPointCount = flag.Int("places", 2, "places at which TestMembersUnderKills kills somebody, of 10; 10 is the long run")
 
-// settled returns nil if no group moves, each data group has that many voters, and all replicas are on the given members.
+// settled returns nil if no group moves, each data group has that many voters, and all replicas are
+// on the given members.
 func (c *testCluster) settled(voters int, members ...int) error {
 	at := c.Running()
 	if len(at) == 0 {
@@ -68,8 +69,9 @@ func (c *testCluster) awaitSettled(t *testing.T, voters int, members ...int) {
 	})
 }
 
-// TestMembersUnderLoad takes a cluster from one node to three, to five and back to three, while clients write and read: no
-// request of theirs fails, what they saw is linearizable, nothing is lost. With -timing, no write waits for more than a second.
+// TestMembersUnderLoad takes a cluster from one node to three, to five and back to three, while
+// clients write and read: no request of theirs fails, what they saw is linearizable, nothing is
+// lost. With -timing, no write waits for more than a second.
 func TestMembersUnderLoad(t *testing.T) {
 	c := startOne(t, 5)
 	h, writes := NewHistory(), new(WriteLoad)
@@ -136,7 +138,8 @@ func TestMembersUnderLoad(t *testing.T) {
 	must(t, h.Check())
 }
 
-// expectExit waits until node id has ended by itself with a code. With -timing, that may take five seconds.
+// expectExit waits until node id has ended by itself with a code. With -timing, that may take five
+// seconds.
 func (c *testCluster) expectExit(t *testing.T, id, want int) {
 	t.Helper()
 	began := time.Now()
@@ -149,8 +152,9 @@ func (c *testCluster) expectExit(t *testing.T, id, want int) {
 	}
 }
 
-// TestWipedNodeRejoins: a node whose directory was deleted is started again as it always was, and is a voter again (with -timing, within 30 s). Under
-// its old identity nobody heard it: both others refused the new directory before it joined.
+// TestWipedNodeRejoins: a node whose directory was deleted is started again as it always was, and
+// is a voter again (with -timing, within 30 s). Under its old identity nobody heard it: both others
+// refused the new directory before it joined.
 func TestWipedNodeRejoins(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)
@@ -182,8 +186,8 @@ func TestWipedNodeRejoins(t *testing.T) {
 	must(t, writes.Verify(ctx, c.dial(t, c.Endpoints()[2])))
 }
 
-// TestRemovedWhileDown: a node that was removed while it was down starts, learns of its removal, and exits with the documented code.
-// With -timing, no term rises.
+// TestRemovedWhileDown: a node that was removed while it was down starts, learns of its removal,
+// and exits with the documented code. With -timing, no term rises.
 func TestRemovedWhileDown(t *testing.T) {
 	c := startCluster(t)
 	c.Kill(3)
@@ -206,7 +210,8 @@ func TestRemovedWhileDown(t *testing.T) {
 	}
 }
 
-// TestCopiedDirectory: of two processes on copies of one directory the second is refused, and says what may be wrong.
+// TestCopiedDirectory: of two processes on copies of one directory the second is refused, and says
+// what may be wrong.
 func TestCopiedDirectory(t *testing.T) {
 	c := startCluster(t)
 	must(t, c.nodes[2].Stop(bounded(t)))

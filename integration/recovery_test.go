@@ -35,7 +35,8 @@ var (
 )
 
 const (
-	// recoveryBound is how soon after the start of the command every tenant must have taken a write.
+	// recoveryBound is how soon after the start of the command every tenant must have taken
+	// a write.
 	recoveryBound = 30 * time.Second
 	// stageTimeout ends a stage that hangs. At the full size, a stage copies gigabytes.
 	stageTimeout = 10 * time.Minute
@@ -43,9 +44,10 @@ const (
 	tenantsAtOnce = 64
 )
 
-// TestOneCommandRecoversAll loses nodes for good, and gives one command. Then all tenants must serve with their keys, users and leases,
-// and once new nodes have joined, status must be healthy. Tenants that keep their quorum write throughout. It prints what each stage takes.
-// The bound of 30 s needs -timing.
+// TestOneCommandRecoversAll loses nodes for good, and gives one command. Then all tenants must
+// serve with their keys, users and leases, and once new nodes have joined, status must be healthy.
+// Tenants that keep their quorum write throughout. It prints what each stage takes. The bound of 30
+// s needs -timing.
 func TestOneCommandRecoversAll(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -84,9 +86,11 @@ type loss struct {
 	t                *testing.T
 	bucket, identity string
 	gone, survivors  []int
-	// tenants begins with the large one. withQuorum and withoutQuorum divide them by what the loss leaves.
+	// tenants begins with the large one. withQuorum and withoutQuorum divide them by what the
+	// loss leaves.
 	tenants, withQuorum, withoutQuorum []*witness
-	// killedSurvivors allows for the successor of a restore whose node died before it could give it the name. That expires after a day.
+	// killedSurvivors allows for the successor of a restore whose node died before it could give it
+	// the name. That expires after a day.
 	killedSurvivors bool
 }
 
@@ -216,8 +220,8 @@ func (l *loss) awaitHealthy() (s client.Status) {
 	return s
 }
 
-// chooseGone chooses the nodes to lose, and moves the clients to the others. The large tenant keeps one replica. If possible, some tenants
-// keep their quorum and some no replica.
+// chooseGone chooses the nodes to lose, and moves the clients to the others. The large tenant keeps
+// one replica. If possible, some tenants keep their quorum and some no replica.
 func (l *loss) chooseGone(count int) {
 	voters := map[string][]wire.NodeID{}
 	for _, g := range l.awaitHealthy().Groups {
@@ -249,7 +253,8 @@ func (l *loss) chooseGone(count int) {
 	l.connect(l.survivors)
 }
 
-// loseNodes kills the chosen nodes, as soon as the bucket has the last write of each tenant that loses its quorum.
+// loseNodes kills the chosen nodes, as soon as the bucket has the last write of each tenant that
+// loses its quorum.
 func (l *loss) loseNodes() {
 	l.each(l.withoutQuorum, func(w *witness, ctx context.Context) error {
 		err := errors.Join(w.write(ctx), w.putLeased(ctx, "app/brief", briefLease, briefSeconds))
@@ -260,7 +265,8 @@ func (l *loss) loseNodes() {
 	l.Kill(l.gone...)
 }
 
-// restart kills the nodes that run, and starts all again. Without a quorum they may not become ready, so it waits only until they listen.
+// restart kills the nodes that run, and starts all again. Without a quorum they may not become
+// ready, so it waits only until they listen.
 func (l *loss) restart(nodes ...int) {
 	l.Kill(nodes...)
 	for _, id := range nodes {
@@ -296,8 +302,9 @@ func (l *loss) awaitWrites(tenants []*witness) error {
 	})
 }
 
-// startWriters waits until the tenants with a quorum have got over the death of their leaders. From then on they write, about a hundred
-// times a second together, and no request may fail. A busy machine causes timeouts, so those count only with -timing.
+// startWriters waits until the tenants with a quorum have got over the death of their leaders. From
+// then on they write, about a hundred times a second together, and no request may fail. A busy
+// machine causes timeouts, so those count only with -timing.
 func (l *loss) startWriters() (stop func()) {
 	l.stage("the tenants with a quorum have new leaders", func() { must(l.t, l.awaitWrites(l.withQuorum)) })
 	ctx, cancel := context.WithCancel(l.t.Context())
@@ -380,7 +387,8 @@ func (l *loss) verify(tenants []*witness) {
 	})
 }
 
-// replaceNodes has new nodes join. With no further command, status must become healthy and list just the tenants.
+// replaceNodes has new nodes join. With no further command, status must become healthy and list
+// just the tenants.
 func (l *loss) replaceNodes(count int) {
 	l.stage(fmt.Sprintf("until status is healthy, with new nodes: %d", count), func() {
 		for range count {

@@ -15,11 +15,12 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// killedTenants are enough for three lost nodes of five to leave some tenants their quorum, some one replica, and some none.
+// killedTenants are enough for three lost nodes of five to leave some tenants their quorum, some
+// one replica, and some none.
 const killedTenants = 12
 
-// TestKilledWhileRecovering kills the command or the survivors at each step of a recovery. The command is then given again, and must
-// bring back all that one run would have.
+// TestKilledWhileRecovering kills the command or the survivors at each step of a recovery. The
+// command is then given again, and must bring back all that one run would have.
 func TestKilledWhileRecovering(t *testing.T) {
 	imports := []crashpoint.Point{
 		crashpoint.ImportStaged, crashpoint.ImportReserved, crashpoint.ImportMade, crashpoint.ImportEnded,
@@ -65,8 +66,8 @@ func (l *loss) killCommandAt(point crashpoint.Point) {
 	}
 }
 
-// killSurvivorsAt runs the command while each survivor dies when it first passes the point, and is started again as by a supervisor.
-// The command may end in any way.
+// killSurvivorsAt runs the command while each survivor dies when it first passes the point, and is
+// started again as by a supervisor. The command may end in any way.
 func (l *loss) killSurvivorsAt(point crashpoint.Point) {
 	l.killedSurvivors = true
 	for _, id := range l.survivors {
@@ -103,7 +104,8 @@ func (l *loss) killSurvivorsAt(point crashpoint.Point) {
 	}
 }
 
-// finishRecovery gives the command again. Whatever serves before that must be right too, and a third command must change nothing.
+// finishRecovery gives the command again. Whatever serves before that must be right too, and a
+// third command must change nothing.
 func (l *loss) finishRecovery() {
 	l.recoverOnce()
 	must(l.t, l.awaitWrites(l.withQuorum))

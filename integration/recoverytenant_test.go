@@ -28,7 +28,8 @@ import (
 
 const (
 	tenantPassword = "secret"
-	// heldLease outlasts the test. briefLease is granted just before the loss, and nobody renews it.
+	// heldLease outlasts the test. briefLease is granted just before the loss, and nobody
+	// renews it.
 	heldLease, heldSeconds   = 1, 3600
 	briefLease, briefSeconds = 2, 5
 	// requestTimeout is what an etcd client commonly allows a request.
@@ -42,15 +43,16 @@ var passwordHash = sync.OnceValue(func() string {
 	return base64.StdEncoding.EncodeToString(hash)
 })
 
-// witness is the client of one tenant, and remembers what was acknowledged. It is the user "app", who may use the keys below "app/".
-// One goroutine at a time may use it.
+// witness is the client of one tenant, and remembers what was acknowledged. It is the user "app",
+// who may use the keys below "app/". One goroutine at a time may use it.
 type witness struct {
 	name string
 	conn *grpc.ClientConn
 	// mebibytes counts its large values.
 	mebibytes int
 	token     string
-	// revisions has the revision of each key. Every key is written once, and a small one has its name as its value.
+	// revisions has the revision of each key. Every key is written once, and a small one has its
+	// name as its value.
 	revisions map[string]int64
 	last      int64
 	attempts  int
@@ -69,8 +71,8 @@ func (w *witness) connect(addr string) (err error) {
 // onlyOnce is the key of a context whose requests are not repeated.
 type onlyOnce struct{}
 
-// repeatIfUnavailable gets the set-up and the checks through the elections of a busy machine. What a repetition finds to exist, the
-// first try has made.
+// repeatIfUnavailable gets the set-up and the checks through the elections of a busy machine. What
+// a repetition finds to exist, the first try has made.
 func repeatIfUnavailable(
 	ctx context.Context,
 	method string,
@@ -96,7 +98,8 @@ func (w *witness) close() {
 	}
 }
 
-// asApp calls do with the token of the user "app". As etcd's clients do, it logs in again if the token is refused.
+// asApp calls do with the token of the user "app". As etcd's clients do, it logs in again if the
+// token is refused.
 func (w *witness) asApp(ctx context.Context, do func(context.Context) error) (err error) {
 	if w.token != "" {
 		err = do(metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, w.token))
@@ -138,7 +141,8 @@ func (w *witness) furnish(ctx context.Context) error {
 	)
 }
 
-// hashing bounds the users that are being added. A node refuses passwords that it cannot hash in time.
+// hashing bounds the users that are being added. A node refuses passwords that it cannot hash
+// in time.
 var hashing = make(chan struct{}, 2)
 
 // addApp adds the user "app". As in etcd, only a change of the password takes a client's own hash.
@@ -280,8 +284,8 @@ func (w *witness) verifyRights(ctx context.Context) error {
 	return nil
 }
 
-// verifyHistory demands that a recovered keyspace refuses the revision after its last one, which the lost nodes may have given out.
-// Any other keyspace must still have its history.
+// verifyHistory demands that a recovered keyspace refuses the revision after its last one, which
+// the lost nodes may have given out. Any other keyspace must still have its history.
 func (w *witness) verifyHistory(ctx context.Context) error {
 	revision, want := w.revisions["app/held"], error(nil)
 	if w.lostAt != 0 {

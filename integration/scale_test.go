@@ -45,8 +45,8 @@ type fleet struct {
 	t *testing.T
 }
 
-// TestScale takes a cluster of many groups through creation, restarts and a join, and prints what each stage takes.
-// It fails if a stage does not end.
+// TestScale takes a cluster of many groups through creation, restarts and a join, and prints what
+// each stage takes. It fails if a stage does not end.
 func TestScale(t *testing.T) {
 	*scaleGroups = cmp.Or(*scaleGroups, testenv.Rounds(300))
 	if *scaleGroups < keyedGroups {
@@ -129,7 +129,8 @@ func (f fleet) create() {
 	must(f.t, context.Cause(ctx))
 }
 
-// await polls node id until check returns nil, and returns that status. It pauses, because a status lists all groups.
+// await polls node id until check returns nil, and returns that status. It pauses, because a status
+// lists all groups.
 func (f fleet) await(id int, check func(*client.Status) error) client.Status {
 	f.t.Helper()
 	for began := time.Now(); ; time.Sleep(max(250*time.Millisecond, time.Since(began)/20)) {
@@ -148,7 +149,8 @@ func (f fleet) await(id int, check func(*client.Status) error) client.Status {
 	}
 }
 
-// isBalanced requires that all groups exist, none moves, and those of the answering node have their preferred leaders.
+// isBalanced requires that all groups exist, none moves, and those of the answering node have their
+// preferred leaders.
 func isBalanced(s *client.Status) error {
 	if len(s.Groups) != *scaleGroups+1 {
 		return fmt.Errorf("%d groups", len(s.Groups))

@@ -36,7 +36,8 @@ var (
 // snapshotFlags give the cluster one data group, which makes snapshots early and often.
 var snapshotFlags = []string{"--groups", "1", "--snapshot-threshold", "64KiB", "--snapshot-chunk", "4KiB"}
 
-// writeWhileDown writes n keys while node id is down, and others again and again until the nodes have compacted the entries that it lacks.
+// writeWhileDown writes n keys while node id is down, and others again and again until the nodes
+// have compacted the entries that it lacks.
 func (c *testCluster) writeWhileDown(t *testing.T, writes *WriteLoad, id, n int, name string) {
 	t.Helper()
 	c.Kill(id)
@@ -48,7 +49,8 @@ func (c *testCluster) writeWhileDown(t *testing.T, writes *WriteLoad, id, n int,
 	}
 }
 
-// writeUntilCompacted writes until the running nodes have dropped entries of group 1 that node down lacks.
+// writeUntilCompacted writes until the running nodes have dropped entries of group 1 that node
+// down lacks.
 func (c *testCluster) writeUntilCompacted(t *testing.T, s Store, down int) {
 	t.Helper()
 	value := make([]byte, 64<<10)
@@ -70,12 +72,14 @@ func (c *testCluster) writeUntilCompacted(t *testing.T, s Store, down int) {
 			return nil
 		})
 	}
-	// A closed port shows at once, but the leader keeps its log until the follower has been silent for an election timeout.
+	// A closed port shows at once, but the leader keeps its log until the follower has been silent
+	// for an election timeout.
 	<-time.After(1200 * time.Millisecond)
 	c.snapshotPastCommit(t, 1, write)
 }
 
-// snapshotPastCommit calls write until every running node has made a snapshot beyond the group's present commit index.
+// snapshotPastCommit calls write until every running node has made a snapshot beyond the group's
+// present commit index.
 func (c *testCluster) snapshotPastCommit(t *testing.T, group uint64, write func()) {
 	t.Helper()
 	var commit uint64
@@ -94,7 +98,8 @@ func (c *testCluster) snapshotPastCommit(t *testing.T, group uint64, write func(
 	}
 }
 
-// lastSnapshot returns the index of the last snapshot that node id has logged as "made" or "installed", or 0.
+// lastSnapshot returns the index of the last snapshot that node id has logged as "made" or
+// "installed", or 0.
 func (c *testCluster) lastSnapshot(t *testing.T, id int, group uint64, verb string) (index uint64) {
 	t.Helper()
 	log := c.readLog(t, id)
@@ -150,8 +155,8 @@ func (l *WriteLoad) verifyAt(c *testCluster, id int) error {
 	return nil
 }
 
-// sameState has each node lead the group in turn and save it out of its own memory, while nobody writes: the states have the same digest,
-// what sessions remember included.
+// sameState has each node lead the group in turn and save it out of its own memory, while nobody
+// writes: the states have the same digest, what sessions remember included.
 func (c *testCluster) sameState(t *testing.T, group wire.GroupID) {
 	t.Helper()
 	var first [sha256.Size]byte
@@ -194,8 +199,9 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 	}
 }
 
-// TestKilledWhileInstalling: a node that lacks the log's beginning is killed at each named step of receiving and installing a
-// snapshot; its next start has the old state or the new one and goes on to what the others have.
+// TestKilledWhileInstalling: a node that lacks the log's beginning is killed at each named step of
+// receiving and installing a snapshot; its next start has the old state or the new one and goes on
+// to what the others have.
 func TestKilledWhileInstalling(t *testing.T) {
 	c := prepareCluster(t, 3, snapshotFlags...)
 	bin, err := testbed.Crashpoints.Path()
@@ -212,8 +218,9 @@ func TestKilledWhileInstalling(t *testing.T) {
 				t.Fatalf("%s: node %d did not pass the point: %d, %v", point, victim, exit.Code, err)
 			}
 			c.startNode(t, victim)
-			// With the snapshot on its disk, the victim may be up to date before the leader has heard of it. The leader would then keep
-			// its log for the broken transfer, and the next step would need no snapshot. A new entry reaches it only after the transfer.
+			// With the snapshot on its disk, the victim may be up to date before the leader has
+			// heard of it. The leader would then keep its log for the broken transfer, and the next
+			// step would need no snapshot. A new entry reaches it only after the transfer.
 			c.eventually(t, "a further write is committed", func() error {
 				ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 				defer cancel()
@@ -238,8 +245,9 @@ func TestKilledWhileInstalling(t *testing.T) {
 	t.Logf("%d kills, %d acknowledged writes there on every node", *installs*len(crashpoint.Install()), acked)
 }
 
-// TestDiskStaysBounded writes with small thresholds, for the time of -soak and until every node has deleted some files of its log. What
-// its directory takes stays below four times its state and the log's tail, however long that lasts.
+// TestDiskStaysBounded writes with small thresholds, for the time of -soak and until every node has
+// deleted some files of its log. What its directory takes stays below four times its state and the
+// log's tail, however long that lasts.
 func TestDiskStaysBounded(t *testing.T) {
 	c := startCluster(t, "--groups", "2", "--snapshot-threshold", "1MiB")
 	stores := c.stores(t)
@@ -306,7 +314,8 @@ func oldestLogFile(t *testing.T, dir string) (n int) {
 	return n
 }
 
-// diskFloor is the configured tail of the log: four of its files, which are of 16 MiB with a threshold of 1 MiB.
+// diskFloor is the configured tail of the log: four of its files, which are of 16 MiB with a
+// threshold of 1 MiB.
 const diskFloor = 64 << 20
 
 // diskUse returns the bytes that the files below dir take on disk.

@@ -9,7 +9,8 @@ import (
 
 var timing = flag.Bool("timing", false, "run one test at a time, at full speed, and enforce the bounds that need a quiet machine")
 
-// missedTiming reports a missed time bound or an unexpected election. A busy machine causes both, so the test fails only with -timing.
+// missedTiming reports a missed time bound or an unexpected election. A busy machine causes both,
+// so the test fails only with -timing.
 func missedTiming(t *testing.T, format string, args ...any) {
 	t.Helper()
 	t.Logf("timing: "+format, args...)
@@ -18,7 +19,8 @@ func missedTiming(t *testing.T, format string, args ...any) {
 	}
 }
 
-// pace is the pause between two requests of a caller in a background load. It leaves processor time to the other tests.
+// pace is the pause between two requests of a caller in a background load. It leaves processor time
+// to the other tests.
 func pace() time.Duration {
 	if *timing {
 		return 0

@@ -29,9 +29,10 @@ func oldProgram(t *testing.T) string {
 	return *oldBinary
 }
 
-// TestRollingUpgrade upgrades three nodes of an older version one by one, under load. After each step every node is down once, so
-// every pair of nodes has to form a majority. The node that was down catches up by a snapshot. No node loses its data directory, and
-// no acknowledged write is lost. The load uses the new client; commands use the old one.
+// TestRollingUpgrade upgrades three nodes of an older version one by one, under load. After each
+// step every node is down once, so every pair of nodes has to form a majority. The node that was
+// down catches up by a snapshot. No node loses its data directory, and no acknowledged write is
+// lost. The load uses the new client; commands use the old one.
 func TestRollingUpgrade(t *testing.T) {
 	c := prepareCluster(t, 3, snapshotFlags...)
 	newBinary := c.bin
@@ -47,7 +48,8 @@ func TestRollingUpgrade(t *testing.T) {
 	wg.Go(func() { writes.Fill(load, stores, 4, "upgrade", 0) })
 	c.awaitWrites(t, writes, 100)
 
-	// If one node differs from both others, its snapshots come from the other version. The key is the number of upgraded nodes.
+	// If one node differs from both others, its snapshots come from the other version. The key is
+	// the number of upgraded nodes.
 	odd := map[int]int{1: 1, 2: 3}
 	identities := map[int]catalog.Identity{}
 	for upgraded := 1; upgraded <= c.Size(); upgraded++ {
@@ -126,7 +128,8 @@ func (c *testCluster) leadInTurn(t *testing.T, writes *WriteLoad) {
 	}
 }
 
-// fillMetadata creates and deletes groups until the running nodes have dropped the present end of group 0's log.
+// fillMetadata creates and deletes groups until the running nodes have dropped the present end of
+// group 0's log.
 func (c *testCluster) fillMetadata(t *testing.T) {
 	t.Helper()
 	admin := c.dialAll(t).(kvStore).c
@@ -175,7 +178,8 @@ func (c *testCluster) startBehind(t *testing.T, id int, groups []uint64) {
 	c.caughtUp(t, id)
 }
 
-// TestOlderBackupRestores saves a cluster of the older version with that version's command, and restores it with this one.
+// TestOlderBackupRestores saves a cluster of the older version with that version's command, and
+// restores it with this one.
 func TestOlderBackupRestores(t *testing.T) {
 	old := prepareCluster(t, 1)
 	newBinary := old.bin

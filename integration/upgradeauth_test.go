@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// The upgraded node has no replica of the keyspace, so replicas that know nothing of Auth answer all that it asks.
+// The upgraded node has no replica of the keyspace, so replicas that know nothing of Auth answer
+// all that it asks.
 func TestAuthBesideOlderNodes(t *testing.T) {
 	c := startOlderKeyspaceCluster(t, 4)
 	k := c.keyspaceWithout(t, 1)

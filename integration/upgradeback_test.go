@@ -17,9 +17,10 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// TestUpgradeCanBeUndone takes a cluster from release 0.3 or later to this version, back, and forward again, and then finalizes it.
-// All the while users write to a keyspace that is too large for snapshot files, and the continuous backup runs. Each version finds
-// all that the other one has stored, in the cluster and in the backup.
+// TestUpgradeCanBeUndone takes a cluster from release 0.3 or later to this version, back, and
+// forward again, and then finalizes it. All the while users write to a keyspace that is too large
+// for snapshot files, and the continuous backup runs. Each version finds all that the other one has
+// stored, in the cluster and in the backup.
 //
 // What a new feature stores before `cluster upgrade --finalize` belongs into useFeatures.
 func TestUpgradeCanBeUndone(t *testing.T) {
@@ -80,7 +81,8 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 
 var troubleAtStart = regexp.MustCompile(`ERROR|group quarantined|quarantined=[1-9]|damaged|is not used`)
 
-// changeProgram restarts a node with another program. Node 2 is killed, so the other version also meets the files of a crash.
+// changeProgram restarts a node with another program. Node 2 is killed, so the other version also
+// meets the files of a crash.
 func (c *testCluster) changeProgram(t *testing.T, id int, bin string) {
 	t.Helper()
 	if id != 2 {
@@ -111,7 +113,8 @@ func (c *testCluster) rejoinEmpty(t *testing.T, id int) {
 	c.awaitSettled(t, 3, 1, 2, 3)
 }
 
-// oldKnowsLevel4 reports whether the older program knows level 4. A cluster that it has founded then has the features of that level.
+// oldKnowsLevel4 reports whether the older program knows level 4. A cluster that it has founded
+// then has the features of that level.
 func oldKnowsLevel4(t *testing.T) bool {
 	t.Helper()
 	help, err := run(oldProgram(t), "cluster", "--help")
@@ -119,7 +122,8 @@ func oldKnowsLevel4(t *testing.T) bool {
 	return strings.Contains(string(help), "upgrade") // the command came with that level
 }
 
-// useFeatures has the running version store something of each kind, and checks what the version of the round before has stored.
+// useFeatures has the running version store something of each kind, and checks what the version of
+// the round before has stored.
 func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round int) {
 	t.Helper()
 	if round > 0 {
@@ -161,7 +165,8 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	tenant.grow(t, 3) // beyond the threshold, so this version has made the newest snapshot
 }
 
-// compactBySetting checks that the upgrade has left the history of k alone, and then has all keyspaces compacted beside the backup.
+// compactBySetting checks that the upgrade has left the history of k alone, and then has all
+// keyspaces compacted beside the backup.
 func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 	t.Helper()
 	c.etcd(t, 1, k, "kv/range", fields{"key": []byte("k"), "revision": 2})
@@ -181,8 +186,9 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 	})
 }
 
-// finalizeForAnotherLife is finalize. Below level 4, a place that has a history under the cluster's id must be refused, because an
-// older node would not ship to another folder. Neither the restarts nor the changes of version may have begun a life.
+// finalizeForAnotherLife is finalize. Below level 4, a place that has a history under the cluster's
+// id must be refused, because an older node would not ship to another folder. Neither the restarts
+// nor the changes of version may have begun a life.
 func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
 	t.Helper()
 	markers, err := os.ReadDir(c.Path("backup/clusters"))
@@ -202,7 +208,8 @@ func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
 	c.finalize(t)
 }
 
-// finalize checks that nothing but the operator's command has raised the level, and gives that command.
+// finalize checks that nothing but the operator's command has raised the level, and gives that
+// command.
 func (c *testCluster) finalize(t *testing.T) {
 	t.Helper()
 	pending := func() bool { return strings.Contains(c.mustCommand(t, "status", "-o", "json"), "upgrade_pending") }

@@ -13,9 +13,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// TestUpgradeGate follows a cluster from version 0.2 to level 3. Before that, a node can go back, also after a put
-// that level 3 would count exactly. Afterwards the older program
-// is turned away from a directory that has passed the gate, from one that has missed it, and from an empty one.
+// TestUpgradeGate follows a cluster from version 0.2 to level 3. Before that, a node can go back,
+// also after a put that level 3 would count exactly. Afterwards the older program is turned away
+// from a directory that has passed the gate, from one that has missed it, and from an empty one.
 func TestUpgradeGate(t *testing.T) {
 	c := startOlderKeyspaceCluster(t, 3)
 	k := c.newKeyspace(t, "gate")
@@ -58,7 +58,8 @@ func TestUpgradeGate(t *testing.T) {
 	c.startNode(t, 3)
 }
 
-// turnedAway runs the older program as node id until its log has the reason, and checks that it has not become ready.
+// turnedAway runs the older program as node id until its log has the reason, and checks that it has
+// not become ready.
 func (c *testCluster) turnedAway(t *testing.T, id int, reason string) {
 	t.Helper()
 	n := c.nodes[id-1]

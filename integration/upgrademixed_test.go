@@ -15,7 +15,8 @@ import (
 	"testing"
 )
 
-// startOlderKeyspaceCluster starts nodes of the older program, each with an etcd port. The cluster's own bin stays the new program.
+// startOlderKeyspaceCluster starts nodes of the older program, each with an etcd port. The
+// cluster's own bin stays the new program.
 func startOlderKeyspaceCluster(t *testing.T, nodes int, serveFlags ...string) *testCluster {
 	t.Helper()
 	if help, _ := run(oldProgram(t), "--help"); !bytes.Contains(help, []byte("keyspace")) {
@@ -29,12 +30,14 @@ func startOlderKeyspaceCluster(t *testing.T, nodes int, serveFlags ...string) *t
 	return c
 }
 
-// A keyspace in TestKeyspacesDuringUpgrade has this many large keys. Together they are more than one slice of history.
+// A keyspace in TestKeyspacesDuringUpgrade has this many large keys. Together they are more than
+// one slice of history.
 const largeKeys, largeValue = 3, 512 << 10
 
-// TestKeyspacesDuringUpgrade upgrades four nodes one by one. A keyspace has three replicas, so its voters go through every mix of
-// versions, and one node serves it without a replica. At each step the keyspaces are used at every node, under the first voter and
-// under the last, and groups are deleted.
+// TestKeyspacesDuringUpgrade upgrades four nodes one by one. A keyspace has three replicas, so its
+// voters go through every mix of versions, and one node serves it without a replica. At each step
+// the keyspaces are used at every node, under the first voter and under the last, and groups are
+// deleted.
 func TestKeyspacesDuringUpgrade(t *testing.T) {
 	c := startOlderKeyspaceCluster(t, 4)
 	spaces := []keyspace{c.keyspaceWithout(t, 1), c.keyspaceWithout(t, 4)}
@@ -99,7 +102,8 @@ func (c *testCluster) newKeyspace(t *testing.T, name string) keyspace {
 	return k
 }
 
-// keyspaceWithout creates keyspaces until one has no replica on node id. Placement evens out the nodes, so a few are enough.
+// keyspaceWithout creates keyspaces until one has no replica on node id. Placement evens out the
+// nodes, so a few are enough.
 func (c *testCluster) keyspaceWithout(t *testing.T, id int) keyspace {
 	t.Helper()
 	for i := range 4 * c.Size() {
@@ -164,7 +168,8 @@ func (c *testCluster) useAtEveryNode(t *testing.T, k keyspace) {
 	}
 }
 
-// watchLargeRevision deletes the large keys at once, watches that with previous values at every node, and puts them back.
+// watchLargeRevision deletes the large keys at once, watches that with previous values at every
+// node, and puts them back.
 func (c *testCluster) watchLargeRevision(t *testing.T, k keyspace) {
 	t.Helper()
 	span := fields{"key": []byte("large/"), "range_end": []byte("large0")}
@@ -180,8 +185,9 @@ func (c *testCluster) watchLargeRevision(t *testing.T, k keyspace) {
 	c.fillLarge(t, k)
 }
 
-// deleteInMixedCluster deletes a keyspace and a group for each pair of versions at the leader and at the node that is asked.
-// An older node cannot read the entry that closes a group. It must end up ready and without that replica all the same.
+// deleteInMixedCluster deletes a keyspace and a group for each pair of versions at the leader and
+// at the node that is asked. An older node cannot read the entry that closes a group. It must end
+// up ready and without that replica all the same.
 func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 	t.Helper()
 	var deleted []uint64
@@ -252,7 +258,8 @@ type (
 	}
 )
 
-// etcd sends one request to the JSON gateway of node id. For a watch, the answer is the first response with events.
+// etcd sends one request to the JSON gateway of node id. For a watch, the answer is the first
+// response with events.
 func (c *testCluster) etcd(t *testing.T, id int, k keyspace, path string, request fields) etcdAnswer {
 	t.Helper()
 	answer, err := callEtcd(t.Context(), c.nodes[id-1].etcd, k.name, "", path, request)

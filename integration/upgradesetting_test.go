@@ -12,8 +12,9 @@ import (
 	"testing"
 )
 
-// buildWithNovelSetting builds the program with a further setting, as a developer would who copies audit-writes and forgets the
-// table of levels. Two operations of keyspaces are taken out of that table, so that they count as new too.
+// buildWithNovelSetting builds the program with a further setting, as a developer would who copies
+// audit-writes and forgets the table of levels. Two operations of keyspaces are taken out of that
+// table, so that they count as new too.
 func buildWithNovelSetting(t *testing.T) string {
 	t.Helper()
 	must := func(err error) {

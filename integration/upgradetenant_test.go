@@ -17,11 +17,13 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// The lease of a loggedInTenant. It outlasts any failover, but not a test in which its renewals are lost.
+// The lease of a loggedInTenant. It outlasts any failover, but not a test in which its renewals
+// are lost.
 const tenantLease, tenantLeaseSeconds = 7, 30
 
-// loggedInTenant uses a keyspace that has Auth on, through each node in turn. As a Store it is the user "app", and ties every key
-// to one lease. The methods that take a *testing.T belong to the test's goroutine.
+// loggedInTenant uses a keyspace that has Auth on, through each node in turn. As a Store it is the
+// user "app", and ties every key to one lease. The methods that take a *testing.T belong to the
+// test's goroutine.
 type loggedInTenant struct {
 	keyspace
 	ports     []string
@@ -31,7 +33,8 @@ type loggedInTenant struct {
 	tokens    sync.Map // by user
 }
 
-// newTenant creates a keyspace with users, a lease and more than the 16 MiB above which snapshots refer to the keyspace's file.
+// newTenant creates a keyspace with users, a lease and more than the 16 MiB above which snapshots
+// refer to the keyspace's file.
 func (c *testCluster) newTenant(t *testing.T, name string) *loggedInTenant {
 	t.Helper()
 	n := &loggedInTenant{keyspace: c.newKeyspace(t, name)}
@@ -102,7 +105,8 @@ func (n *loggedInTenant) grow(t *testing.T, mebibytes int) {
 	}
 }
 
-// keepAlive renews the lease until ctx ends. A renewal may meet a node that is down, and verify shows whether enough got through.
+// keepAlive renews the lease until ctx ends. A renewal may meet a node that is down, and verify
+// shows whether enough got through.
 func (n *loggedInTenant) keepAlive(ctx context.Context) {
 	for ; ctx.Err() == nil; time.Sleep(500 * time.Millisecond) {
 		_, _ = n.call(ctx, "app", "lease/keepalive", fields{"ID": tenantLease})

@@ -60,8 +60,8 @@ func appendHead(dst []byte, op Op) []byte {
 	return wire.AppendUint(wire.AppendUint(dst, commandVersion), uint64(op))
 }
 
-// AppendEncodedWrite appends a command of OpPut or OpDelete whose fields are already encoded as in [kvwire.AppendWrite].
-// It does not check them.
+// AppendEncodedWrite appends a command of OpPut or OpDelete whose fields are already encoded as in
+// [kvwire.AppendWrite]. It does not check them.
 func AppendEncodedWrite(dst []byte, op Op, fields []byte) []byte {
 	n := 7
 	if op == OpPut {
@@ -70,15 +70,15 @@ func AppendEncodedWrite(dst []byte, op Op, fields []byte) []byte {
 	return append(appendHead(wire.AppendArray(dst, n), op), fields...)
 }
 
-// Vet returns an error for a command that Apply could not read. Call it before proposing: in the log, such a command would take
-// the group out of service on every node.
+// Vet returns an error for a command that Apply could not read. Call it before proposing: in the
+// log, such a command would take the group out of service on every node.
 func Vet(command []byte) error {
 	_, err := DecodeCommand(command)
 	return err
 }
 
-// DecodeCommand reads one command; Key and Value alias b. Sizes are not checked here: a key over its limit
-// is a command that fails, not one that cannot be read. Errors are *wire.DecodeError.
+// DecodeCommand reads one command; Key and Value alias b. Sizes are not checked here: a key over
+// its limit is a command that fails, not one that cannot be read. Errors are *wire.DecodeError.
 func DecodeCommand(b []byte) (Command, error) {
 	var r wire.Reader
 	r.Reset(b)

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// Replicas of two versions are compared if their formats have the same name. If this test fails, a sound replica would be discarded
-// during an upgrade: change compareFormat, and only then the hash.
+// Replicas of two versions are compared if their formats have the same name. If this test fails, a
+// sound replica would be discarded during an upgrade: change compareFormat, and only then the hash.
 func TestComparedStateKeepsItsFormat(t *testing.T) {
 	m := kv.New()
 	for _, c := range []kv.Command{

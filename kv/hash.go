@@ -6,8 +6,9 @@ import (
 	"hash"
 )
 
-// Hash returns a digest of the whole state: items, revision, sessions in order of use, kept results. Two
-// machines that applied the same commands have the same one. Costs a walk over everything.
+// Hash returns a digest of the whole state: items, revision, sessions in order of use, kept
+// results. Two machines that applied the same commands have the same one. Costs a walk over
+// everything.
 func (m *Machine) Hash() [sha256.Size]byte {
 	h := sha256.New()
 	putNumbers(h, uint64(m.revision), uint64(m.tree.Len()), m.bytes)

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// item is what the tree holds under a key. The value is a string because strings cannot be changed: copies of
-// the tree share them.
+// item is what the tree holds under a key. The value is a string because strings cannot be changed:
+// copies of the tree share them.
 type item struct {
 	value    string
 	revision Revision
@@ -29,8 +29,9 @@ func New() *Machine {
 	return &Machine{tree: btree.NewMap[string, item](0), sessions: &sessions{byID: make(map[SessionID]*session)}}
 }
 
-// Apply implements multiraft.StateMachine. A command that cannot be understood is an error, never skipped: it
-// may mean something to a replica of a newer version, and skipping it would make the two differ.
+// Apply implements multiraft.StateMachine. A command that cannot be understood is an error, never
+// skipped: it may mean something to a replica of a newer version, and skipping it would make the
+// two differ.
 func (m *Machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	results := make([][]byte, len(batch))
 	// one allocation for all; it never grows, so slices of it stay

@@ -92,8 +92,8 @@ func scanAll(t testing.TB, m *Machine, prefix string, limit int) (items []Item, 
 	}
 }
 
-// TestMachineAgainstMap drives a machine and a plain map with the same random commands and compares every
-// result, every value and the order of scans.
+// TestMachineAgainstMap drives a machine and a plain map with the same random commands and compares
+// every result, every value and the order of scans.
 func TestMachineAgainstMap(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	m := New()
@@ -201,8 +201,8 @@ func TestInvalidWritesChangeNothing(t *testing.T) {
 	}
 }
 
-// TestUndecodableCommandQuarantines: what this version cannot read is an error of the machine, which quarantines
-// the group, and never a command that is skipped.
+// TestUndecodableCommandQuarantines: what this version cannot read is an error of the machine,
+// which quarantines the group, and never a command that is skipped.
 func TestUndecodableCommandQuarantines(t *testing.T) {
 	good := put("a", "1")
 	newer := AppendCommand(nil, &good)
@@ -221,8 +221,8 @@ func TestUndecodableCommandQuarantines(t *testing.T) {
 	}
 }
 
-// TestAppliedValuesDoNotAliasCommands: an entry's bytes are part of a frame; a value must not keep it alive, nor
-// change with it.
+// TestAppliedValuesDoNotAliasCommands: an entry's bytes are part of a frame; a value must not keep
+// it alive, nor change with it.
 func TestAppliedValuesDoNotAliasCommands(t *testing.T) {
 	m := New()
 	c := put("key", "value")

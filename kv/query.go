@@ -139,11 +139,12 @@ func (m *Machine) stats() []byte {
 	return wire.AppendUint(dst, uint64(m.sessions.results))
 }
 
-// appendText appends s as binary. The conversion copies nothing: the compiler sees that nobody writes to it.
+// appendText appends s as binary. The conversion copies nothing: the compiler sees that nobody
+// writes to it.
 func appendText(dst []byte, s string) []byte { return wire.AppendBytes(dst, []byte(s)) }
 
-// DecodeValue reads the answer to a get; the item's value aliases b, its key is not set. ok is false when the
-// key does not exist. Errors are *wire.DecodeError.
+// DecodeValue reads the answer to a get; the item's value aliases b, its key is not set. ok is
+// false when the key does not exist. Errors are *wire.DecodeError.
 func DecodeValue(b []byte) (it Item, ok bool, err error) {
 	var r wire.Reader
 	r.Reset(b)

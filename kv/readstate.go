@@ -12,8 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Restore implements multiraft.Snapshotter. It refuses a state that is truncated, has trailing bytes, is out of order or
-// exceeds a limit. Errors are *wire.DecodeError or come from the reader. It needs memory for the new state and a small buffer.
+// Restore implements multiraft.Snapshotter. It refuses a state that is truncated, has trailing
+// bytes, is out of order or exceeds a limit. Errors are *wire.DecodeError or come from the reader.
+// It needs memory for the new state and a small buffer.
 func (m *Machine) Restore(at wire.Index, state io.Reader) error {
 	next := New()
 	if err := next.read(&stateReader{src: state}); err != nil {
@@ -103,7 +104,8 @@ func (m *Machine) readItem(r *wire.Reader, last string) (key, value []byte, revi
 	return key, value, revision
 }
 
-// join copies key and value into one string: one allocation for both, and nothing of the frame they came in stays alive.
+// join copies key and value into one string: one allocation for both, and nothing of the frame they
+// came in stays alive.
 func join(key, value []byte) (k, v string) {
 	var both strings.Builder
 	both.Grow(len(key) + len(value))
@@ -120,8 +122,8 @@ type stateReader struct {
 	used  int64        // bytes decoded so far
 }
 
-// record decodes one record by calling read. If the record is incomplete, it fetches more input and calls read again from the
-// record's start.
+// record decodes one record by calling read. If the record is incomplete, it fetches more input and
+// calls read again from the record's start.
 func (s *stateReader) record(read func(*wire.Reader)) error {
 	for {
 		r := wire.NewReader(s.buf.Bytes())

@@ -19,13 +19,14 @@ type session struct {
 	id    SessionID
 	acked Sequence
 	ring  []outcome
-	// era is the table's era when the ring was allocated. A ring of an earlier era may be shared with a frozen state, so it is
-	// copied before a write.
+	// era is the table's era when the ring was allocated. A ring of an earlier era may be shared
+	// with a frozen state, so it is copied before a write.
 	era   uint64
 	place *list.Element // in sessions.byUse
 }
 
-// sessions is the table of a group's sessions. Never iterate over the map: its order is not deterministic.
+// sessions is the table of a group's sessions. Never iterate over the map: its order is not
+// deterministic.
 type sessions struct {
 	byID    map[SessionID]*session
 	byUse   list.List // of *session, the most recently used first
@@ -76,8 +77,8 @@ func (t *sessions) pushBack(s *session) {
 		len(t.byID), t.results)
 }
 
-// fit grows s's ring to cover sequence q, which lies within MaxWindow of the mark. If that would exceed MaxResults, the least
-// recently used sessions are evicted.
+// fit grows s's ring to cover sequence q, which lies within MaxWindow of the mark. If that would
+// exceed MaxResults, the least recently used sessions are evicted.
 func (t *sessions) fit(s *session, q Sequence) {
 	need := int(q-s.acked) + 1
 	if need <= len(s.ring) {

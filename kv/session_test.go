@@ -87,8 +87,8 @@ func TestSessionRefusals(t *testing.T) {
 	}
 }
 
-// TestSessionsAreBounded: the least recently used session goes first, the same one on every replica, and is never
-// applied again.
+// TestSessionsAreBounded: the least recently used session goes first, the same one on every
+// replica, and is never applied again.
 func TestSessionsAreBounded(t *testing.T) {
 	m, twin := New(), New()
 	both := func(c Command) Result {
@@ -119,8 +119,8 @@ func TestSessionsAreBounded(t *testing.T) {
 	}
 }
 
-// TestResultsAreBounded: sessions that each demand the largest window push out the least recently used ones
-// instead of memory.
+// TestResultsAreBounded: sessions that each demand the largest window push out the least recently
+// used ones instead of memory.
 func TestResultsAreBounded(t *testing.T) {
 	m := New()
 	first := open(t, m)
@@ -138,8 +138,9 @@ func TestResultsAreBounded(t *testing.T) {
 	}
 }
 
-// TestExactlyOnceUnderRepetition plays clients that repeat, reorder and delay their commands against a machine, and
-// compares with each command done once: counters grow by one a sequence, whatever the network does.
+// TestExactlyOnceUnderRepetition plays clients that repeat, reorder and delay their commands
+// against a machine, and compares with each command done once: counters grow by one a sequence,
+// whatever the network does.
 func TestExactlyOnceUnderRepetition(t *testing.T) {
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 39))

@@ -16,7 +16,8 @@ var _ multiraft.Snapshotter = (*Machine)(nil)
 // stateVersion is the first field of an encoded state. Any other version is an error.
 const stateVersion = 1
 
-// frozen is the state at one moment. It shares tree nodes and session results with the machine, which copies them on write.
+// frozen is the state at one moment. It shares tree nodes and session results with the machine,
+// which copies them on write.
 type frozen struct {
 	tree     *btree.Map[string, item]
 	revision Revision
@@ -24,8 +25,8 @@ type frozen struct {
 	sessions []session // the most recently used first; not linked
 }
 
-// Freeze implements multiraft.Snapshotter. Its cost is linear in the number of sessions. Later writes pay for copying the tree
-// nodes and session results that they touch.
+// Freeze implements multiraft.Snapshotter. Its cost is linear in the number of sessions. Later
+// writes pay for copying the tree nodes and session results that they touch.
 func (m *Machine) Freeze() (multiraft.Frozen, error) {
 	t := m.sessions
 	f := &frozen{
@@ -58,9 +59,11 @@ func (f *frozen) Close() error {
 	return nil
 }
 
-// WriteTo implements io.WriterTo; see docs/internals/format.md, "kv state". Equal states encode to equal bytes.
+// WriteTo implements io.WriterTo; see docs/internals/format.md, "kv state". Equal states encode to
+// equal bytes.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
-	// out keeps its first error. The wrapper keeps bufio from adopting a w that is a bufio.Writer itself.
+	// out keeps its first error. The wrapper keeps bufio from adopting a w that is a
+	// bufio.Writer itself.
 	out := bufio.NewWriterSize(struct{ io.Writer }{w}, flushBytes)
 	var accepted int64
 	put := func(record []byte) bool {

@@ -48,8 +48,8 @@ func restored(t testing.TB, state []byte) *Machine {
 	return m
 }
 
-// traffic makes up commands of many clients: sessions that are opened, used in and out of order, closed, evicted and used all
-// the same; writes within and without.
+// traffic makes up commands of many clients: sessions that are opened, used in and out of order,
+// closed, evicted and used all the same; writes within and without.
 type traffic struct {
 	rng    *rand.Rand
 	opened SessionID
@@ -94,8 +94,8 @@ func (g *traffic) commands(n int) []Command {
 	return cs
 }
 
-// TestSnapshotGoesOnAlike: a machine made of another one's state has the same hash and gives the same answers from there on, to
-// commands that are repeated above all.
+// TestSnapshotGoesOnAlike: a machine made of another one's state has the same hash and gives the
+// same answers from there on, to commands that are repeated above all.
 func TestSnapshotGoesOnAlike(t *testing.T) {
 	for _, n := range []int{0, 1, 100, 3000, 20_000} {
 		g := traffic{rng: rand.New(rand.NewPCG(5, uint64(n)))}
@@ -121,8 +121,8 @@ func TestSnapshotGoesOnAlike(t *testing.T) {
 	}
 }
 
-// TestFrozenStateStays: what was frozen stays what it was while the machine goes on, is frozen again, and other goroutines
-// write what was frozen (run with -race: the tree's nodes are shared).
+// TestFrozenStateStays: what was frozen stays what it was while the machine goes on, is frozen
+// again, and other goroutines write what was frozen (run with -race: the tree's nodes are shared).
 func TestFrozenStateStays(t *testing.T) {
 	g := traffic{rng: rand.New(rand.NewPCG(6, 6))}
 	m := New()
@@ -148,8 +148,8 @@ func TestFrozenStateStays(t *testing.T) {
 	writers.Wait()
 }
 
-// TestEqualStatesAreEqualBytes: two histories that end in the same state end in the same bytes, so a receiver may go on with
-// another node's.
+// TestEqualStatesAreEqualBytes: two histories that end in the same state end in the same bytes, so
+// a receiver may go on with another node's.
 func TestEqualStatesAreEqualBytes(t *testing.T) {
 	end := func(m *Machine, passing string) {
 		for i := range 3000 {
@@ -189,8 +189,9 @@ func small(t testing.TB) *Machine {
 	return m
 }
 
-// TestRestoreIsAllOrNothing: a state that is cut off, goes on, is damaged or whose stream ends otherwise than by io.EOF leaves the machine as it
-// was, and never panics; how the bytes come in does not matter.
+// TestRestoreIsAllOrNothing: a state that is cut off, goes on, is damaged or whose stream ends
+// otherwise than by io.EOF leaves the machine as it was, and never panics; how the bytes come in
+// does not matter.
 func TestRestoreIsAllOrNothing(t *testing.T) {
 	source := small(t)
 	state := stateOf(t, source)
@@ -306,7 +307,8 @@ func TestRestoreIsStrict(t *testing.T) {
 	}
 }
 
-// TestRestoreNeedsLittleMore: the largest items pass through, and a large state takes its own size and not twice.
+// TestRestoreNeedsLittleMore: the largest items pass through, and a large state takes its own size
+// and not twice.
 func TestRestoreNeedsLittleMore(t *testing.T) {
 	m := New()
 	apply(t, m, Command{Op: OpPut, Key: make([]byte, MaxKeyBytes), Value: make([]byte, MaxValueBytes)})
@@ -332,7 +334,8 @@ func TestRestoreNeedsLittleMore(t *testing.T) {
 	}
 }
 
-// TestStateOfVersion1 keeps the states that were written able to come back: testdata is never changed, only added to.
+// TestStateOfVersion1 keeps the states that were written able to come back: testdata is never
+// changed, only added to.
 func TestStateOfVersion1(t *testing.T) {
 	text, err := os.ReadFile("testdata/state1.hex")
 	if err != nil {
@@ -368,7 +371,8 @@ func TestWriteToReportsErrors(t *testing.T) {
 	}
 }
 
-// The caller's own buffer is a writer like any other: WriteTo counts what it accepts, and does not flush it.
+// The caller's own buffer is a writer like any other: WriteTo counts what it accepts, and does not
+// flush it.
 func TestWriteToLeavesTheCallersBuffer(t *testing.T) {
 	f, err := New().Freeze()
 	if err != nil {
@@ -396,7 +400,8 @@ func (w *limitedWriter) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// FuzzRestore: no bytes make a machine panic; what it takes, it gives back as a state that restores to the same, and goes on with.
+// FuzzRestore: no bytes make a machine panic; what it takes, it gives back as a state that restores
+// to the same, and goes on with.
 func FuzzRestore(f *testing.F) {
 	state := stateOf(f, small(f))
 	f.Add(state)
@@ -433,7 +438,8 @@ func FuzzRestore(f *testing.F) {
 	})
 }
 
-// BenchmarkFreeze is what the group waits for, with a million items and all sessions and results that there may be.
+// BenchmarkFreeze is what the group waits for, with a million items and all sessions and results
+// that there may be.
 func BenchmarkFreeze(b *testing.B) {
 	m := New()
 	for i := range MaxSessions {

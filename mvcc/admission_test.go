@@ -10,7 +10,8 @@ import (
 	"flotilla/mvcc"
 )
 
-// readCounter is a replica whose records are scattered over its file, and which counts its reads of that.
+// readCounter is a replica whose records are scattered over its file, and which counts its reads
+// of that.
 type readCounter struct {
 	*replica
 	reads int
@@ -37,7 +38,8 @@ func withScatteredRecords(t *testing.T, memory int64) *readCounter {
 	return r
 }
 
-// cost returns how often read has read the file, and how many leaves of two records it has added to the cache.
+// cost returns how often read has read the file, and how many leaves of two records it has added to
+// the cache.
 func (r *readCounter) cost(read func()) (reads, leaves int) {
 	readsBefore, cachedBefore := r.reads, r.store.CachedBytes()
 	read()

@@ -16,20 +16,21 @@ const (
 	maxQueryResponse   = 1 << 30
 	maxCommandResponse = 64 << 20 // a command beyond it is refused, so it is part of the format
 
-	// Batches differ between replicas, so their size must not decide what is applied. Beyond maxBatchResponses, a command takes
-	// effect, but its response is dropped if it is longer than smallResponse.
+	// Batches differ between replicas, so their size must not decide what is applied. Beyond
+	// maxBatchResponses, a command takes effect, but its response is dropped if it is longer than
+	// smallResponse.
 	maxBatchResponses = 256 << 20
 	smallResponse     = 1 << 10
 )
 
-// Apply implements flotilla.StateMachine. The changes are in memory when it returns, and reach the file later. It fails only if
-// the file cannot be read or written, and has then changed nothing.
+// Apply implements flotilla.StateMachine. The changes are in memory when it returns, and reach the
+// file later. It fails only if the file cannot be read or written, and has then changed nothing.
 func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return m.ApplyMetered(batch, nil)
 }
 
-// ApplyMetered is Apply within what meter allows. A command whose response gets no memory still takes effect, and is
-// answered with ErrAnswerDropped. A nil meter allows everything.
+// ApplyMetered is Apply within what meter allows. A command whose response gets no memory still
+// takes effect, and is answered with ErrAnswerDropped. A nil meter allows everything.
 func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	if len(batch) == 0 {
 		return nil, nil
@@ -46,7 +47,8 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	return results, err
 }
 
-// applyBatch applies batch to a draft, publishes that as the next view, and then notifies the observers. Only applyLarge may set large.
+// applyBatch applies batch to a draft, publishes that as the next view, and then notifies the
+// observers. Only applyLarge may set large.
 func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
@@ -82,8 +84,8 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	return results, nil
 }
 
-// forgetDraft frees the memory of a dropped draft's changes, which no view shows and which are therefore not accounted for. The caller
-// holds m.writeMu.
+// forgetDraft frees the memory of a dropped draft's changes, which no view shows and which are
+// therefore not accounted for. The caller holds m.writeMu.
 func (m *Machine) forgetDraft() {
 	v := *m.view.Load()
 	v.data.Recent.Trim()
@@ -212,8 +214,8 @@ func (d *draft) command(c flotilla.Command) error {
 	return nil
 }
 
-// isClientWrite reports whether a client relies on the effect of a command. The nodes propose the others by themselves too, among them
-// an empty lease renewal, which marks a place in the log.
+// isClientWrite reports whether a client relies on the effect of a command. The nodes propose the
+// others by themselves too, among them an empty lease renewal, which marks a place in the log.
 func isClientWrite(op mvccwire.Op, message []byte) bool {
 	switch op {
 	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpLeaseGrant,

@@ -72,7 +72,8 @@ func parseAuth(message []byte) (r authRequest, err error) {
 		}
 	}
 
-	// A password must stay out of the log. A name that is not UTF-8 would make the list of names unreadable for clients.
+	// A password must stay out of the log. A name that is not UTF-8 would make the list of names
+	// unreadable for clients.
 	if len(password) > 0 || (r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd) && !utf8.ValidString(r.name) {
 		err = mvccwire.ErrMalformed
 	}
@@ -125,8 +126,8 @@ func (d *draft) serveAuth(message []byte) error {
 	return err
 }
 
-// TryFirstAuth reports whether the message of a command of mvccwire.OpAuth would change a keyspace that has never had a user or a
-// role. If the keyspace would refuse it, the error is that refusal.
+// TryFirstAuth reports whether the message of a command of mvccwire.OpAuth would change a keyspace
+// that has never had a user or a role. If the keyspace would refuse it, the error is that refusal.
 func TryFirstAuth(message []byte) (changes bool, err error) {
 	d := draft{overflow: overflow{limit: math.MaxInt64}}
 	err = d.serveAuth(message)
@@ -147,7 +148,8 @@ func (d *draft) enableAuth() error {
 	return nil
 }
 
-// changeUser and changeRole raise the Auth revision first. A refusal undoes that, with the rest of the head.
+// changeUser and changeRole raise the Auth revision first. A refusal undoes that, with the rest of
+// the head.
 func (d *draft) changeUser(r *authRequest) error {
 	u, found := d.user(r.name)
 	at, isMember := slices.BinarySearch(u.Roles, r.role)
@@ -186,7 +188,8 @@ func (d *draft) changeUser(r *authRequest) error {
 
 func (d *draft) hasRole(name string) bool { return d.get(roleKey(d.key[:0], name)) != nil }
 
-// setPassword stores u with a new password, which ends its logins. A user without a password stays so.
+// setPassword stores u with a new password, which ends its logins. A user without a password
+// stays so.
 func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 	u.Hash, u.Since = nil, d.Auth.Revision
 	if !u.NoPassword {
@@ -234,8 +237,8 @@ func sameRange(a, b state.Permission) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.End, b.End)
 }
 
-// withPermission adds p to a list that is sorted by key. As in etcd, p replaces a permission for the same range only if that is the
-// first one with its key.
+// withPermission adds p to a list that is sorted by key. As in etcd, p replaces a permission for
+// the same range only if that is the first one with its key.
 func withPermission(list []state.Permission, p state.Permission) []state.Permission {
 	at, _ := slices.BinarySearchFunc(list, p, func(a, b state.Permission) int {
 		return bytes.Compare(a.Key, b.Key)
@@ -250,7 +253,8 @@ func withPermission(list []state.Permission, p state.Permission) []state.Permiss
 	return slices.Insert(list, at, p)
 }
 
-// revokeFromAll takes a role from its users. It finds one at a time, because the tables must not change during a scan.
+// revokeFromAll takes a role from its users. It finds one at a time, because the tables must not
+// change during a scan.
 func (d *draft) revokeFromAll(role string) error {
 	for from := ""; ; {
 		var u state.User

@@ -22,7 +22,8 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// auth returns the owner's request of the Auth service. etcd's own message says which field it belongs in.
+// auth returns the owner's request of the Auth service. etcd's own message says which field it
+// belongs in.
 func auth(m proto.Message) []byte {
 	var r pb.InternalRaftRequest
 	for fields, i := r.ProtoReflect().Descriptor().Fields(), 0; i < fields.Len(); i++ {
@@ -60,7 +61,8 @@ var (
 	ann, root       = mvccwire.Caller{User: "ann"}, mvccwire.Caller{User: "root"}
 )
 
-// enableAuthForAnn switches Auth on, with the user ann, whose role app may read and write the keys that begin with a.
+// enableAuthForAnn switches Auth on, with the user ann, whose role app may read and write the keys
+// that begin with a.
 func (r *replica) enableAuthForAnn() *replica {
 	for _, command := range [][]byte{
 		addUser("root"), grantRole("root", "root"), addUser("ann"), addRole("app"), grantRole("ann", "app"),
@@ -195,7 +197,8 @@ func TestWhatEachCallerMayDo(t *testing.T) {
 	}
 	plain := func(op mvccwire.Op) []byte { return mvccwire.Request(op, nil) }
 	callers := []mvccwire.Caller{{}, ann, root}
-	// The requests, grouped by the least privileged caller that may make them. Only the owner may make the last group.
+	// The requests, grouped by the least privileged caller that may make them. Only the owner may
+	// make the last group.
 	for minCaller, requests := range [][][]byte{
 		{auth(&pb.AuthStatusRequest{})},
 		{
@@ -285,7 +288,8 @@ func TestWhatEndsALogin(t *testing.T) {
 	}
 }
 
-// A replica of version 0.2 applies the command whatever its caller, which a client may have written.
+// A replica of version 0.2 applies the command whatever its caller, which a client may have
+// written.
 func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
 	r, anonymous := start(t, mvcc.Options{}), mvccwire.Caller{NeedsAuth: true}
 	formats := func() string {
@@ -431,7 +435,8 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	restored.make(1).expect(nil, as(ann, put("a", 1)))
 	restored.expect(mvccwire.ErrPermissionDenied, as(ann, put("b", 1)))
 
-	// A program that knows only leases and records must not produce a keyspace that nobody can log in to.
+	// A program that knows only leases and records must not produce a keyspace that nobody can log
+	// in to.
 	from, err := state.NewReader(bytes.NewReader(r.state()))
 	must(t, err)
 	w := state.NewWriter(io.Discard, from.Head())

@@ -9,11 +9,13 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Users and roles are in tables of the file, like keys, so they take no memory while nobody asks for them. A role's permissions
-// are there twice: as they were granted, for the responses of the Auth service, and merged into disjoint intervals, so that a check
-// is one seek however many the role has. The intervals follow from the role, and are in no snapshot.
+// Users and roles are in tables of the file, like keys, so they take no memory while nobody asks
+// for them. A role's permissions are there twice: as they were granted, for the responses of the
+// Auth service, and merged into disjoint intervals, so that a check is one seek however many the
+// role has. The intervals follow from the role, and are in no snapshot.
 
-// access is what a request does with keys. Its numbers are those of etcd's Permission.Type, which adds readWrite.
+// access is what a request does with keys. Its numbers are those of etcd's Permission.Type, which
+// adds readWrite.
 type access byte
 
 const (
@@ -23,7 +25,8 @@ const (
 	readWrite = 2
 )
 
-// maxUnhashedRole is the longest name of a role that the table of intervals stores in full. It stores the SHA-256 of a longer one.
+// maxUnhashedRole is the longest name of a role that the table of intervals stores in full. It
+// stores the SHA-256 of a longer one.
 const maxUnhashedRole = 64
 
 // What follows the role and the access in a key of the table of intervals.
@@ -51,7 +54,8 @@ func intervalsKey(b, role []byte, a access) []byte {
 	return append(append(append(b, tableIntervals, byte(len(role))), role...), byte(a))
 }
 
-// intervalsOf returns the keys for which permissions allow an access, in order. Ranges that overlap or touch become one.
+// intervalsOf returns the keys for which permissions allow an access, in order. Ranges that overlap
+// or touch become one.
 func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	var all []interval
 	for _, p := range permissions {

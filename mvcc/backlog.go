@@ -1,14 +1,17 @@
 package mvcc
 
-// Changes stay in memory until a flush has ended, and a flush waits for the sweep and the rewrite to do their share of the last one. In a
-// large keyspace such a round takes seconds. This file bounds the changes that may pile up meanwhile. Machine.Pace (pace.go) slows the
-// writes down so that they do not reach that bound.
+// Changes stay in memory until a flush has ended, and a flush waits for the sweep and the rewrite
+// to do their share of the last one. In a large keyspace such a round takes seconds. This file
+// bounds the changes that may pile up meanwhile. Machine.Pace (pace.go) slows the writes down so
+// that they do not reach that bound.
 
-// overfullShare is how many times Options.FlushBytes a machine with flushes of that size may hold before Apply waits for the disk.
+// overfullShare is how many times Options.FlushBytes a machine with flushes of that size may hold
+// before Apply waits for the disk.
 const overfullShare = 4
 
-// room returns how many more bytes of changes the machine may hold. Larger flushes (flushsize.go) take longer, and so get more room
-// on top. A keyspace with few changes is exempt from the node's limit until the node has twice as much.
+// room returns how many more bytes of changes the machine may hold. Larger flushes (flushsize.go)
+// take longer, and so get more room on top. A keyspace with few changes is exempt from the node's
+// limit until the node has twice as much.
 func (m *Machine) room() int64 {
 	o, own, all := &m.store.options, m.view.Load().dirty(), m.store.dirty.Load()
 	gathered := m.flushBytes()
@@ -16,15 +19,17 @@ func (m *Machine) room() int64 {
 	return min(limit-own, max(o.MaxDirtyBytes-all, o.FlushBytes/smallFlushPart-own), 2*o.MaxDirtyBytes-all)
 }
 
-// behind reports whether a flush should have begun long ago, as when Tick is busy with other keyspaces.
+// behind reports whether a flush should have begun long ago, as when Tick is busy with other
+// keyspaces.
 func (m *Machine) behind() bool {
 	o, own := &m.store.options, m.view.Load().dirty()
 	return own >= m.flushBytes()+o.FlushBytes ||
 		own >= o.FlushBytes/smallFlushPart && m.store.dirty.Load() > o.MaxDirtyBytes-o.MaxDirtyBytes/8
 }
 
-// startMaintenance does in a goroutine what Tick would do for an urgent machine, and reports whether anybody works on the file now.
-// Machine.stop waits for that goroutine, because it holds m.fileMu.
+// startMaintenance does in a goroutine what Tick would do for an urgent machine, and reports
+// whether anybody works on the file now. Machine.stop waits for that goroutine, because it holds
+// m.fileMu.
 func (m *Machine) startMaintenance() bool {
 	if !m.fileMu.TryLock() {
 		return true
@@ -52,8 +57,8 @@ func (m *Machine) flushBacklog() error {
 	return m.catchUp()
 }
 
-// catchUp flushes for a writer that Tick does not keep up with. It does the other maintenance tasks too, because Tick skips a
-// machine that is writing its file. The caller holds m.fileMu.
+// catchUp flushes for a writer that Tick does not keep up with. It does the other maintenance tasks
+// too, because Tick skips a machine that is writing its file. The caller holds m.fileMu.
 func (m *Machine) catchUp() error {
 	if err := m.flush(); err != nil {
 		return err

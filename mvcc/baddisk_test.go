@@ -44,8 +44,9 @@ func TestOfflineStateIsOfTheIndexThatWasListed(t *testing.T) {
 	}
 }
 
-// withDeadBlock returns a copy of dir in which one block of 1.tree can be neither read nor written. That block is mapped to the
-// end of a loop device, which is then shortened. If cached is set, the page cache still has its bytes.
+// withDeadBlock returns a copy of dir in which one block of 1.tree can be neither read nor written.
+// That block is mapped to the end of a loop device, which is then shortened. If cached is set, the
+// page cache still has its bytes.
 func withDeadBlock(t *testing.T, dir string, block int, cached bool) string {
 	const script = `mkfs.ext4 -q -b 4096 -O ^has_journal,^extent,^64bit -d "$1" "$2" 2048
 		debugfs -w -R "bmap 1.tree $4 2047" "$2"

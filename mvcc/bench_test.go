@@ -16,7 +16,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// measure also reports processor time, which includes the collector and leaves out the disk and other processes.
+// measure also reports processor time, which includes the collector and leaves out the disk and
+// other processes.
 func measure(b *testing.B, f func(i int)) {
 	cpu := func() int64 {
 		var u syscall.Rusage
@@ -33,7 +34,8 @@ func measure(b *testing.B, f func(i int)) {
 
 func objectKey(i int) []byte { return fmt.Appendf(nil, "/registry/objects/%08d", i) }
 
-// filled returns a replica with syncs on, whose keys were written in scattered order, and the commands that wrote them.
+// filled returns a replica with syncs on, whose keys were written in scattered order, and the
+// commands that wrote them.
 func filled(b *testing.B, keys, size int) (*replica, [][]byte) {
 	r, puts := (&replica{t: b, dir: b.TempDir()}).open(), make([][]byte, keys)
 	for i := range puts {
@@ -121,7 +123,8 @@ func BenchmarkFleet(b *testing.B) {
 	b.ReportMetric(float64(rest-testenv.LiveHeap())/100, "resting-B/replica")
 }
 
-// One operation is five seconds of a keyspace with 10,000 keys and 15,000 puts a second, which is then compacted up to their beginning.
+// One operation is five seconds of a keyspace with 10,000 keys and 15,000 puts a second, which is
+// then compacted up to their beginning.
 func BenchmarkChurn(b *testing.B) {
 	r, puts := filled(b, 10_000, 256)
 	batch := make([][]byte, 1500)

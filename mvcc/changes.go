@@ -28,14 +28,15 @@ type Changes struct {
 	Compacted int64   // if not 0, the history begins only here, and there are no Events
 }
 
-// Changes returns the events at revision from and later. It ends with the revision that reaches maxBytes, however large that
-// is. If from is in the future, it leaves the file closed.
+// Changes returns the events at revision from and later. It ends with the revision that reaches
+// maxBytes, however large that is. If from is in the future, it leaves the file closed.
 func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, func(d *draft) int64 { return d.Compacted })
 }
 
-// Tail is Changes for a reader that follows the writes closely, and must not be overtaken by a compaction right after one. It also
-// returns compacted history that this replica still has, which it does for at least two seconds.
+// Tail is Changes for a reader that follows the writes closely, and must not be overtaken by a
+// compaction right after one. It also returns compacted history that this replica still has, which
+// it does for at least two seconds.
 func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).oldestWatchable)
 }
@@ -43,8 +44,9 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 // oldestWatchable returns the oldest revision that a watch can resume from.
 func (d *draft) oldestWatchable() int64 { return d.sweep.goal }
 
-// eachChange is eachRecord for a reader of the history from oldest on. It ends s before the revisions that a recovery or a promotion
-// has skipped, and reports those as compacted: a watcher may have seen them at the lost replicas, or at the source.
+// eachChange is eachRecord for a reader of the history from oldest on. It ends s before the
+// revisions that a recovery or a promotion has skipped, and reports those as compacted: a watcher
+// may have seen them at the lost replicas, or at the source.
 func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield func(record) bool) {
 	// no revision up to whole is missing
 	whole := max(from.revision-boolToInt(from.sub == 0), oldest, 1)
@@ -84,34 +86,41 @@ func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest
 
 // SliceQuery asks for a part of the history of a bounded size.
 type SliceQuery struct {
-	// The slice begins in revision From, after the first Skip changes. Skip is 0 or the Rest of the slice before.
+	// The slice begins in revision From, after the first Skip changes. Skip is 0 or the Rest of the
+	// slice before.
 	From, Skip int64
 	// MaxBytes bounds the memory of the events.
 	MaxBytes int
-	// Wants says whether a change belongs in the slice, and whether with its previous pair. It must not keep key.
+	// Wants says whether a change belongs in the slice, and whether with its previous pair. It must
+	// not keep key.
 	Wants func(key []byte, deleted bool) (event, prev bool)
-	// With Ranges, the slice may leave out all other changes, which takes no time for them. If finding those of the ranges would take too
-	// long, the answer is an ordinary slice of a few KiB at most. Slice.Leapt tells which it is.
+	// With Ranges, the slice may leave out all other changes, which takes no time for them. If
+	// finding those of the ranges would take too long, the answer is an ordinary slice of a few KiB
+	// at most. Slice.Leapt tells which it is.
 	Ranges []KeyRange
 }
 
-// Slice is either whole revisions or a part of one revision. It is a part if the query's Skip or its own Rest is not 0.
-// All replicas count the changes of a revision alike, so another replica can go on where one has stopped.
+// Slice is either whole revisions or a part of one revision. It is a part if the query's Skip or
+// its own Rest is not 0. All replicas count the changes of a revision alike, so another replica can
+// go on where one has stopped.
 type Slice struct {
 	Changes
-	// If Rest is not 0, the revision goes on after so many changes, and Through is the revision before.
+	// If Rest is not 0, the revision goes on after so many changes, and Through is the
+	// revision before.
 	Rest int64
-	// If Need is not 0, the first event alone takes so many bytes, more than MaxBytes, and the slice is empty.
+	// If Need is not 0, the first event alone takes so many bytes, more than MaxBytes, and the
+	// slice is empty.
 	Need int
 	// Leapt says that the slice has only changes of the query's Ranges.
 	Leapt bool
 }
 
-// scanFactor is how many times MaxBytes of records a slice passes at most. That bounds its time if few changes are wanted.
+// scanFactor is how many times MaxBytes of records a slice passes at most. That bounds its time if
+// few changes are wanted.
 const scanFactor = 2
 
-// Slice is Tail within strict bounds of memory and time, because one revision can delete millions of keys or gigabytes of values.
-// It is what watches read their events with.
+// Slice is Tail within strict bounds of memory and time, because one revision can delete millions
+// of keys or gigabytes of values. It is what watches read their events with.
 func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 	return m.readHistory(q.From, (*draft).oldestWatchable, func(d *draft, s *Slice, from, oldest int64) {
 		through := d.Revision
@@ -165,7 +174,8 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 	})
 }
 
-// cutBefore ends a slice that began in revision from. Only that revision may be cut, so a later one is left to the next slice.
+// cutBefore ends a slice that began in revision from. Only that revision may be cut, so a later one
+// is left to the next slice.
 func (s *Slice) cutBefore(p position, from int64) {
 	s.Through = p.revision - 1
 	if p.revision == from {
@@ -180,7 +190,8 @@ func (s *Slice) cutBefore(p position, from int64) {
 	s.Events = s.Events[:n]
 }
 
-// readHistory has fill read the events, unless revision from is in the future or before the oldest one.
+// readHistory has fill read the events, unless revision from is in the future or before the
+// oldest one.
 func (m *Machine) readHistory(
 	from int64,
 	oldest func(*draft) int64,

@@ -6,8 +6,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compact hides the history before revision and takes it off the size, with one lookup. The sweep, a garbage collection in the background,
-// removes it from the file later.
+// compact hides the history before revision and takes it off the size, with one lookup. The sweep,
+// a garbage collection in the background, removes it from the file later.
 func (d *draft) compact(revision int64) error {
 	if revision == d.Compacted {
 		return mvccwire.ErrCompacted
@@ -23,31 +23,36 @@ func (d *draft) compact(revision int64) error {
 	return nil
 }
 
-// sweep records how far compacted history has been removed from the file. It differs between replicas, and affects no response.
+// sweep records how far compacted history has been removed from the file. It differs between
+// replicas, and affects no response.
 type sweep struct {
 	// the compact revision that it works towards or has reached; the history after it is whole
 	goal    int64
 	next    position // the first record that it has not dealt with
 	running bool
-	// removed is the part of head.obsolete that has left the file. It is not stored, so after a start it is too high until the next slice.
+	// removed is the part of head.obsolete that has left the file. It is not stored, so after a
+	// start it is too high until the next slice.
 	removed int64
 }
 
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
 
-// addSweepWork makes a running sweep process twice the bytes that were just written, so that it outruns any writer.
+// addSweepWork makes a running sweep process twice the bytes that were just written, so that it
+// outruns any writer.
 func (m *Machine) addSweepWork(written int64) {
 	if m.view.Load().sweep.running {
 		m.plan.pendingBytes += 2 * written
 	}
 }
 
-// sweepShare is how many ticks' worth of work one slice of a sweep may do. The keys of a slice are scattered, so it rewrites most of
-// the history table however few they are. Fewer and larger slices therefore write less.
+// sweepShare is how many ticks' worth of work one slice of a sweep may do. The keys of a slice are
+// scattered, so it rewrites most of the history table however few they are. Fewer and larger slices
+// therefore write less.
 const sweepShare = 4
 
-// advanceSweep adds Options.FlushBytes to the bytes that the planned sweep must process, and runs the slices that are then due.
-// After a slice that has done more than was due, it runs none until the excess is used up.
+// advanceSweep adds Options.FlushBytes to the bytes that the planned sweep must process, and runs
+// the slices that are then due. After a slice that has done more than was due, it runs none until
+// the excess is used up.
 func (m *Machine) advanceSweep() error {
 	defer m.busyWith(choreSweep)()
 	p, perTick := &m.plan, m.store.options.FlushBytes
@@ -66,9 +71,9 @@ func (m *Machine) advanceSweep() error {
 	return nil
 }
 
-// sweepSlice removes some of what a compaction at goal has made obsolete, and returns the bytes that it has passed and gathered. The
-// file must have that compaction. It works on the file alone, because the layers refer to nothing that it removes but deletions. The
-// caller holds m.fileMu.
+// sweepSlice removes some of what a compaction at goal has made obsolete, and returns the bytes
+// that it has passed and gathered. The file must have that compaction. It works on the file alone,
+// because the layers refer to nothing that it removes but deletions. The caller holds m.fileMu.
 func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 	err = m.withFile(func(d *draft) error {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}

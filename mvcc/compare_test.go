@@ -11,8 +11,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Replicas of two versions are compared if their formats have the same name. If this test fails, a healthy replica would be
-// discarded during an upgrade: change compareFormat, and only then the hash.
+// Replicas of two versions are compared if their formats have the same name. If this test fails, a
+// healthy replica would be discarded during an upgrade: change compareFormat, and only then
+// the hash.
 func TestComparedStateKeepsItsFormat(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("a", 3), put("b", 0), put("a", 200), grant(7), mvccwire.SetQuota(1<<20))

@@ -9,19 +9,22 @@ import (
 )
 
 const (
-	// milestoneKeys is how many keys lie between two milestones. Counting that many is cheap next to reading a page of 500 values.
+	// milestoneKeys is how many keys lie between two milestones. Counting that many is cheap next
+	// to reading a page of 500 values.
 	milestoneKeys = 1024
-	// milestoneKeyBytes is the length of key from which milestones lie further apart, so that long keys take no more memory.
+	// milestoneKeyBytes is the length of key from which milestones lie further apart, so that long
+	// keys take no more memory.
 	milestoneKeyBytes = 128
 	// recordSteps is how many keys can be counted in the time that it takes to pass a short record.
 	recordSteps = 4
 )
 
-// rangeCount is a cached count of a range at one revision. It has a sample of the keys, called milestones, and for each the number of
-// keys from there to the end of the range. It never changes.
+// rangeCount is a cached count of a range at one revision. It has a sample of the keys, called
+// milestones, and for each the number of keys from there to the end of the range. It never changes.
 //
-// Each page of a list has the count of all keys after it. With a rangeCount, a page counts only up to the next milestone. A rangeCount is a
-// fact about the keyspace's history, and not about the file or the layers. So no write, flush, sweep or rewrite makes it wrong.
+// Each page of a list has the count of all keys after it. With a rangeCount, a page counts only up
+// to the next milestone. A rangeCount is a fact about the keyspace's history, and not about the
+// file or the layers. So no write, flush, sweep or rewrite makes it wrong.
 type rangeCount struct {
 	end      string // as in a span
 	revision int64
@@ -75,8 +78,9 @@ func (t rangeCount) thinned(gap int64) rangeCount {
 	return t
 }
 
-// countCached returns what countKeys does, but scans only up to the next milestone. It is for queries alone: the draft must have no
-// changes, and d.work is not raised, because the cost depends on what this replica has cached.
+// countCached returns what countKeys does, but scans only up to the next milestone. It is for
+// queries alone: the draft must have no changes, and d.work is not raised, because the cost depends
+// on what this replica has cached.
 func (d *draft) countCached(s span, revision int64) int64 {
 	t, known := d.rangeCountAt(s.end, revision)
 	i, beyond := t.next(s.key), int64(0)
@@ -99,8 +103,9 @@ func (d *draft) countCached(s span, revision int64) int64 {
 	return count
 }
 
-// sampleMilestones scans s, and returns its count and new milestones within it. beyond is the number of keys between the end of s and
-// the end of the whole range, and is included in all counts.
+// sampleMilestones scans s, and returns its count and new milestones within it. beyond is the
+// number of keys between the end of s and the end of the whole range, and is included in
+// all counts.
 func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, sampled milestones) {
 	keys, last := tree.Reader{Map: d.data.Map}, int64(0)
 	visit := func(key, value []byte) bool {
@@ -117,7 +122,8 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 		}
 		return d.data.Err == nil
 	}
-	// The keys up to the first milestone will be counted again. The others will not, so they stay out of the cache of nodes.
+	// The keys up to the first milestone will be counted again. The others will not, so they stay
+	// out of the cache of nodes.
 	keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit)
 	if len(sampled.keys) > 0 {
 		keys.Once = true
@@ -133,8 +139,9 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 	return count + beyond, sampled
 }
 
-// rangeCountAt returns the cached count for end and revision, together with its entry. Failing that, it derives one from the count
-// of the nearest revision, or returns one without milestones; known is then nil.
+// rangeCountAt returns the cached count for end and revision, together with its entry. Failing
+// that, it derives one from the count of the nearest revision, or returns one without milestones;
+// known is then nil.
 func (d *draft) rangeCountAt(end []byte, revision int64) (t rangeCount, known *cachedCount) {
 	var nearest *cachedCount
 	for _, k := range d.counts.kept {
@@ -163,8 +170,8 @@ func (t *rangeCount) distance(revision int64) int64 {
 	return max(t.revision-revision, revision-t.revision)
 }
 
-// milestonesAt returns the milestones of t as they are at another revision. It returns none if the changes in between take longer to read
-// than the keys take to count.
+// milestonesAt returns the milestones of t as they are at another revision. It returns none if the
+// changes in between take longer to read than the keys take to count.
 func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 	steps := t.left[0]
 	if t.distance(revision) > steps/recordSteps {
@@ -176,9 +183,11 @@ func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 	var slot int // the index in gains of the last record's key
 	// head.obsolete after the last record, if that has replaced no pair
 	var obsolete int64
-	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed before. The pair's version does not show
-	// the latter, because an imported history may have gaps. But draft.index raises head.obsolete when it replaces a pair, and each
-	// record has the value from before its change. So subtractReplaced makes the subtraction one record late, when that value is known.
+	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed
+	// before. The pair's version does not show the latter, because an imported history may have
+	// gaps. But draft.index raises head.obsolete when it replaces a pair, and each record has the
+	// value from before its change. So subtractReplaced makes the subtraction one record late, when
+	// that value is known.
 	subtractReplaced := func(after int64) {
 		gains[slot], slot = gains[slot]-boolToInt(after > obsolete), 0
 	}

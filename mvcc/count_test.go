@@ -48,7 +48,8 @@ func (r *replica) checkCount(q *pb.RangeRequest) {
 	}
 }
 
-// churn returns a command that overwrites or deletes one of the keys of scatter, or adds one among them.
+// churn returns a command that overwrites or deletes one of the keys of scatter, or adds one
+// among them.
 func churn(random *rand.Rand, keys int) []byte {
 	key := fmt.Sprintf("%06d", random.IntN(keys))
 	switch random.IntN(3) {
@@ -107,7 +108,8 @@ func TestCachedCountsAgreeWithAPlainCount(t *testing.T) {
 	}
 }
 
-// The flushes are tiny, so the file has small leaves and is swept and rewritten often. The history has hashes of the long keys.
+// The flushes are tiny, so the file has small leaves and is swept and rewritten often. The history
+// has hashes of the long keys.
 func TestCachedCountsOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
 	r := start(t, mvcc.Options{FlushBytes: 4 << 10})
 	random := rand.New(rand.NewPCG(1, 1))
@@ -266,8 +268,9 @@ func TestCachedCountsAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
 	}
 }
 
-// One operation lists all keys at one revision twice, in pages and as a stream, and then asks for 100 first pages and counts. There are
-// 20 writes for each 500 keys that are read. Only the queries are timed, and the list begins without a cached count.
+// One operation lists all keys at one revision twice, in pages and as a stream, and then asks for
+// 100 first pages and counts. There are 20 writes for each 500 keys that are read. Only the queries
+// are timed, and the list begins without a cached count.
 func BenchmarkList(b *testing.B) {
 	for _, keys := range []int{150_000, 1_500_000} {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {

@@ -8,14 +8,16 @@ import (
 )
 
 const (
-	// Cached counts get 1/countCacheShare of the memory for caches, and a single cached count at most 1/countCacheShare of that.
+	// Cached counts get 1/countCacheShare of the memory for caches, and a single cached count at
+	// most 1/countCacheShare of that.
 	countCacheShare = 16
-	// maxCachedCounts bounds the cached counts of one keyspace, because each count looks at all of them.
+	// maxCachedCounts bounds the cached counts of one keyspace, because each count looks at all
+	// of them.
 	maxCachedCounts = 64
 )
 
-// countCache bounds the cached counts of a node. Unlike the nodes of a file, they stay while a keyspace is idle: they are a
-// thousand times smaller, and a client may take long over a page.
+// countCache bounds the cached counts of a node. Unlike the nodes of a file, they stay while a
+// keyspace is idle: they are a thousand times smaller, and a client may take long over a page.
 type countCache struct {
 	maxBytes int64
 	gap      int64        // milestoneKeys, except in tests
@@ -26,7 +28,8 @@ type countCache struct {
 	lists map[*countList]bool // those that are not empty
 }
 
-// countList has the cached counts of one machine. They are those of published views since its last Restore.
+// countList has the cached counts of one machine. They are those of published views since its last
+// Restore.
 type countList struct {
 	kept       atomic.Pointer[[]*cachedCount] // replaced, never changed in place
 	bytes      int64
@@ -39,7 +42,8 @@ type cachedCount struct {
 	used  atomic.Int64
 }
 
-// countSnapshot is a countList as it was when a draft began. So it has no cached count of a revision that the draft lacks.
+// countSnapshot is a countList as it was when a draft began. So it has no cached count of a
+// revision that the draft lacks.
 type countSnapshot struct {
 	cache      *countCache
 	countList  *countList
@@ -59,7 +63,8 @@ func (c *countCache) open(s *countList) countSnapshot {
 	return countSnapshot{c, s, s.generation, s.list()}
 }
 
-// clear empties s, and keeps drafts that began earlier from adding to it. The caller holds Machine.mu.
+// clear empties s, and keeps drafts that began earlier from adding to it. The caller holds
+// Machine.mu.
 func (c *countCache) clear(s *countList) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -82,8 +87,9 @@ func (ts *countSnapshot) keep(t rangeCount, known *cachedCount) {
 		return
 	}
 
-	// A count at the newest revision replaces the last such count of its range. Otherwise a client that counts after each write would
-	// push out the cached counts of paged lists that are under way.
+	// A count at the newest revision replaces the last such count of its range. Otherwise a client
+	// that counts after each write would push out the cached counts of paged lists that are
+	// under way.
 	c.setLocked(s, append(slices.DeleteFunc(slices.Clone(s.list()), func(old *cachedCount) bool {
 		return old.end == k.end && (old.revision == k.revision || !old.past && !k.past)
 	}), k))
@@ -109,8 +115,9 @@ func (c *countCache) fit(t rangeCount) *cachedCount {
 	}
 }
 
-// victimLocked returns the larger of s and a random list, so that one keyspace cannot push out all others. It skips s if that has no
-// more than a few paged reads need, because the others may be of keyspaces that nobody lists any more.
+// victimLocked returns the larger of s and a random list, so that one keyspace cannot push out all
+// others. It skips s if that has no more than a few paged reads need, because the others may be of
+// keyspaces that nobody lists any more.
 func (c *countCache) victimLocked(s *countList) *countList {
 	const few = 4
 	for random := range c.lists {

@@ -14,13 +14,15 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// A failed read is handled in two steps, so that a transient error costs no rebuild. The first step only stops the machine, and marks the
-// file as suspect in the Store. The node then reopens the machine (flotilla.ErrReopen), and load reads the suspect node once more. If it
-// is intact, the machine continues from its file. If not, the file is set aside and the machine begins empty, so the node restores its own
-// snapshot and applies its log. Without a snapshot, it keeps reading the file that was set aside, and repairs it (repair.go).
+// A failed read is handled in two steps, so that a transient error costs no rebuild. The first step
+// only stops the machine, and marks the file as suspect in the Store. The node then reopens the
+// machine (flotilla.ErrReopen), and load reads the suspect node once more. If it is intact, the
+// machine continues from its file. If not, the file is set aside and the machine begins empty, so
+// the node restores its own snapshot and applies its log. Without a snapshot, it keeps reading the
+// file that was set aside, and repairs it (repair.go).
 
-// fileError is an error of a file, in the form in which it leaves the package. It may reach a tenant, so its text has no
-// path of the server.
+// fileError is an error of a file, in the form in which it leaves the package. It may reach a
+// tenant, so its text has no path of the server.
 type fileError struct {
 	text   string
 	causes []error
@@ -29,7 +31,8 @@ type fileError struct {
 func (e *fileError) Error() string   { return e.text }
 func (e *fileError) Unwrap() []error { return e.causes }
 
-// hidePath returns err without the path of the data directory in its text. errors.Is also finds each of sentinels in the result.
+// hidePath returns err without the path of the data directory in its text. errors.Is also finds
+// each of sentinels in the result.
 func (s *Store) hidePath(err error, sentinels ...error) error {
 	text := strings.ReplaceAll(err.Error(), s.dir, filepath.Base(s.dir))
 	if parent := filepath.Dir(s.dir); len(parent) > 1 {
@@ -38,8 +41,9 @@ func (s *Store) hidePath(err error, sentinels ...error) error {
 	return &fileError{text: text, causes: append(sentinels, err)}
 }
 
-// classify turns an error of a file into one that the node acts on, and that lets a reader try another replica. A lack of space
-// or descriptors has the call repeated. Anything else has the machine reopened. Errors that are not of a file pass unchanged.
+// classify turns an error of a file into one that the node acts on, and that lets a reader try
+// another replica. A lack of space or descriptors has the call repeated. Anything else has the
+// machine reopened. Errors that are not of a file pass unchanged.
 func (m *Machine) classify(err error) error {
 	code := flotilla.CodeStorage
 	sentinels := []error{flotilla.ErrReopen}
@@ -58,7 +62,8 @@ func (m *Machine) classify(err error) error {
 	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.hidePath(err, sentinels...)}
 }
 
-// handleFileError is classify for an error of f. If f is the machine's file and is damaged, the machine stops.
+// handleFileError is classify for an error of f. If f is the machine's file and is damaged, the
+// machine stops.
 func (m *Machine) handleFileError(f *tree.File, err error) error {
 	classified := m.classify(err)
 	if errors.Is(err, tree.ErrDamaged) {
@@ -67,8 +72,8 @@ func (m *Machine) handleFileError(f *tree.File, err error) error {
 	return classified
 }
 
-// stopForFile stops the machine because of its file f, and notifies the node. It does nothing if the machine has stopped
-// already or has another file by now.
+// stopForFile stops the machine because of its file f, and notifies the node. It does nothing if
+// the machine has stopped already or has another file by now.
 func (m *Machine) stopForFile(f *tree.File, why error) {
 	m.mu.Lock()
 	current := m.err == nil && f == m.view.Load().data.Stored.File
@@ -103,8 +108,9 @@ func (s *Store) suspectReason(g flotilla.GroupID) error {
 	return s.suspects[g]
 }
 
-// guardPanic calls f, which works on the machine's file. If f panics, the state in memory may be inconsistent, so the
-// machine stops. The file is as after a crash. It is not suspect, and the next start of the node uses it.
+// guardPanic calls f, which works on the machine's file. If f panics, the state in memory may be
+// inconsistent, so the machine stops. The file is as after a crash. It is not suspect, and the next
+// start of the node uses it.
 func (m *Machine) guardPanic(work string, f func() error) error {
 	o := &m.store.options
 	panicErr := o.Guard.Do(m.group, work, f)

@@ -10,9 +10,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// DeleteCost returns about how many bytes the file would grow by, at most, if the ranges and leases that command deletes were deleted
-// now. It stops counting above limit. A command must be applied once it is committed, so one that does not fit must be kept out of
-// the log.
+// DeleteCost returns about how many bytes the file would grow by, at most, if the ranges and leases
+// that command deletes were deleted now. It stops counting above limit. A command must be applied
+// once it is committed, so one that does not fit must be kept out of the log.
 func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (cost int64, err error) {
 	t := deletions{index: m.Footprint().Index, spill: overfullShare * m.store.options.FlushBytes}
 	err = m.read(func(d *draft) error {
@@ -94,7 +94,8 @@ func (t *deletions) add(key []byte, leased bool) {
 func (t *deletions) cost() int64 {
 	// Entries of other keys are written again if they share a node with a changed one.
 	neighbours := min(max(t.index-t.latest, 0), t.keys*filesize.Leaf)
-	// Hashes are in no order, so each merge writes again the history of those before it: half of the whole, on average.
+	// Hashes are in no order, so each merge writes again the history of those before it: half of
+	// the whole, on average.
 	scattered := t.hashed * min(t.layer/t.spill*filesize.Entry*5/4, filesize.Leaf*3/2)
 	// Each merge also writes the branches above its changes.
 	paths := t.layer / t.spill * int64(bits.Len64(uint64(t.keys))) * max(filesize.Leaf, t.latest/max(t.keys, 1))

@@ -1,41 +1,52 @@
-// Package mvcc is the state machine of a keyspace: etcd's data model of revisions, transactions and leases, as a flotilla.Durable.
+// Package mvcc is the state machine of a keyspace: etcd's data model of revisions, transactions and
+// leases, as a flotilla.Durable.
 //
-// A node has one Store, and in it a Machine for each replica. Requests and responses are those of package mvccwire, snapshots those
-// of package state. Apart from Machine.Pace, the package keeps no goroutine and reads no clock: its owner calls Store.Tick.
+// A node has one Store, and in it a Machine for each replica. Requests and responses are those of
+// package mvccwire, snapshots those of package state. Apart from Machine.Pace, the package keeps no
+// goroutine and reads no clock: its owner calls Store.Tick.
 //
-// A machine's state is one ordered map (layout.go). Recent changes are in memory and the rest is in a file. Each Apply publishes
-// an immutable view of both, so readers and snapshots delay no write. docs/internals/adr/0013-keyspace-storage.md gives the reasons.
+// A machine's state is one ordered map (layout.go). Recent changes are in memory and the rest is in
+// a file. Each Apply publishes an immutable view of both, so readers and snapshots delay no write.
+// docs/internals/adr/0013-keyspace-storage.md gives the reasons.
 //
 // # A Put
 //
-// Machine.Apply (apply.go) copies the current view into a draft, and draft.applyPut (put.go) changes that. Machine.applyBatch
-// publishes the draft as the next view and notifies the Observers (observer.go), which is how watches learn of it. Nothing has been
-// written to the keyspace's file at this point. Store.Tick (tick.go) later has Machine.flush (flush.go) do that. The package comment
-// of server/etcd describes the whole path, from the client on.
+// Machine.Apply (apply.go) copies the current view into a draft, and draft.applyPut (put.go)
+// changes that. Machine.applyBatch publishes the draft as the next view and notifies the Observers
+// (observer.go), which is how watches learn of it. Nothing has been written to the keyspace's file
+// at this point. Store.Tick (tick.go) later has Machine.flush (flush.go) do that. The package
+// comment of server/etcd describes the whole path, from the client on.
 //
 // # What a crash does to a keyspace's file
 //
-// A crash loses no acknowledged write, because the Raft log makes writes durable, and not this file. The file only saves the
-// replica from applying its whole log at each start, and from holding its keys in memory.
+// A crash loses no acknowledged write, because the Raft log makes writes durable, and not this
+// file. The file only saves the replica from applying its whole log at each start, and from holding
+// its keys in memory.
 //
-//  1. The file goes back to its last commit. That is the state after some whole batch, stored with that batch's index. A commit
-//     appends the tree's new nodes, syncs them, reads them back, overwrites the older of two headers, and syncs again.
-//     Opening the file takes the newer header whose checksum is right, so a commit that was cut off counts entirely or not at all
+//  1. The file goes back to its last commit. That is the state after some whole batch, stored with
+//     that batch's index. A commit appends the tree's new nodes, syncs them, reads them back,
+//     overwrites the older of two headers, and syncs again. Opening the file takes the newer header
+//     whose checksum is right, so a commit that was cut off counts entirely or not at all
 //     (mvcc/internal/tree/file.go).
-//  2. The changes that were only in memory are gone. Tick flushes a change after 30 to 90 seconds, or sooner once the keyspace has
-//     one to six times Options.FlushBytes of them (flushsize.go). While the disk is full, they stay in memory for longer.
-//  3. A first file, a rewrite and a restored snapshot are built as GROUP.tree.new, which is renamed only after its commit. So the
-//     old file stays whole until the new one is. Machine.load (load.go) removes a .new file that a crash has left.
-//  4. The node applies the log again, from the index that Machine.Applied reports. The log reaches back that far, because it is
-//     shortened only after a snapshot, and Machine.Freeze flushes before each snapshot. If the crash came while a snapshot from
-//     the leader was being installed, the node restores that snapshot first (useSnapshot in raft/multiraft/startup.go).
-//  5. A file without an intact header, or shorter than its header says, is damaged. A crash alone does not cause that. load sets
-//     such a file aside as GROUP.tree.damaged, and the machine begins empty, as it does if the file is missing. The node then
-//     restores its newest snapshot and applies the log after it. If it has none, as for a large keyspace, its peers help it (repair.go).
+//  2. The changes that were only in memory are gone. Tick flushes a change after 30 to 90 seconds,
+//     or sooner once the keyspace has one to six times Options.FlushBytes of them (flushsize.go).
+//     While the disk is full, they stay in memory for longer.
+//  3. A first file, a rewrite and a restored snapshot are built as GROUP.tree.new, which is renamed
+//     only after its commit. So the old file stays whole until the new one is. Machine.load
+//     (load.go) removes a .new file that a crash has left.
+//  4. The node applies the log again, from the index that Machine.Applied reports. The log reaches
+//     back that far, because it is shortened only after a snapshot, and Machine.Freeze flushes
+//     before each snapshot. If the crash came while a snapshot from the leader was being installed,
+//     the node restores that snapshot first (useSnapshot in raft/multiraft/startup.go).
+//  5. A file without an intact header, or shorter than its header says, is damaged. A crash alone
+//     does not cause that. load sets such a file aside as GROUP.tree.damaged, and the machine
+//     begins empty, as it does if the file is missing. The node then restores its newest snapshot
+//     and applies the log after it. If it has none, as for a large keyspace, its peers help it
+//     (repair.go).
 //
-// Damage elsewhere in the file is found later, by a read or by the scrubber, and leads to the same rebuild (damage.go).
-// The comments on Machine and on tree.File state the invariants behind this rule.
-// TestPowerLossAndFailedSyncsLeaveAnEarlierState tests it.
+// Damage elsewhere in the file is found later, by a read or by the scrubber, and leads to the same
+// rebuild (damage.go). The comments on Machine and on tree.File state the invariants behind this
+// rule. TestPowerLossAndFailedSyncsLeaveAnEarlierState tests it.
 //
 // # Files
 //
@@ -121,6 +132,6 @@
 //	repair.go       doing that for a running node, and answering its peers
 //	rescue.go       doing that for stopped nodes, and naming what is gone
 //
-// Below this package, internal/tree is the map and its file, watch has the rules of watches, expiry the deadlines of leases, and
-// etcdfile converts from and to etcd's snapshots.
+// Below this package, internal/tree is the map and its file, watch has the rules of watches, expiry
+// the deadlines of leases, and etcdfile converts from and to etcd's snapshots.
 package mvcc

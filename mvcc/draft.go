@@ -9,15 +9,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// draft is one goroutine's copy of a view, to read or to build the next view from. After a failed read its methods find
-// nothing, and data.Err says why. So its user checks once, at the end.
+// draft is one goroutine's copy of a view, to read or to build the next view from. After a failed
+// read its methods find nothing, and data.Err says why. So its user checks once, at the end.
 type draft struct {
 	// The state, as copied from a view. Nobody else sees a change before the draft is published.
 	head
 	data  tree.Reader
 	sweep sweep
 
-	// The current request. A command that is refused reverts its changes with undo, so it has all of its effect or none.
+	// The current request. A command that is refused reverts its changes with undo, so it has all
+	// of its effect or none.
 	caller  caller
 	exact   bool  // whether it is one of mvccwire.Exact
 	changes int64 // how many it has made
@@ -41,7 +42,8 @@ type draft struct {
 	hits             []hit
 }
 
-// span is a range of keys as etcd writes it: one key if end is empty, and all from key on if end is "\x00".
+// span is a range of keys as etcd writes it: one key if end is empty, and all from key on if end
+// is "\x00".
 type span struct{ key, end []byte }
 
 // get, peek and set take a key that was appended to d.key[:0].
@@ -98,8 +100,8 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 	})
 }
 
-// countKeys returns how many keys eachKey would yield for a span with an end. It passes them all, because the work of a
-// transaction must be equal on all replicas.
+// countKeys returns how many keys eachKey would yield for a span with an end. It passes them all,
+// because the work of a transaction must be equal on all replicas.
 func (d *draft) countKeys(s span, revision int64) (count int64) {
 	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
 		if existsSince(value, revision) {
@@ -121,7 +123,8 @@ func (s span) tableEnd() []byte {
 	return latestKey(nil, s.end)
 }
 
-// scanVersion is versionAt for a key that a scan passes, and counts the work. A compacted deletion is free: not all replicas have it.
+// scanVersion is versionAt for a key that a scan passes, and counts the work. A compacted deletion
+// is free: not all replicas have it.
 func (d *draft) scanVersion(key []byte, latest version, revision int64) version {
 	d.step()
 	d.work += boolToInt(latest.exists() || latest.revision > d.Compacted)
@@ -156,7 +159,8 @@ func (r record) decode() mvccwire.KeyValue {
 	return kv
 }
 
-// eachRecord yields the records from a position through a revision, with those that the sweep has yet to remove.
+// eachRecord yields the records from a position through a revision, with those that the sweep has
+// yet to remove.
 func (d *draft) eachRecord(from position, through int64, yield func(record) bool) {
 	var bounds [2][17]byte
 	first := recordKey(bounds[0][:0], from)
@@ -177,7 +181,8 @@ func (d *draft) isLatestAt(r record, revision int64) bool {
 	return d.versionAt(key, d.latest(key), revision).position == r.position
 }
 
-// survives reports whether a compaction at revision keeps r. As in etcd, it keeps a deletion at that very revision for watches.
+// survives reports whether a compaction at revision keeps r. As in etcd, it keeps a deletion at
+// that very revision for watches.
 func (d *draft) survives(r record, revision int64) bool {
 	if r.revision > revision || d.sweep.reached(revision) {
 		return true
@@ -185,7 +190,8 @@ func (d *draft) survives(r record, revision int64) bool {
 	return (!r.deleted || r.revision == revision) && d.isLatestAt(r, revision)
 }
 
-// index makes v the latest version of key in place of old, and returns the record that the caller must store.
+// index makes v the latest version of key in place of old, and returns the record that the caller
+// must store.
 func (d *draft) index(key []byte, old, v version, pair []byte) record {
 	r := record{
 		position: v.position,
@@ -262,7 +268,8 @@ func (d *draft) eachLeaseFrom(id int64, yield func(Lease) bool) {
 	})
 }
 
-// eachAttached yields the keys of a lease in order, from first on. The draft must not change meanwhile.
+// eachAttached yields the keys of a lease in order, from first on. The draft must not change
+// meanwhile.
 func (d *draft) eachAttached(id int64, first []byte, yield func(key []byte) bool) {
 	from := attachedKey(nil, id, first)
 	to := []byte{tableAttached + 1}

@@ -6,7 +6,8 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// Load returns the store's open files, the machines that Tick visits, and the bytes that wait for a flush.
+// Load returns the store's open files, the machines that Tick visits, and the bytes that wait for
+// a flush.
 func (s *Store) Load() [3]int {
 	return [3]int{s.pool.OpenFiles(), len(s.active) + len(s.woken), int(s.dirty.Load())}
 }

@@ -62,7 +62,8 @@ func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
 	expect("after an aborted switch", nil, confirming...)
 }
 
-// A replica of version 0.4 applies a keep-alive as if there were no fence, and may be in the same group.
+// A replica of version 0.4 applies a keep-alive as if there were no fence, and may be in the
+// same group.
 func TestARefusedKeepAliveLeavesTheStateOfAnAcknowledgedOne(t *testing.T) {
 	refused, acknowledged := withLock(t), withLock(t)
 	renew := request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 1})

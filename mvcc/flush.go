@@ -20,8 +20,8 @@ func (m *Machine) Flush() error {
 	return m.flush()
 }
 
-// flush writes the layers to the file while Apply goes on. The comment on Machine has the invariants that it keeps. Like all
-// functions below, it needs m.fileMu.
+// flush writes the layers to the file while Apply goes on. The comment on Machine has the
+// invariants that it keeps. Like all functions below, it needs m.fileMu.
 func (m *Machine) flush() error { return m.guardPanic(flushTask, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
@@ -32,7 +32,8 @@ func (m *Machine) flushLayers() error {
 	}
 }
 
-// flushNext commits the current view and reports true. If a freezeRequest waits, it commits that request's view instead.
+// flushNext commits the current view and reports true. If a freezeRequest waits, it commits that
+// request's view instead.
 func (m *Machine) flushNext() (all bool, err error) {
 	if m.sealed != nil { // an earlier flush has failed
 		if err := m.commitSealed(); err != nil {
@@ -43,7 +44,8 @@ func (m *Machine) flushNext() (all bool, err error) {
 		return true, m.failure()
 	}
 
-	// The changes after a frozen view get a layer of their own. They can be many, so most are copied before Apply has to wait.
+	// The changes after a frozen view get a layer of their own. They can be many, so most are
+	// copied before Apply has to wait.
 	var copied, later tree.Layer
 	early := m.pendingFreeze.Load()
 	if early != nil {
@@ -83,9 +85,10 @@ func (m *Machine) unflushed() bool {
 	return v.applied != m.stored.applied || v.dirty() > 0 || m.needsOwner()
 }
 
-// needsOwner reports whether the next flush must write the cluster and group into the file's header. That waits for Attach, which
-// says that the replica's log continues the file. Until then the file may be another keyspace's, and with this owner in its
-// header it would be refused when it is put back where it belongs.
+// needsOwner reports whether the next flush must write the cluster and group into the file's
+// header. That waits for Attach, which says that the replica's log continues the file. Until then
+// the file may be another keyspace's, and with this owner in its header it would be refused when it
+// is put back where it belongs.
 func (m *Machine) needsOwner() bool {
 	return m.view.Load().owner != m.stored.owner && m.attached.Load() != nil
 }
@@ -106,13 +109,15 @@ func (m *Machine) commitSealed() error {
 	})
 }
 
-// withFile is like read, but treats an error of f as one of the file: if it shows damage, the machine stops.
+// withFile is like read, but treats an error of f as one of the file: if it shows damage, the
+// machine stops.
 func (m *Machine) withFile(f func(*draft) error) error {
 	defer m.fileAdvanced()
 	return m.read(func(d *draft) error { return m.handleFileError(d.data.Stored.File, f(d)) })
 }
 
-// fileAdvanced signals to the engine that the work on the file makes progress, so that a long flush does not count as stuck.
+// fileAdvanced signals to the engine that the work on the file makes progress, so that a long flush
+// does not count as stuck.
 func (m *Machine) fileAdvanced() {
 	m.progress.Add(1)
 	m.fileSteps.Add(1)
@@ -127,8 +132,9 @@ func (m *Machine) updateView(change func(*view)) error {
 	return m.publish(&v)
 }
 
-// commit merges l into base and makes the result durable, with h and s in its header. It then publishes a view that has this
-// version of the file under its layers. Without a file yet, it makes the first one.
+// commit merges l into base and makes the result durable, with h and s in its header. It then
+// publishes a view that has this version of the file under its layers. Without a file yet, it makes
+// the first one.
 func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err error) {
 	first := base.File == nil
 	if first {
@@ -159,7 +165,8 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 	return m.updateView(update)
 }
 
-// commitWithMetadata makes v durable. Once a keyspace has had users or roles, its file is one that version 0.2 refuses.
+// commitWithMetadata makes v durable. Once a keyspace has had users or roles, its file is one that
+// version 0.2 refuses.
 func commitWithMetadata(v tree.Version, h head, s sweep) error {
 	if h.Auth.Revision != 0 {
 		return v.CommitNewer(appendMetadata(nil, h, s))
@@ -167,7 +174,8 @@ func commitWithMetadata(v tree.Version, h head, s sweep) error {
 	return v.Commit(appendMetadata(nil, h, s))
 }
 
-// create makes the file that is to replace the machine's. The caller must discard it, even after install.
+// create makes the file that is to replace the machine's. The caller must discard it, even after
+// install.
 func (m *Machine) create() (tree.Version, error) {
 	if s := m.store; !s.dirMade.Load() {
 		if err := os.MkdirAll(s.dir, 0o700); err != nil {
@@ -198,8 +206,9 @@ func (m *Machine) discard(f *tree.File) {
 	f.Release()
 }
 
-// install commits a version of a new file, renames that to the machine's path, and publishes the view that update makes. The commit
-// comes first, so after a crash the path has the old file or the new one, and either is complete.
+// install commits a version of a new file, renames that to the machine's path, and publishes the
+// view that update makes. The commit comes first, so after a crash the path has the old file or the
+// new one, and either is complete.
 func (m *Machine) install(next tree.Version, h head, s sweep, update func(*view)) error {
 	if err := commitWithMetadata(next, h, s); err != nil {
 		return err

@@ -1,22 +1,26 @@
 package mvcc
 
-// Records are appended, but the keys of a flush may be scattered over the index. Each then has a leaf written again, and the old leaf
-// becomes garbage, which a rewrite pays for a second time. The more changes a flush has, the more of them share a leaf and its branches.
-// So a machine whose flushes leave much garbage gathers more changes first. docs/internals/adr/0042 has the figures.
+// Records are appended, but the keys of a flush may be scattered over the index. Each then has a
+// leaf written again, and the old leaf becomes garbage, which a rewrite pays for a second time. The
+// more changes a flush has, the more of them share a leaf and its branches. So a machine whose
+// flushes leave much garbage gathers more changes first. docs/internals/adr/0042 has the figures.
 
 const (
-	// maxFlushFactor is how many times Options.FlushBytes a machine gathers at most. It bounds the log that is applied again after a crash.
+	// maxFlushFactor is how many times Options.FlushBytes a machine gathers at most. It bounds the
+	// log that is applied again after a crash.
 	maxFlushFactor = 6
-	// minKeyBytes turns that bound into one on the number of keys in the layer, since a small change takes as long to apply as a
-	// larger one.
+	// minKeyBytes turns that bound into one on the number of keys in the layer, since a small
+	// change takes as long to apply as a larger one.
 	minKeyBytes = 192
 	// garbageFactor is how many times larger than its garbage a flush should be.
 	garbageFactor = 2
-	// smallFlushPart is the fraction of Options.FlushBytes below which a flush is short enough for Apply to wait for it.
+	// smallFlushPart is the fraction of Options.FlushBytes below which a flush is short enough for
+	// Apply to wait for it.
 	smallFlushPart = 8
 )
 
-// flushBytes returns the size of the changes that the machine gathers. A disk that is nearly full gets small flushes, which still fit.
+// flushBytes returns the size of the changes that the machine gathers. A disk that is nearly full
+// gets small flushes, which still fit.
 func (m *Machine) flushBytes() int64 {
 	if m.store.lowSpace.Load() {
 		return m.store.options.FlushBytes
@@ -31,15 +35,17 @@ func (m *Machine) readyToFlush() bool {
 		(v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= maxFlushFactor*minBytes)
 }
 
-// learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and turned garbage bytes of
-// the file into garbage. If the last one was smaller than planned, its garbage is extrapolated to the planned size.
+// learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of
+// changes and turned garbage bytes of the file into garbage. If the last one was smaller than
+// planned, its garbage is extrapolated to the planned size.
 func (m *Machine) learnFromFlush(flushed, garbage int64) {
 	if flushed > 0 {
 		m.expectGarbage(float64(garbage) * max(1, float64(m.flushBytes())/float64(flushed)))
 	}
 }
 
-// expectGarbage sizes the next flush for that many bytes of garbage, or for the whole index if that is less.
+// expectGarbage sizes the next flush for that many bytes of garbage, or for the whole index if that
+// is less.
 func (m *Machine) expectGarbage(bytes float64) {
 	garbage := int64(min(bytes, float64(m.Footprint().Index)))
 	m.flushTarget.Store(min(garbageFactor*garbage, maxFlushFactor*m.store.options.FlushBytes))

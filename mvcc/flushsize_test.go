@@ -8,10 +8,12 @@ import (
 	"flotilla/mvcc"
 )
 
-// The tests here divide the flushes and the numbers of keys by flushScale, which leaves the bytes per put as they are.
+// The tests here divide the flushes and the numbers of keys by flushScale, which leaves the bytes
+// per put as they are.
 const flushScale, scaledFlush = 128, 8 << 20 / flushScale
 
-// putFlushes puts new keys until there are that many and a flush has ended. It returns the most puts and bytes that waited for one.
+// putFlushes puts new keys until there are that many and a flush has ended. It returns the most
+// puts and bytes that waited for one.
 func (r *replica) putFlushes(keys, size int, next func() int) (puts, bytes int) {
 	for flushed := false; !flushed || int(r.index) < keys; flushed = r.Applied() == r.index {
 		var batch [10][]byte

@@ -3,13 +3,14 @@ package mvcc
 import "flotilla/internal/tenant/filesize"
 
 const (
-	// maxKeyCopies is how often the tables beside the records may have a key: as the latest version and under its lease, each in a
-	// leaf and twice in branches.
+	// maxKeyCopies is how often the tables beside the records may have a key: as the latest version
+	// and under its lease, each in a leaf and twice in branches.
 	maxKeyCopies = 6
 )
 
-// Footprint estimates the space that a keyspace takes on a disk, in bytes. The quota counts a key once, but the file has it up to
-// seven times, and a delete writes it again. So disk space must be calculated from these figures. They differ between replicas.
+// Footprint estimates the space that a keyspace takes on a disk, in bytes. The quota counts a key
+// once, but the file has it up to seven times, and a delete writes it again. So disk space must be
+// calculated from these figures. They differ between replicas.
 type Footprint struct {
 	// Size is that of the quota. A snapshot is no larger.
 	Size int64

@@ -27,7 +27,8 @@ type smallDisk struct {
 	size, peak int64
 }
 
-// onSmallDisk returns a replica with about a MiB of keys that were put in no order, in a file without garbage.
+// onSmallDisk returns a replica with about a MiB of keys that were put in no order, in a file
+// without garbage.
 func onSmallDisk(t *testing.T, keyBytes, valueBytes int, flushBytes int64) *smallDisk {
 	source, d := start(t, mvcc.Options{}), &smallDisk{size: 1 << 40}
 	for _, n := range rand.New(rand.NewPCG(1, 2)).Perm(1 << 20 / (keyBytes + valueBytes + 80)) {

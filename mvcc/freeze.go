@@ -14,12 +14,13 @@ var errRestored = errors.New("a snapshot was restored before the frozen state re
 
 // freezeRequest asks for a commit of exactly one view, although Apply has continued since.
 //
-// A snapshot may refer to a commit of the file, and all replicas take theirs at the same entry. But a large flush takes too long for
-// Apply to wait, and another may be under way. So the view is recorded, and the next flush ends there, whoever runs it.
+// A snapshot may refer to a commit of the file, and all replicas take theirs at the same entry. But
+// a large flush takes too long for Apply to wait, and another may be under way. So the view is
+// recorded, and the next flush ends there, whoever runs it.
 //
-// That flush splits the recent layer in two: the changes up to the recorded view go to the file, and later ones stay in memory. This works
-// only if the layer was not replaced meanwhile. So flushNext and Restore, which replace it, also clear Machine.pendingFreeze, under
-// Machine.writeMu.
+// That flush splits the recent layer in two: the changes up to the recorded view go to the file,
+// and later ones stay in memory. This works only if the layer was not replaced meanwhile. So
+// flushNext and Restore, which replace it, also clear Machine.pendingFreeze, under Machine.writeMu.
 type freezeRequest struct {
 	at *view
 
@@ -28,11 +29,13 @@ type freezeRequest struct {
 	err   error
 }
 
-// FreezeBeside is a Freeze that lets Apply run concurrently, for the engine. If it has long to wait for the disk, it first calls resume,
-// after which the machine may be used as if it had returned. The state is that from before resume, and is durable on return. Two calls must
-// not overlap. The counter that resume gets rises while the work on the file advances.
+// FreezeBeside is a Freeze that lets Apply run concurrently, for the engine. If it has long to wait
+// for the disk, it first calls resume, after which the machine may be used as if it had returned.
+// The state is that from before resume, and is durable on return. Two calls must not overlap. The
+// counter that resume gets rises while the work on the file advances.
 func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.Frozen, error) {
-	// Small flushes keep their caller waiting, or thousands of keyspaces could write their files at once.
+	// Small flushes keep their caller waiting, or thousands of keyspaces could write their files
+	// at once.
 	if m.view.Load().dirty() < m.store.options.FlushBytes/smallFlushPart && m.fileMu.TryLock() {
 		defer m.fileMu.Unlock()
 		return m.freeze()

@@ -6,9 +6,11 @@ import "flotilla/mvcc/mvccwire"
 type Demand struct {
 	// Size is the bytes that it adds, which is 0 unless it has puts or is a grant.
 	Size int64
-	// Kept has the keys whose present values its puts would store again. Those values are not in the command, and not in Size.
+	// Kept has the keys whose present values its puts would store again. Those values are not in
+	// the command, and not in Size.
 	Kept [][]byte
-	// DeletesMany says that it may delete a range or the keys of a lease. Machine.DeleteCost estimates what that writes.
+	// DeletesMany says that it may delete a range or the keys of a lease. Machine.DeleteCost
+	// estimates what that writes.
 	DeletesMany bool
 }
 
@@ -54,7 +56,8 @@ func keptValues(keys [][]byte, op any) [][]byte {
 	return keys
 }
 
-// Weigh returns the stored size of the latest records of keys. A key that is named twice, as in both branches of a transaction, counts once.
+// Weigh returns the stored size of the latest records of keys. A key that is named twice, as in
+// both branches of a transaction, counts once.
 func (m *Machine) Weigh(keys [][]byte) (size int64, err error) {
 	seen := map[string]bool{}
 	err = m.read(func(d *draft) error {

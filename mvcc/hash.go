@@ -18,8 +18,9 @@ func (d *draft) hash() error {
 	return err
 }
 
-// hashKV answers with the checksum that etcd computes over its bucket "key" once its compaction has finished. Of the records up to
-// the compact revision, that covers the pairs that are still live at revision. If no key exists at revision, it covers all pairs.
+// hashKV answers with the checksum that etcd computes over its bucket "key" once its compaction has
+// finished. Of the records up to the compact revision, that covers the pairs that are still live at
+// revision. If no key exists at revision, it covers all pairs.
 func (d *draft) hashKV(revision int64) error {
 	if revision >= 0 {
 		var err error

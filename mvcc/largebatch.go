@@ -12,9 +12,10 @@ import (
 // errOverflow ends the attempt to apply a batch in memory.
 var errOverflow = errors.New("the changes of a batch do not fit in memory")
 
-// overflow bounds the memory that the changes of a batch take. The length of its commands says nothing about that: a few bytes
-// delete a million keys, or repeat a large value with ignore_value. A batch that outgrows the limit is dropped and applied again
-// by applyLarge, which writes its changes to the file as it goes.
+// overflow bounds the memory that the changes of a batch take. The length of its commands says
+// nothing about that: a few bytes delete a million keys, or repeat a large value with ignore_value.
+// A batch that outgrows the limit is dropped and applied again by applyLarge, which writes its
+// changes to the file as it goes.
 type overflow struct {
 	limit   int64     // of the draft's layer
 	to      *Store    // nil unless the draft may write its file
@@ -29,11 +30,12 @@ type overflow struct {
 	mustSpill bool  // they must go there now
 }
 
-// stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first step is not worth a call.
+// stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first
+// step is not worth a call.
 const stageStep = 64 << 10
 
-// minSpillPart is the fraction of Options.FlushBytes that a batch keeps in memory however little there is. It is small because
-// hundreds of keyspaces may apply at once.
+// minSpillPart is the fraction of Options.FlushBytes that a batch keeps in memory however little
+// there is. It is small because hundreds of keyspaces may apply at once.
 const minSpillPart = 8
 
 // stage notifies the meter of a change of about that many bytes, before it is made.
@@ -66,7 +68,8 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		}
 	}
 
-	// The node tries again with each tick. Each failed attempt would fill the disk once more, and stop the log of all other keyspaces.
+	// The node tries again with each tick. Each failed attempt would fill the disk once more, and
+	// stop the log of all other keyspaces.
 	if err := m.store.checkFreeSpace(m.plan.largeNeeds); err != nil {
 		return nil, m.classify(err)
 	}
@@ -124,7 +127,8 @@ func (d *draft) spillLayer() {
 	d.undo = d.undo[:0]
 }
 
-// beforeCommand returns the data without the current command's changes. The caller must replace d.data.
+// beforeCommand returns the data without the current command's changes. The caller must
+// replace d.data.
 func (d *draft) beforeCommand() tree.Map {
 	if d.overflow.before != nil {
 		return *d.overflow.before

@@ -20,7 +20,8 @@ var millionDir = flag.String("million", "", "a directory in which benchmarks kee
 
 const million = 1_000_000
 
-// withMillionKeys returns a replica whose keys have values of 256 bytes, and were written in random order. It must not be changed.
+// withMillionKeys returns a replica whose keys have values of 256 bytes, and were written in random
+// order. It must not be changed.
 func withMillionKeys(b *testing.B) *replica {
 	r := &replica{t: b, dir: *millionDir}
 	if r.dir == "" {
@@ -104,8 +105,9 @@ func BenchmarkListsOfAMillionKeys(b *testing.B) {
 	}
 }
 
-// One operation is a batch of 500 puts, of which up to 40 come in a second. Beside them run Tick, a compaction every five seconds and
-// a snapshot for each 64 MiB, as in a node. The figure that matters is the longest time for which a batch was held up.
+// One operation is a batch of 500 puts, of which up to 40 come in a second. Beside them run Tick, a
+// compaction every five seconds and a snapshot for each 64 MiB, as in a node. The figure that
+// matters is the longest time for which a batch was held up.
 func BenchmarkSlowestBatch(b *testing.B) {
 	for name, keys := range map[string]int{"overwriting": million, "growing": 100 * million} {
 		b.Run(name, func(b *testing.B) {

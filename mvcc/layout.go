@@ -23,13 +23,15 @@ const (
 	tableParts     = 's' // index: a staged part of a replay
 )
 
-// What a record and a lease add to the size of a keyspace, besides the record's pair. The quota makes them part of the format.
+// What a record and a lease add to the size of a keyspace, besides the record's pair. The quota
+// makes them part of the format.
 const (
 	recordOverhead = state.RecordOverhead
 	leaseOverhead  = state.LeaseOverhead
 )
 
-// maxHistoryKey is the longest key that the history table stores in full. It stores the SHA-256 of a longer one.
+// maxHistoryKey is the longest key that the history table stores in full. It stores the SHA-256 of
+// a longer one.
 const maxHistoryKey = 128
 
 // position orders the changes of a keyspace. The zero position stands for none.
@@ -142,7 +144,8 @@ func readLease(id int64, b numbers) Lease {
 	return Lease{ID: id, TTL: b.next(), Stamp: uint64(b.next())}
 }
 
-// head is the part of the state that is always in memory. Its Alarms are replaced, never changed in place.
+// head is the part of the state that is always in memory. Its Alarms are replaced, never changed
+// in place.
 type head struct {
 	state.Head
 	applied      int64
@@ -152,7 +155,8 @@ type head struct {
 	owner        *fileOwner     // nil in the header of a file from an earlier version
 	link         *linkwire.Link // Head.Link, decoded; nil without one
 
-	// These count bytes of records since the last Restore. Only their differences are equal on all replicas.
+	// These count bytes of records since the last Restore. Only their differences are equal on all
+	// replicas.
 	written   int64
 	obsolete  int64 // replaced pairs, and deletions
 	reclaimed int64 // obsolete, as it was at the compact revision

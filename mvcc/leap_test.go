@@ -16,8 +16,8 @@ import (
 
 func wantsAll([]byte, bool) (event, prev bool) { return true, true }
 
-// resume returns, by watch, what a stream gets until it has caught up, and how many of its slices have leapt. plan is Stream.PlanLeap,
-// or returns nil for a plain walk.
+// resume returns, by watch, what a stream gets until it has caught up, and how many of its slices
+// have leapt. plan is Stream.PlanLeap, or returns nil for a plain walk.
 func (r *replica) resume(
 	requests []watch.Request,
 	maxBytes int,
@@ -75,7 +75,8 @@ func (r *replica) resume(
 	return got, leaps
 }
 
-// The keys are put, deleted and made again, while the replica compacts, flushes, sweeps and is restored.
+// The keys are put, deleted and made again, while the replica compacts, flushes, sweeps and is
+// restored.
 func TestLeapingWatchGetsWhatAWalkGets(t *testing.T) {
 	leaps := 0
 	for seed := range *seeds {
@@ -170,7 +171,8 @@ func TestLeapOverALargeRevisionMayPassManyKeys(t *testing.T) {
 	}
 }
 
-// A watcher may have seen the skipped revisions at the replicas that were lost, so it must be told to list again.
+// A watcher may have seen the skipped revisions at the replicas that were lost, so it must be told
+// to list again.
 func TestLeapStopsAtSkippedRevisions(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("a", 1), put("b", 1), mvccwire.Request(mvccwire.OpRecover, nil), put("a", 1))

@@ -67,8 +67,8 @@ func (d *draft) answerRenewal(id int64) (Lease, bool) {
 	return l, found
 }
 
-// restampLease stores l with a new stamp (the sequence number of a grant or renewal), so that an expiry which was proposed before no longer
-// ends it.
+// restampLease stores l with a new stamp (the sequence number of a grant or renewal), so that an
+// expiry which was proposed before no longer ends it.
 func (d *draft) restampLease(l Lease) {
 	d.Stamp++
 	l.Stamp = d.Stamp

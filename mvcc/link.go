@@ -10,17 +10,20 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// A keyspace that follows a source must stay equal to it. What a node believes about the link may be out of date, so the machine
-// itself refuses whatever would make the two differ, in the order of the log. No command makes a link: a keyspace gets it with its
-// first state, and so never takes a client's write before it.
+// A keyspace that follows a source must stay equal to it. What a node believes about the link may
+// be out of date, so the machine itself refuses whatever would make the two differ, in the order of
+// the log. No command makes a link: a keyspace gets it with its first state, and so never takes a
+// client's write before it.
 
 // Link returns the keyspace's link from memory. It is exported for flotilla's own packages.
 func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
 
-// Fenced reports from memory whether another keyspace has taken over from this one. It is exported for flotilla's own packages.
+// Fenced reports from memory whether another keyspace has taken over from this one. It is exported
+// for flotilla's own packages.
 func (m *Machine) Fenced() bool { return m.view.Load().Fenced() }
 
-// Corrupt reports from memory whether the alarm CORRUPT is raised, also as a fence. It is exported for flotilla's own packages.
+// Corrupt reports from memory whether the alarm CORRUPT is raised, also as a fence. It is exported
+// for flotilla's own packages.
 func (m *Machine) Corrupt() bool { return m.view.Load().alarmed(alarmCorrupt) }
 
 func (h *head) currentLink() linkwire.Link {
@@ -72,7 +75,8 @@ func (h *head) checkLinkedCommand(op mvccwire.Op, message []byte) error {
 	return nil
 }
 
-// checkLinkedQuery refuses the queries to which the source might give a later answer, unless they allow a stale one.
+// checkLinkedQuery refuses the queries to which the source might give a later answer, unless they
+// allow a stale one.
 func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	if h.link == nil || !h.link.Follows() {
 		return nil
@@ -181,7 +185,8 @@ func (d *draft) answerMayWrite(message []byte) error {
 	return d.permitRequest(op, request)
 }
 
-// permitRequest checks the form of a request that can be forwarded, and the caller's rights to all of it.
+// permitRequest checks the form of a request that can be forwarded, and the caller's rights to all
+// of it.
 func (d *draft) permitRequest(op mvccwire.Op, message []byte) error {
 	switch op {
 	case mvccwire.OpPut:

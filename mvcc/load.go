@@ -11,9 +11,10 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// load builds the first view, after a clean stop and after a crash alike. It removes a new file that was never installed, and takes
-// the state from the newest intact header. If the file is missing, the machine begins empty. If it is damaged or another keyspace's,
-// it is set aside first. The caller holds Store.createMu.
+// load builds the first view, after a clean stop and after a crash alike. It removes a new file
+// that was never installed, and takes the state from the newest intact header. If the file is
+// missing, the machine begins empty. If it is damaged or another keyspace's, it is set aside first.
+// The caller holds Store.createMu.
 func (m *Machine) load() error {
 	s, own := m.store, &fileOwner{m.store.cluster, m.group}
 	if s.options.Guard.LeftClosed(m.group) {
@@ -48,7 +49,8 @@ func (m *Machine) load() error {
 	if v == nil {
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
 	}
-	// If the view has another owner than m.stored, the next flush writes it. Attach has that done at once.
+	// If the view has another owner than m.stored, the next flush writes it. Attach has that done
+	// at once.
 	m.stored = v.head
 	if v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
 		v.owner, m.ownerMissing = own, true
@@ -61,7 +63,8 @@ func (m *Machine) load() error {
 	return nil
 }
 
-// readFile returns the view that the file holds. With a *foreignError, it returns that of the foreign file.
+// readFile returns the view that the file holds. With a *foreignError, it returns that of the
+// foreign file.
 func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	stored, metadata, err := m.store.pool.Load(m.path())
 	if err != nil {

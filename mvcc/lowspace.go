@@ -1,14 +1,17 @@
 package mvcc
 
-// A sweep (the garbage collection of compacted history) only appends, and the rewrite after it needs space for a copy. On a disk that is
-// nearly full, the sweep could use up that space, so that a compaction would fill the disk for good. There the rewrite takes the place of
-// the sweep, and leaves the compacted history out as it copies. That needs space only for what stays.
+// A sweep (the garbage collection of compacted history) only appends, and the rewrite after it
+// needs space for a copy. On a disk that is nearly full, the sweep could use up that space, so that
+// a compaction would fill the disk for good. There the rewrite takes the place of the sweep, and
+// leaves the compacted history out as it copies. That needs space only for what stays.
 
-// lowSpaceGarbageShare is the fraction of a file's content that is worth a copy when disk space is low.
+// lowSpaceGarbageShare is the fraction of a file's content that is worth a copy when disk space
+// is low.
 const lowSpaceGarbageShare = 4
 
-// Squeeze sets the low-space mode: it says whether the disk is so full that growth is refused. While it is, files are rewritten for less
-// garbage, so that deleting a part of a keyspace frees space too.
+// Squeeze sets the low-space mode: it says whether the disk is so full that growth is refused.
+// While it is, files are rewritten for less garbage, so that deleting a part of a keyspace frees
+// space too.
 func (s *Store) Squeeze(lowSpace bool) {
 	if s.lowSpace.Swap(lowSpace) || !lowSpace {
 		return
@@ -22,10 +25,12 @@ func (s *Store) Squeeze(lowSpace bool) {
 	}
 }
 
-// shortfall records that a copy without the history before goal has turned out to need more space than bytes.
+// shortfall records that a copy without the history before goal has turned out to need more space
+// than bytes.
 type shortfall struct{ goal, bytes int64 }
 
-// sweepByCopy returns the compact revision that a rewrite should now sweep up to, or 0. The caller holds m.fileMu.
+// sweepByCopy returns the compact revision that a rewrite should now sweep up to, or 0. The caller
+// holds m.fileMu.
 func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	p, v := &m.plan, m.view.Load()
 	if !due(p.sweep, now) || m.stored.Compacted < p.sweepGoal || now < p.retryRewrite {

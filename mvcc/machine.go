@@ -16,22 +16,26 @@ import (
 // ErrClosed says that a machine's replica has left this node, or that its Store is closed.
 var ErrClosed = errors.New("the keyspace is closed on this node")
 
-// Machine is one replica's state. The methods that are not flotilla.Durable's may be called at any time, from any goroutine.
+// Machine is one replica's state. The methods that are not flotilla.Durable's may be called at any
+// time, from any goroutine.
 //
-// Three things use the state at once: Apply changes it, readers need it to hold still, and a flush writes it to the file. None of
-// them should wait for another, and a crash may come at any moment. So the state is a series of views that never change. A view is
-// a version of the file with two layers in memory on top: the sealed one, which a flush is writing, and the recent one, which Apply
-// adds to. Earlier views do not see what it adds (tree.Layer). A flush seals the recent layer, commits it to the file, and then
-// publishes a view without it.
+// Three things use the state at once: Apply changes it, readers need it to hold still, and a flush
+// writes it to the file. None of them should wait for another, and a crash may come at any moment.
+// So the state is a series of views that never change. A view is a version of the file with two
+// layers in memory on top: the sealed one, which a flush is writing, and the recent one, which
+// Apply adds to. Earlier views do not see what it adds (tree.Layer). A flush seals the recent
+// layer, commits it to the file, and then publishes a view without it.
 //
 // The invariants:
 //
 //   - Every view is the state after a whole batch, or after a Restore.
-//   - The file's newest header describes the state after some batch too, together with that batch's index. stored is a copy of it.
-//     So the file is never ahead of the view, and never holds a part of a batch.
-//   - A layer leaves the view only after the commit that contains it is on disk. If the commit fails, the layer stays sealed and
-//     the next flush writes it first.
-//   - The file at the machine's path is complete. A new one is built under newPath, and renamed only after its first commit.
+//   - The file's newest header describes the state after some batch too, together with that batch's
+//     index. stored is a copy of it. So the file is never ahead of the view, and never holds a part
+//     of a batch.
+//   - A layer leaves the view only after the commit that contains it is on disk. If the commit
+//     fails, the layer stays sealed and the next flush writes it first.
+//   - The file at the machine's path is complete. A new one is built under newPath, and renamed
+//     only after its first commit.
 //   - Once err is set, no further view is published.
 //
 // The package comment says what follows from these for a crash.
@@ -105,10 +109,12 @@ func (m *Machine) Applied() flotilla.Index {
 	return flotilla.Index(m.stored.applied)
 }
 
-// Progress implements flotilla.Progressor. It counts the steps of Apply, and the writes to the file that Apply or Freeze may wait for.
+// Progress implements flotilla.Progressor. It counts the steps of Apply, and the writes to the file
+// that Apply or Freeze may wait for.
 func (m *Machine) Progress() *atomic.Uint64 { return &m.progress }
 
-// Attach implements multiraft.FileMachine. A file from an earlier version gets its owner with one of the next ticks.
+// Attach implements multiraft.FileMachine. A file from an earlier version gets its owner with one
+// of the next ticks.
 func (m *Machine) Attach(beginRead func() (end func())) {
 	m.attached.Store(&beginRead)
 	if m.ownerMissing {
@@ -125,7 +131,8 @@ func (m *Machine) beginRead() (end func()) {
 	return func() {}
 }
 
-// Close ends the replica and removes its file. A damaged file is set aside instead. Reads under way finish.
+// Close ends the replica and removes its file. A damaged file is set aside instead. Reads under
+// way finish.
 func (m *Machine) Close() error {
 	if !m.stop() {
 		return nil
@@ -139,7 +146,8 @@ func (m *Machine) Close() error {
 	return err
 }
 
-// dispose takes the file durably from its path, because a file that came back could meet the log of a later replica.
+// dispose takes the file durably from its path, because a file that came back could meet the log of
+// a later replica.
 func (m *Machine) dispose() error {
 	s := m.store
 	if suspect := s.suspectReason(m.group); suspect != nil {

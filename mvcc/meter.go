@@ -2,24 +2,30 @@ package mvcc
 
 import "errors"
 
-// Meter bounds the memory and the processor time of one query, or of one batch of commands. The machine calls it from the
-// goroutine of that call. Sizes are totals, in bytes: all that the call will then hold.
+// Meter bounds the memory and the processor time of one query, or of one batch of commands. The
+// machine calls it from the goroutine of that call. Sizes are totals, in bytes: all that the call
+// will then hold.
 type Meter interface {
 	// Reserve is called before an allocation, and reports whether it is allowed.
 	Reserve(total int64) bool
-	// Insist is a Reserve that cannot be refused. It is called before an allocation that a command must have.
+	// Insist is a Reserve that cannot be refused. It is called before an allocation that a command
+	// must have.
 	Insist(total int64)
-	// Stage is called before a batch makes changes, with the total of those that it will then have in memory. They are apart from
-	// the other totals, and cannot be refused. If it returns false, the batch writes them to the file as soon as that is worthwhile.
+	// Stage is called before a batch makes changes, with the total of those that it will then have
+	// in memory. They are apart from the other totals, and cannot be refused. If it returns false,
+	// the batch writes them to the file as soon as that is worthwhile.
 	Stage(total int64) (ok bool)
-	// Yield is called between the slices of a long query, and may block. An error ends the query, which returns it.
+	// Yield is called between the slices of a long query, and may block. An error ends the query,
+	// which returns it.
 	Yield() error
 }
 
-// ErrNoMemory ends a query that needs the memory that its Meter has last refused. It can be repeated with that much.
+// ErrNoMemory ends a query that needs the memory that its Meter has last refused. It can be
+// repeated with that much.
 var ErrNoMemory = errors.New("the query needs more memory")
 
-// yieldSteps is how many keys or records a query passes between two calls of Meter.Yield. That takes 0.1 to 2 ms.
+// yieldSteps is how many keys or records a query passes between two calls of Meter.Yield. That
+// takes 0.1 to 2 ms.
 const yieldSteps = 1024
 
 // metering is a draft's part of a metered call. The zero value bounds nothing.
@@ -46,7 +52,8 @@ func (d *draft) reserveScratch(bytes int64) bool {
 	return true
 }
 
-// requireScratch is reserveScratch for memory that decides the outcome. A command always gets it, because all replicas must decide alike.
+// requireScratch is reserveScratch for memory that decides the outcome. A command always gets it,
+// because all replicas must decide alike.
 func (d *draft) requireScratch(bytes int64) error {
 	if d.reserveScratch(bytes) {
 		return nil
@@ -58,7 +65,8 @@ func (d *draft) requireScratch(bytes int64) error {
 	return nil
 }
 
-// step counts one key or record. If the meter ends the query, the draft finds nothing more, as after a failed read.
+// step counts one key or record. If the meter ends the query, the draft finds nothing more, as
+// after a failed read.
 func (d *draft) step() {
 	d.steps++
 	if d.steps >= yieldSteps {

@@ -98,7 +98,8 @@ func (h history) check(t *testing.T, r *replica, revision int64) {
 	}
 }
 
-// One replica stays in memory. The other flushes, sweeps, rewrites, fills its disk, crashes and restores at random.
+// One replica stays in memory. The other flushes, sweeps, rewrites, fills its disk, crashes and
+// restores at random.
 func TestStorageChangesNoAnswer(t *testing.T) {
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { playSeed(t, seed) })
@@ -214,7 +215,8 @@ func TestReadersSeeWholeTransactionsWhileFilesChange(t *testing.T) {
 	}
 }
 
-// Any bytes may come as a command, a query or a snapshot. The machine must not fail, and its state must stay restorable.
+// Any bytes may come as a command, a query or a snapshot. The machine must not fail, and its state
+// must stay restorable.
 func FuzzMachine(f *testing.F) {
 	r, d := start(f, mvcc.Options{}), requestGen{rand.New(rand.NewPCG(1, 1)), 10}
 	for range 25 {

@@ -7,14 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Lease is a lease's id, granted TTL and stamp, which is the sequence number of its last grant or renewal.
+// Lease is a lease's id, granted TTL and stamp, which is the sequence number of its last grant or
+// renewal.
 type Lease = state.Lease
 
-// Observer is notified of changes in a Store's machines, once readers can see them. Calls for one group come in order. They
-// may call Store.Lookup and Machine.Summary, and must not block. Any field may be nil.
+// Observer is notified of changes in a Store's machines, once readers can see them. Calls for one
+// group come in order. They may call Store.Lookup and Machine.Summary, and must not block. Any
+// field may be nil.
 //
-// It is how a write reaches watches and the expiry of leases: package server/keyspaces observes the Store in changesignals.go and
-// leases.go.
+// It is how a write reaches watches and the expiry of leases: package server/keyspaces observes the
+// Store in changesignals.go and leases.go.
 type Observer struct {
 	Advanced   func(g wire.GroupID, revision int64) // a batch has made revisions, up to this one
 	Leased     func(g wire.GroupID, l Lease)        // granted or renewed

@@ -17,7 +17,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// File is a keyspace's file in the directory of a Store that is not open. Its methods never write to it.
+// File is a keyspace's file in the directory of a Store that is not open. Its methods never write
+// to it.
 type File struct {
 	Path  string
 	Group flotilla.GroupID
@@ -28,8 +29,8 @@ type File struct {
 	at      flotilla.Index // see At
 }
 
-// At returns f for a caller that relies on the result of Applied. WriteState and Rescue then write no state of another index, which
-// they might find if a header can be read only now and then.
+// At returns f for a caller that relies on the result of Applied. WriteState and Rescue then write
+// no state of another index, which they might find if a header can be read only now and then.
 func (f File) At(index flotilla.Index) File {
 	f.at = index
 	return f
@@ -42,8 +43,9 @@ func (f File) checkIndex(applied int64) error {
 	return fmt.Errorf("%s was at entry %d, and is now at %d: %w", f.Path, f.at, applied, syscall.EIO)
 }
 
-// offlineError distinguishes a failed read from damage. A running replica replaces its file after either. But here somebody may
-// discard data because of the result, and a read may work the next time.
+// offlineError distinguishes a failed read from damage. A running replica replaces its file after
+// either. But here somebody may discard data because of the result, and a read may work the
+// next time.
 func offlineError(err error) error {
 	switch {
 	case errors.Is(err, syscall.EIO):
@@ -57,7 +59,8 @@ func offlineError(err error) error {
 	return err
 }
 
-// Files lists the files in dir, which are to be of cluster. The zero cluster stands for any. A missing dir has no files.
+// Files lists the files in dir, which are to be of cluster. The zero cluster stands for any. A
+// missing dir has no files.
 func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -77,7 +80,8 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 	return files, err
 }
 
-// inspect calls use with the file's state. If the file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
+// inspect calls use with the file's state. If the file is damaged or is another keyspace's, the
+// error is a flotilla.ErrDamaged.
 func (f File) inspect(use func(*draft) error) (err error) {
 	defer func() { err = offlineError(err) }()
 	stored, metadata, err := tree.Inspect(f.Path)
@@ -106,7 +110,8 @@ func (f File) inspect(use func(*draft) error) (err error) {
 	return use(d)
 }
 
-// Applied returns the last entry that the file includes. The term is 0 if the file does not know it. Errors are those of Verify.
+// Applied returns the last entry that the file includes. The term is 0 if the file does not know
+// it. Errors are those of Verify.
 func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	h := f.newestCommit()
 	if h == nil || h.ReadErr != nil {
@@ -122,7 +127,8 @@ func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	return index, term, err
 }
 
-// newestCommit returns nil or the last commit, even if its header has flipped bits or the file is cut short.
+// newestCommit returns nil or the last commit, even if its header has flipped bits or the file is
+// cut short.
 func (f File) newestCommit() *salvagedCommit {
 	h := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, f.Path)
 	h.close()
@@ -132,8 +138,8 @@ func (f File) newestCommit() *salvagedCommit {
 	return h.all[0]
 }
 
-// Verify reads the whole file. If it is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
-// If the disk fails a read, it is a syscall.EIO instead.
+// Verify reads the whole file. If it is damaged or is another keyspace's, the error is a
+// flotilla.ErrDamaged. If the disk fails a read, it is a syscall.EIO instead.
 func (f File) Verify() error {
 	return f.inspect(func(d *draft) error {
 		_, _, err := d.data.Stored.Check(nil, math.MaxInt64)
@@ -141,13 +147,15 @@ func (f File) Verify() error {
 	})
 }
 
-// WriteState writes the file's state as a stream of package state. It fails only for damage in the parts that this needs.
+// WriteState writes the file's state as a stream of package state. It fails only for damage in the
+// parts that this needs.
 func (f File) WriteState(w io.Writer) error {
 	return f.inspect(func(d *draft) error { return d.writeState(w) })
 }
 
-// Verify reads the files of a Store that is not open, and reports each one that is damaged or another group's. It changes nothing.
-// It goes on after a file that it cannot read, and returns the errors of all such files.
+// Verify reads the files of a Store that is not open, and reports each one that is damaged or
+// another group's. It changes nothing. It goes on after a file that it cannot read, and returns the
+// errors of all such files.
 func Verify(dir string, damaged func(flotilla.GroupID, error)) error {
 	files, err := Files(dir, wire.ClusterID{})
 	for _, f := range files {

@@ -7,15 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fileOwner names the cluster and group that a file belongs to. It is stored in the header, so that a file which was put back
-// under the wrong number, or into another cluster, does not serve one tenant the keys of another. A zero cluster stands for any.
-// A fileOwner is never changed in place.
+// fileOwner names the cluster and group that a file belongs to. It is stored in the header, so that
+// a file which was put back under the wrong number, or into another cluster, does not serve one
+// tenant the keys of another. A zero cluster stands for any. A fileOwner is never changed in place.
 type fileOwner struct {
 	cluster wire.ClusterID
 	group   wire.GroupID
 }
 
-// The fields that the metadata in a file's header has after those of state.Head. A version that does not know them skips them.
+// The fields that the metadata in a file's header has after those of state.Head. A version that
+// does not know them skips them.
 const (
 	metadataAuthBytes = 12
 	metadataTerm      = 13
@@ -64,7 +65,8 @@ func (e *foreignError) Error() string {
 	return fmt.Sprintf("%s is the file of group %d, not of group %d", e.path, e.found.group, e.want.group)
 }
 
-// check returns a *foreignError unless the file at path, which has the owner n, may be that of want. A nil owner passes.
+// check returns a *foreignError unless the file at path, which has the owner n, may be that of
+// want. A nil owner passes.
 func (n *fileOwner) check(path string, want fileOwner) error {
 	var anyCluster wire.ClusterID
 	if n == nil ||
@@ -74,7 +76,8 @@ func (n *fileOwner) check(path string, want fileOwner) error {
 	return &foreignError{path: path, found: *n, want: want}
 }
 
-// Identify implements flotilla.KeyspaceFiles. From then on file headers name the cluster, and those of another are refused.
+// Identify implements flotilla.KeyspaceFiles. From then on file headers name the cluster, and those
+// of another are refused.
 func (s *Store) Identify(cluster wire.ClusterID) {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()

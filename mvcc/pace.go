@@ -8,15 +8,18 @@ import (
 )
 
 const (
-	// maxPause bounds the pause before one batch while the machine has room. A put may meet two: its own, and that of the batch before.
+	// maxPause bounds the pause before one batch while the machine has room. A put may meet two:
+	// its own, and that of the batch before.
 	maxPause = 200 * time.Millisecond
 	// minPause is the shortest pause that is worth a timer. Shorter ones add up.
 	minPause = time.Millisecond
-	// maxHorizon bounds the time over which the room is spread, and the last 1/lastRoomPart of Options.FlushBytes is not spread further.
-	// So a file that hangs soon stops Apply, and the engine reports the replica as stuck.
+	// maxHorizon bounds the time over which the room is spread, and the last 1/lastRoomPart of
+	// Options.FlushBytes is not spread further. So a file that hangs soon stops Apply, and the
+	// engine reports the replica as stuck.
 	maxHorizon   = 20 * time.Second
 	lastRoomPart = 4
-	// The log gets one warning for each reportInterval in which the pauses of a keyspace add up to reportedPause.
+	// The log gets one warning for each reportInterval in which the pauses of a keyspace add up to
+	// reportedPause.
 	reportedPause  = time.Second
 	reportInterval = time.Minute
 )
@@ -38,8 +41,9 @@ func (m *Machine) busyWith(c chore) (done func()) {
 	return func() { m.chore.Store(int32(choreNone)) }
 }
 
-// pacer spreads a machine's room over the time for which the work on its file may still go on. A round of that work ends when a flush
-// frees memory or the file rests. Its length is not known, so it is taken to last as long again as it has, or as recent rounds have.
+// pacer spreads a machine's room over the time for which the work on its file may still go on. A
+// round of that work ends when a flush frees memory or the file rests. Its length is not known, so
+// it is taken to last as long again as it has, or as recent rounds have.
 type pacer struct {
 	began, seen time.Time     // when the current round was first and last seen; zero between rounds
 	recent      time.Duration // the longest of the last rounds, halved for each round after it
@@ -51,9 +55,10 @@ type pacer struct {
 	reported bool
 }
 
-// Pace pauses while changes come faster than the file takes them. Without it, Apply runs at full speed until the memory for changes is
-// used up, and then stops for seconds. Call it before each Apply, from the same goroutine. It is the only method that reads the clock.
-// If Tick is late, it has the file written by a goroutine of its own. It does not wait for a disk that is full.
+// Pace pauses while changes come faster than the file takes them. Without it, Apply runs at full
+// speed until the memory for changes is used up, and then stops for seconds. Call it before each
+// Apply, from the same goroutine. It is the only method that reads the clock. If Tick is late, it
+// has the file written by a goroutine of its own. It does not wait for a disk that is full.
 func (m *Machine) Pace() {
 	if !m.fileIsBusy() {
 		m.pacer.endRound()
@@ -78,7 +83,8 @@ func (m *Machine) Pace() {
 	}
 }
 
-// fileIsBusy reports whether somebody works on the file. If the machine is behind and nobody does, it starts that work.
+// fileIsBusy reports whether somebody works on the file. If the machine is behind and nobody does,
+// it starts that work.
 func (m *Machine) fileIsBusy() bool {
 	return chore(m.chore.Load()) != choreNone || m.behind() && m.startMaintenance()
 }

@@ -18,7 +18,8 @@ import (
 	"flotilla/mvcc"
 )
 
-// The tests here run on simulated time, in which only syncs and pauses take any. A batch is a hundredth of the least memory for changes.
+// The tests here run on simulated time, in which only syncs and pauses take any. A batch is a
+// hundredth of the least memory for changes.
 const pacedFlush, pacedValue, pacedLimit = 64 << 10, 2400, 11 * pacedFlush
 
 func syncWith(r *replica, sync func()) {

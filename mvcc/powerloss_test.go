@@ -16,7 +16,8 @@ import (
 
 const page = 4096
 
-// disk knows what a replica has synced. Before each sync it checks what a loss of power could leave.
+// disk knows what a replica has synced. Before each sync it checks what a loss of power
+// could leave.
 type disk struct {
 	requestGen
 	t        *testing.T

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxCountSteps bounds an exact count of the prefixes, in entries of the index. A seek counts as seekSteps of them.
+	// maxCountSteps bounds an exact count of the prefixes, in entries of the index. A seek counts
+	// as seekSteps of them.
 	maxCountSteps = 1 << 20
 	seekSteps     = 4
 	// prefixSamples gives an estimated share a standard error below 1 % of the keyspace.
@@ -19,8 +20,9 @@ const (
 	prefixMemory = 6 << 20
 )
 
-// LargestPrefixes says where the size of the keyspace comes from. It counts exactly, from the index alone, if that is small enough,
-// and otherwise estimates from a sample of the records. The errors are those of QueryMetered.
+// LargestPrefixes says where the size of the keyspace comes from. It counts exactly, from the index
+// alone, if that is small enough, and otherwise estimates from a sample of the records. The errors
+// are those of QueryMetered.
 //
 // It is exported for package server/keyspaces.
 func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
@@ -64,8 +66,9 @@ func (d *draft) countPrefixes(f *diagnose.PrefixFinder, steps int64) bool {
 	return d.work <= steps
 }
 
-// usageOf returns what a key adds to the size, by the rules of draft.index and draft.compact: a deletion counts until it is
-// compacted, and a replaced version until the change that has replaced it is. It gives up once d.work exceeds steps.
+// usageOf returns what a key adds to the size, by the rules of draft.index and draft.compact: a
+// deletion counts until it is compacted, and a replaced version until the change that has replaced
+// it is. It gives up once d.work exceeds steps.
 func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage {
 	u := latest.liveUsage()
 	if latest.revision <= d.Compacted || d.obsolete == d.reclaimed {
@@ -103,8 +106,9 @@ type sampledRecord struct {
 	count, bytes float64
 }
 
-// sampleRecords returns a sample of the records that count in the size, sorted by key. Records are drawn by size, and not keys by
-// number, so that neither a few large values nor one key with a long history is missed.
+// sampleRecords returns a sample of the records that count in the size, sorted by key. Records are
+// drawn by size, and not keys by number, so that neither a few large values nor one key with a long
+// history is missed.
 func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 	d.data.Sample(tableRecords, samples, d.yield, func(at, value []byte, weight float64) {
 		r := readRecord(at, value)
@@ -123,7 +127,8 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 	return sample
 }
 
-// estimatePrefixes scales a sample so that its live data and its history add up to the totals, which are known exactly.
+// estimatePrefixes scales a sample so that its live data and its history add up to the totals,
+// which are known exactly.
 func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	sample := d.sampleRecords(samples)
 	sampled := map[bool]float64{}

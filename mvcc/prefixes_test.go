@@ -88,8 +88,8 @@ func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
 	r.expect(nil, put("still in service", 1))
 }
 
-// BenchmarkLargestPrefixes has small keys, a few large values that sort last, and one hot key. It also reports the largest error of a
-// row, in percent of the keyspace.
+// BenchmarkLargestPrefixes has small keys, a few large values that sort last, and one hot key. It
+// also reports the largest error of a row, in percent of the keyspace.
 func BenchmarkLargestPrefixes(b *testing.B) {
 	for _, keys := range []int{100_000, 3_000_000} {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {

@@ -7,7 +7,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// applyPut carries out etcd's Put. It checks the caller's rights, the quota and the lease, in that order.
+// applyPut carries out etcd's Put. It checks the caller's rights, the quota and the lease, in
+// that order.
 func (d *draft) applyPut(message []byte) error {
 	p, err := parsePut(message)
 	if err != nil {
@@ -19,7 +20,8 @@ func (d *draft) applyPut(message []byte) error {
 	return d.put(&p)
 }
 
-// checkPut refuses a put that names an unknown lease, or that keeps the value or lease of a key which does not exist.
+// checkPut refuses a put that names an unknown lease, or that keeps the value or lease of a key
+// which does not exist.
 func (d *draft) checkPut(p *putRequest) error {
 	if p.lease != 0 {
 		if _, found := d.lease(p.lease); !found {
@@ -35,8 +37,9 @@ func (d *draft) checkPut(p *putRequest) error {
 // busyBytes is the size of recent changes from which a keyspace counts as busy.
 const busyBytes = 512 << 10
 
-// replaced returns the version of key that a put replaces. If the cache is full, only a busy keyspace keeps the tree's leaf there,
-// because the leaves of many idle keyspaces would push the branches out.
+// replaced returns the version of key that a put replaces. If the cache is full, only a busy
+// keyspace keeps the tree's leaf there, because the leaves of many idle keyspaces would push the
+// branches out.
 func (d *draft) replaced(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)

@@ -17,13 +17,14 @@ func (m *Machine) AuthBytes() int64 { return m.view.Load().authBytes }
 // Query implements flotilla.StateMachine.
 func (m *Machine) Query(request []byte) ([]byte, error) { return m.QueryConcurrent(request) }
 
-// QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its response, and no error.
+// QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its
+// response, and no error.
 func (m *Machine) QueryConcurrent(request []byte) (response []byte, err error) {
 	return m.QueryMetered(request, nil)
 }
 
-// QueryMetered is QueryConcurrent within what meter allows. Besides the errors of the file, it returns ErrNoMemory and those of
-// meter. A nil meter allows everything.
+// QueryMetered is QueryConcurrent within what meter allows. Besides the errors of the file, it
+// returns ErrNoMemory and those of meter. A nil meter allows everything.
 func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter = meter
@@ -49,7 +50,8 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, er
 	return response, nil
 }
 
-// answerQuery runs a query. If that has only measured its response, it runs it again with a buffer of that length.
+// answerQuery runs a query. If that has only measured its response, it runs it again with a buffer
+// of that length.
 func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	limit := responseLimit(op, message)
 	d.beginResponse(limit)
@@ -68,7 +70,8 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	return ErrNoMemory // the response had its buffer, but a sort found no memory
 }
 
-// responseLimit returns the size that a query's response may have. A Range or Txn can lower it by mvccwire.Within.
+// responseLimit returns the size that a query's response may have. A Range or Txn can lower it by
+// mvccwire.Within.
 func responseLimit(op mvccwire.Op, message []byte) int {
 	var n [mvccwire.WithinField + 1]int64
 	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) &&

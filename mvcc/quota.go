@@ -77,7 +77,8 @@ func (h *head) admit(cost int64) error {
 	return nil
 }
 
-// updateAlarm raises NOSPACE after a command that did not fit, and clears it after one that has made space.
+// updateAlarm raises NOSPACE after a command that did not fit, and clears it after one that has
+// made space.
 func (h *head) updateAlarm(freeBefore int64, outcome error) {
 	if outcome == mvccwire.ErrNoSpace && !h.alarmed(alarmNoSpace) {
 		h.raise(ownAlarm)

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxFirstPassHits is how many hits the first pass keeps. A range with more passes over its keys a second time.
+	// maxFirstPassHits is how many hits the first pass keeps. A range with more passes over its
+	// keys a second time.
 	maxFirstPassHits = 1024
 	// hitBytes is the size of a hit in memory.
 	hitBytes = 72
@@ -55,7 +56,8 @@ func (r *rangeRequest) admits(v version) bool {
 // counter is countKeys in a transaction, and countCached for a Range by itself.
 type counter func(s span, revision int64) int64
 
-// rangeKeys answers a Range. The count ignores limit and filters. Memory follows the response, not the range.
+// rangeKeys answers a Range. The count ignores limit and filters. Memory follows the response, not
+// the range.
 func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
@@ -88,9 +90,9 @@ func appendMoreAndCount(b []byte, more bool, count int64) []byte {
 	)
 }
 
-// rangeStats is what a first pass over a range finds out. The candidates are the keys among which the response is chosen: those
-// that pass the filters. In the order of keys, that ends after limit+1 of them. As in etcd, it also does for a sort target
-// with neither order nor filter.
+// rangeStats is what a first pass over a range finds out. The candidates are the keys among which
+// the response is chosen: those that pass the filters. In the order of keys, that ends after
+// limit+1 of them. As in etcd, it also does for a sort target with neither order nor filter.
 type rangeStats struct {
 	revision          int64
 	count, candidates int64
@@ -102,8 +104,9 @@ type rangeStats struct {
 
 func (s *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
 
-// firstPass makes the first pass. It counts the work of the whole range here, because the count decides whether a command is
-// refused, and so must not depend on how much memory a replica has for later passes.
+// firstPass makes the first pass. It counts the work of the whole range here, because the count
+// decides whether a command is refused, and so must not depend on how much memory a replica has for
+// later passes.
 func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
 	s := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
@@ -188,7 +191,8 @@ func (d *draft) longRange(r *rangeRequest, s *rangeStats) error {
 	return nil
 }
 
-// appendHit doubles a full slice. For a long range, append would allocate five times its final size.
+// appendHit doubles a full slice. For a long range, append would allocate five times its
+// final size.
 func appendHit(hits []hit, h hit) []hit {
 	if len(hits) == cap(hits) {
 		hits = slices.Grow(hits, len(hits)+1)

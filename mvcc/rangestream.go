@@ -37,9 +37,10 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 	return err
 }
 
-// StreamRange serves etcd's RangeStream for a RangeRequest. It calls ask with one query for each chunk, so it works on any node,
-// and a slow client holds nothing. All chunks are read at one revision, and a compaction past it ends the stream with ErrCompacted.
-// Only the last chunk has more and count, and should get a header.
+// StreamRange serves etcd's RangeStream for a RangeRequest. It calls ask with one query for each
+// chunk, so it works on any node, and a slow client holds nothing. All chunks are read at one
+// revision, and a compaction past it ends the stream with ErrCompacted. Only the last chunk has
+// more and count, and should get a header.
 func StreamRange(
 	message []byte,
 	query func(query []byte) ([]byte, error),
@@ -54,7 +55,8 @@ func StreamRange(
 	case r.filtered():
 		return mvccwire.ErrStreamFiltered
 	case r.sorts():
-		// A sort target without an order means ascending. A chunk can only continue after a key, so this answer is not split.
+		// A sort target without an order means ascending. A chunk can only continue after a key, so
+		// this answer is not split.
 		c, err := queryChunk(&r, query)
 		if err != nil {
 			return err

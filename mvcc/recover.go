@@ -8,14 +8,16 @@ import (
 
 // These decide what mvccwire.OpRecover does, so they are part of the format.
 const (
-	// lostRevisions is more than the lost replicas can have added to a revision that is ahead of the clock. Package revisions has the same margin.
+	// lostRevisions is more than the lost replicas can have added to a revision that is ahead of
+	// the clock. Package revisions has the same margin.
 	lostRevisions = 1_000_000_000
 	// lostAuthChanges is more than they can have added to the Auth revision.
 	lostAuthChanges = 1_000_000
 )
 
-// recover carries out mvccwire.OpRecover. No alarm, quota, retirement or link refuses it, because the group goes on in any case.
-// It decides by the state at the end of the surviving log, which its proposer cannot know.
+// recover carries out mvccwire.OpRecover. No alarm, quota, retirement or link refuses it, because
+// the group goes on in any case. It decides by the state at the end of the surviving log, which its
+// proposer cannot know.
 func (d *draft) recover(message []byte) error {
 	n, err := parseNumbers(message)
 	if err != nil {
@@ -23,8 +25,8 @@ func (d *draft) recover(message []byte) error {
 	}
 
 	crashpoint.Here(crashpoint.RescueBumped)
-	// A token names the Auth revision of its login. One from the lost history would count again once that revision is reached, for
-	// whoever has the user's name by then.
+	// A token names the Auth revision of its login. One from the lost history would count again
+	// once that revision is reached, for whoever has the user's name by then.
 	if d.Auth.Revision != 0 {
 		d.Auth.Revision += lostAuthChanges
 		d.Auth.EnabledAt = d.Auth.Revision

@@ -32,7 +32,8 @@ func TestARecoveryRaisesTheRevisionWhateverElseIsRefused(t *testing.T) {
 	}
 }
 
-// The replica still has the compacted history, and serves it to readers that follow closely. None may pass the skipped revisions.
+// The replica still has the compacted history, and serves it to readers that follow closely. None
+// may pass the skipped revisions.
 func TestNoReaderOfTheHistoryPassesARecovery(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("a", 1), put("a", 2), mvccwire.Recover(1000, 0))

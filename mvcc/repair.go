@@ -18,12 +18,14 @@ import (
 // fragmentCodec encodes queries and fragments.
 var fragmentCodec = records.Codec{SkipUnknown: true}
 
-// Mender returns the file repairer of this Store. The node uses it to repair its own files, and to help its peers with theirs.
+// Mender returns the file repairer of this Store. The node uses it to repair its own files, and to
+// help its peers with theirs.
 func (s *Store) Mender() repairapi.FileRepairer { return storeRepairer{s} }
 
 type storeRepairer struct{ *Store }
 
-// openFiles opens the files of g, without those that an earlier replica has left: its state may have been outvoted.
+// openFiles opens the files of g, without those that an earlier replica has left: its state may
+// have been outvoted.
 func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode int) *salvageSet {
 	s.createMu.Lock()
 	own, path := fileOwner{s.cluster, g}, s.path(g)
@@ -35,7 +37,8 @@ func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode 
 	return h
 }
 
-// Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
+// Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that
+// it meets takes no replica out of service.
 func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{
@@ -53,7 +56,8 @@ func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
 
-	// A Stitch here holds the lock while it queries the requesting peer, so waiting for it would block both.
+	// A Stitch here holds the lock while it queries the requesting peer, so waiting for it would
+	// block both.
 	if m := s.Lookup(g); m != nil && m.fileMu.TryLock() {
 		if m.stored.applied < requester.applied {
 			_ = m.flush() // without it, the file still has the older records
@@ -170,7 +174,8 @@ func (m *Machine) replaceFile(path string) error {
 	return nil
 }
 
-// Stitch implements repairapi.FileRepairer. It goes through the state once without writing, because a failed attempt is repeated.
+// Stitch implements repairapi.FileRepairer. It goes through the state once without writing, because
+// a failed attempt is repeated.
 func (s storeRepairer) Stitch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDONLY, func(machine *Machine, m *repairer) error {
 		index := max(m.base.Live-m.base.size(), 0) // a restore has it twice for a while

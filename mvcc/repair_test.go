@@ -32,7 +32,8 @@ type replicaSet struct {
 	want     []byte            // the state after the whole log
 }
 
-// newReplicaSet creates replicas that flush, sweep and restore at moments of their own. Each stops up to lag commands before the end.
+// newReplicaSet creates replicas that flush, sweep and restore at moments of their own. Each stops
+// up to lag commands before the end.
 func newReplicaSet(t *testing.T, random *rand.Rand, lag int) *replicaSet {
 	c, model := &replicaSet{t: t}, start(t, mvcc.Options{})
 	for i := range 400 {
@@ -87,7 +88,8 @@ func (c *replicaSet) addReplica(i int, r *replica) {
 	c.replicas[i], c.files[i], c.logStart[i] = r, file, r.index
 }
 
-// corrupt replaces each file by a changed copy, and scrubs it. It reports whether each entry is intact somewhere.
+// corrupt replaces each file by a changed copy, and scrubs it. It reports whether each entry is
+// intact somewhere.
 func (c *replicaSet) corrupt(change func(i int, file []byte, l *disktest.Layout)) (whole bool) {
 	census := disktest.IntactEntries{}
 	for i, r := range c.replicas {
@@ -103,8 +105,8 @@ func (c *replicaSet) corrupt(change func(i int, file []byte, l *disktest.Layout)
 	return census.AllIntact()
 }
 
-// repair has each replica try the given methods, and apply the rest of the log if one works. It returns nil if any replica is
-// intact then, because the others can fetch the state from that one.
+// repair has each replica try the given methods, and apply the rest of the log if one works. It
+// returns nil if any replica is intact then, because the others can fetch the state from that one.
 func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Job) error) (failures error) {
 	whole := false
 	for i := range 2 * len(c.replicas) {
@@ -141,7 +143,8 @@ func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Jo
 	return failures
 }
 
-// Whatever the damage, a state is the right one or none. After flipped bits it must come back, if each entry is intact somewhere.
+// Whatever the damage, a state is the right one or none. After flipped bits it must come back, if
+// each entry is intact somewhere.
 func TestReplicasRepairEachOther(t *testing.T) {
 	back := 0
 	for seed := range *repairRounds {
@@ -195,7 +198,8 @@ func TestOneLeafIsDamagedEverywhereAndRepairedOnAFullDisk(t *testing.T) {
 	}
 }
 
-// Two files have the same record wiped. The third has it in a damaged leaf, under a branch that its checksum cannot correct.
+// Two files have the same record wiped. The third has it in a damaged leaf, under a branch that its
+// checksum cannot correct.
 func TestRecordIsFoundBelowADamagedBranch(t *testing.T) {
 	c := equalReplicas(t, 200)
 	c.corrupt(func(i int, file []byte, l *disktest.Layout) {
@@ -240,7 +244,8 @@ func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
 	}
 }
 
-// Replicas that stitch at the same time ask each other from within their restores. If that blocks, this test never ends.
+// Replicas that stitch at the same time ask each other from within their restores. If that blocks,
+// this test never ends.
 func TestReplicaServesFragmentsWhileItStitches(t *testing.T) {
 	c := equalReplicas(t, 5000)
 	c.corrupt(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[90+i].Of(file)) })

@@ -8,12 +8,14 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// divergence says which event of the source does not fit the copy. Its text becomes part of the state.
+// divergence says which event of the source does not fit the copy. Its text becomes part of
+// the state.
 type divergence string
 
 func (d divergence) Error() string { return string(d) }
 
-// diverges names the key in ASCII, because what %q prints depends on the Unicode tables of the Go version.
+// diverges names the key in ASCII, because what %q prints depends on the Unicode tables of the Go
+// version.
 func (d *draft) diverges(key []byte, what string) error {
 	const shown = 60
 	name := fmt.Sprintf("%+q", key[:min(len(key), shown)])
@@ -23,7 +25,8 @@ func (d *draft) diverges(key []byte, what string) error {
 	return divergence(fmt.Sprintf("at revision %d the key %s %s", d.Revision+1, name, what))
 }
 
-// recordDivergence ends the replay for good. The command that has met the divergence must have been undone.
+// recordDivergence ends the replay for good. The command that has met the divergence must have
+// been undone.
 func (d *draft) recordDivergence(reason divergence, command []byte) error {
 	var n [linkwire.ItemTime + 1]int64
 	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked it
@@ -70,7 +73,8 @@ func (d *draft) replay(message []byte) (err error) {
 	return err
 }
 
-// fieldSource calls use with each field of a message, and stops at the first error. A field's bytes are valid during that call.
+// fieldSource calls use with each field of a message, and stops at the first error. A field's bytes
+// are valid during that call.
 type fieldSource func(use func(mvccwire.Fields) error) error
 
 func fieldsOf(message []byte) fieldSource {
@@ -112,7 +116,8 @@ func (d *draft) replayChunk(item mvccwire.Fields) error {
 	return nil
 }
 
-// replayRevision stores events as the next revision, in the order and with the bytes that etcd has. So HashKV is equal.
+// replayRevision stores events as the next revision, in the order and with the bytes that etcd has.
+// So HashKV is equal.
 func (d *draft) replayRevision(events fieldSource) error {
 	if err := events(d.replayEvent); err != nil {
 		return err

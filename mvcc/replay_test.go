@@ -228,7 +228,8 @@ func TestReplacingUsersEndsOnlyTheLoginsOfChangedPasswords(t *testing.T) {
 	}
 }
 
-// Whatever a linked keyspace applies, its state can be saved and restored, and a refusal leaves its keys and leases as they were.
+// Whatever a linked keyspace applies, its state can be saved and restored, and a refusal leaves its
+// keys and leases as they were.
 func FuzzReplay(f *testing.F) {
 	f.Add(replayOf(replayed("a", 2, 2, 1), replayed("a", 0, 2, 0), replayed("a", 3, 3, 1)), linkwire.Compact(3))
 	f.Add(linkStep(linkwire.Begin, 1, 0), linkStep(linkwire.Promote, 2, 0))

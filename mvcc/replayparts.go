@@ -6,9 +6,10 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// One revision of the source can be far larger than a log entry, and readers must see all of it or none. So its message arrives in
-// parts, which wait in a table that no query reads. They belong to the state, because a replica may restore a snapshot between two
-// of them. The link counts them. One message is staged at a time, and the first part of another replaces it.
+// One revision of the source can be far larger than a log entry, and readers must see all of it or
+// none. So its message arrives in parts, which wait in a table that no query reads. They belong to
+// the state, because a replica may restore a snapshot between two of them. The link counts them.
+// One message is staged at a time, and the first part of another replaces it.
 
 func (d *draft) setStaged(s linkwire.Staged) {
 	l := *d.link
@@ -30,7 +31,8 @@ func (d *draft) addPart(p linkwire.Chunk) error {
 		return mvccwire.ErrOutOfOrder
 	}
 
-	// Parts do not count towards the quota, or a full keyspace could not delete. No message that could be applied is this large.
+	// Parts do not count towards the quota, or a full keyspace could not delete. No message that
+	// could be applied is this large.
 	if s.Bytes-state.MaxAuth > max(d.quota(), d.size()) {
 		return mvccwire.ErrNoSpace
 	}

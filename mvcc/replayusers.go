@@ -51,8 +51,8 @@ func (s *sourceUsers) add(f mvccwire.Fields) error {
 	return nil
 }
 
-// replaceUsers makes the users and roles those of the source. Logins and caches go by the Auth revision, so that rises with every
-// change here, even if it then passes the source's.
+// replaceUsers makes the users and roles those of the source. Logins and caches go by the Auth
+// revision, so that rises with every change here, even if it then passes the source's.
 func (d *draft) replaceUsers(fields fieldSource) error {
 	s := sourceUsers{users: map[string]state.User{}, roles: map[string]state.Role{}}
 	switch err := fields(s.add); {
@@ -93,7 +93,8 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	return nil
 }
 
-// removeOutdated removes the entries of a table that differ from those wanted, and counts them. It takes the equal ones out of wanted.
+// removeOutdated removes the entries of a table that differ from those wanted, and counts them. It
+// takes the equal ones out of wanted.
 func removeOutdated[T interface{ Append([]byte) []byte }](
 	d *draft,
 	table byte,

@@ -13,8 +13,9 @@ type Traits struct {
 	Serializable bool // any replica may answer from what it has applied
 }
 
-// Check refuses what etcd refuses before it looks at the state, with the same mvccwire.Refusal. It keeps such requests out of
-// the log. The machine makes the same checks, with a fixed and much higher limit in place of maxTxnOps.
+// Check refuses what etcd refuses before it looks at the state, with the same mvccwire.Refusal. It
+// keeps such requests out of the log. The machine makes the same checks, with a fixed and much
+// higher limit in place of maxTxnOps.
 func Check(request []byte, maxTxnOps int) (Traits, error) {
 	op, message := split(request)
 	switch op {
@@ -44,7 +45,8 @@ func Check(request []byte, maxTxnOps int) (Traits, error) {
 	}, err
 }
 
-// Vet validates a proposal, so that anything but a well-formed command stays out of the log. It is meant for flotilla.Kind.
+// Vet validates a proposal, so that anything but a well-formed command stays out of the log. It is
+// meant for flotilla.Kind.
 func Vet(command []byte) error {
 	op, message := split(command)
 	if !isCommand(op) {
@@ -101,8 +103,8 @@ func isQuery(op mvccwire.Op) bool {
 		op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
 }
 
-// numberFields has the fields of a request that consists of up to three numbers, such as a LeaseGrantRequest or an AlarmRequest.
-// The index is the field's number.
+// numberFields has the fields of a request that consists of up to three numbers, such as a
+// LeaseGrantRequest or an AlarmRequest. The index is the field's number.
 type numberFields [4]int64
 
 func parseNumbers(message []byte) (n numberFields, err error) {

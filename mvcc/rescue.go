@@ -18,14 +18,16 @@ import (
 
 // Loss is what File.Rescue has found in no file. It is zero if the state is complete.
 type Loss struct {
-	// Keys existed, and their values are gone. They are sorted. The state has a placeholder for each, with the right revisions,
-	// version and lease, so that later commands end as they did unless they compare its value.
+	// Keys existed, and their values are gone. They are sorted. The state has a placeholder for
+	// each, with the right revisions, version and lease, so that later commands end as they did
+	// unless they compare its value.
 	Keys [][]byte
 	// Notes describe what is missing. There is one at least, unless the state is complete.
 	Notes []string
 	// Share is the part of the state's size that is missing, from 0 to 1.
 	Share float64
-	// Finish has commands that are to be applied after the rest of the log. They delete the placeholders that are left.
+	// Finish has commands that are to be applied after the rest of the log. They delete the
+	// placeholders that are left.
 	Finish [][]byte
 	// Unread is a read that the disk has failed. Another attempt may then find more.
 	Unread error
@@ -72,8 +74,9 @@ func (h *head) deletePlaceholder(key []byte) []byte {
 	return mvccwire.Request(mvccwire.OpTxn, txn)
 }
 
-// Rescue is WriteState for a damaged file. It takes what that lacks from the keyspace's files at the paths others, which may be
-// damaged too, as a running replica does from its peers. It writes the state even if parts are missing, and says which.
+// Rescue is WriteState for a damaged file. It takes what that lacks from the keyspace's files at
+// the paths others, which may be damaged too, as a running replica does from its peers. It writes
+// the state even if parts are missing, and says which.
 func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	h := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, append([]string{f.Path}, others...)...)
 	defer h.close()
@@ -153,7 +156,8 @@ func (m *repairer) writePartial(to io.Writer) (Loss, error) {
 	return loss, w.Close()
 }
 
-// describeLoss describes what writeState has not found. The table of latest versions shows which keys' records lay in the gaps.
+// describeLoss describes what writeState has not found. The table of latest versions shows which
+// keys' records lay in the gaps.
 func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 	addNote := func(format string, args ...any) {
 		loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...))

@@ -11,25 +11,30 @@ import (
 )
 
 const (
-	// pairFraming bounds the tag and length before a pair in a response, and responseTail the fields that follow the pairs.
-	// Both count towards the limit of a command's response, so they are part of the format.
+	// pairFraming bounds the tag and length before a pair in a response, and responseTail the
+	// fields that follow the pairs. Both count towards the limit of a command's response, so they
+	// are part of the format.
 	pairFraming  = 5
 	responseTail = 32
-	// maxRegrown is the size up to which the response to a query is copied to make it longer. A larger one is measured first.
+	// maxRegrown is the size up to which the response to a query is copied to make it longer. A
+	// larger one is measured first.
 	maxRegrown = 1 << 20
-	// maxLeaf is about the size of the largest leaf of the file. Copying a pair needs its leaf in memory.
+	// maxLeaf is about the size of the largest leaf of the file. Copying a pair needs its leaf
+	// in memory.
 	maxLeaf = 2 << 20
 	// minGaps is how many gaps are filled at a time if there is no memory for more.
 	minGaps = 4096
-	// minSortedPairs is the number of pairs from which reading them in the order of the file saves more than sorting them costs.
+	// minSortedPairs is the number of pairs from which reading them in the order of the file saves
+	// more than sorting them costs.
 	minSortedPairs = 64
 )
 
 // responseBuilder is the part of a draft that builds responses.
 //
-// The length of a response decides whether a command is refused, so it must be known on every replica, however little memory that
-// has. Its content is optional. So an operation first measures what it would append, and calls reserveResponse. If there is no
-// memory, it leaves its pairs out and only their length is counted. A command then takes effect without a response. A query runs a
+// The length of a response decides whether a command is refused, so it must be known on every
+// replica, however little memory that has. Its content is optional. So an operation first measures
+// what it would append, and calls reserveResponse. If there is no memory, it leaves its pairs out
+// and only their length is counted. A command then takes effect without a response. A query runs a
 // second time, with a buffer of the length that the first has found.
 type responseBuilder struct {
 	// the current response, at the start of a buffer that later responses go on using
@@ -91,7 +96,8 @@ func (d *draft) checkLimit(e encodedSize) error {
 	return nil
 }
 
-// reserveResponse reports whether the caller is to append items of that extent. If not, they were counted as left out, or are too large.
+// reserveResponse reports whether the caller is to append items of that extent. If not, they were
+// counted as left out, or are too large.
 func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
@@ -134,7 +140,8 @@ func (d *draft) appendList(field int, items func(yield func([]byte) bool)) error
 	return err
 }
 
-// appendPairs appends the stored pairs of hits as a repeated field. If they are too large, it reads none.
+// appendPairs appends the stored pairs of hits as a repeated field. If they are too large, it
+// reads none.
 func (d *draft) appendPairs(field int, hits []hit) error {
 	e := noPairs
 	for i := range hits {
@@ -165,8 +172,9 @@ type gap struct {
 
 const gapBytes = 24
 
-// appendManyPairs appends count pairs for which memory is reserved. It leaves a gap for each, and fills the gaps in the order
-// of the file, with read. So it reads no part of that twice, if there is memory to record all gaps.
+// appendManyPairs appends count pairs for which memory is reserved. It leaves a gap for each, and
+// fills the gaps in the order of the file, with read. So it reads no part of that twice, if there
+// is memory to record all gaps.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
 	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
 		count /= 4

@@ -71,8 +71,8 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	return m.classify(err)
 }
 
-// loader fills a new file. Records come in the file's order and are appended. The other tables gather in a layer, which is the
-// draft's data together with the scratch index.
+// loader fills a new file. Records come in the file's order and are appended. The other tables
+// gather in a layer, which is the draft's data together with the scratch index.
 type loader struct {
 	draft
 	store    *Store
@@ -82,11 +82,12 @@ type loader struct {
 	unsynced int64 // bytes of records
 }
 
-// layerShare is how many times more of the layer than of records a loader gathers. Each merge of it may rewrite the whole index.
+// layerShare is how many times more of the layer than of records a loader gathers. Each merge of it
+// may rewrite the whole index.
 const layerShare = 8
 
-// Records are written in steps, so that the disk works while the next are read. Each merge rewrites the last leaf, so a step needs
-// many records.
+// Records are written in steps, so that the disk works while the next are read. Each merge rewrites
+// the last leaf, so a step needs many records.
 const (
 	recordsStep    = 1 << 20
 	minStepRecords = 128

@@ -7,18 +7,20 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// rewrite copies the live part of a file into a new one, slice by slice. Commits go on meanwhile, to both files. All of it runs
-// under m.fileMu.
+// rewrite copies the live part of a file into a new one, slice by slice. Commits go on meanwhile,
+// to both files. All of it runs under m.fileMu.
 type rewrite struct {
 	copy tree.Version
 	next []byte // the copy has all keys below this one
-	// bytes committed since the last slice; the next copies as many more, so that it outruns any writer
+	// bytes committed since the last slice; the next copies as many more, so that it outruns
+	// any writer
 	pendingBytes int64
 	// if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
 	goal int64
 }
 
-// hasMuchGarbage reports whether the file has more garbage than content, and enough to be worth three syncs. See Squeeze for the exception.
+// hasMuchGarbage reports whether the file has more garbage than content, and enough to be worth
+// three syncs. See Squeeze for the exception.
 func (m *Machine) hasMuchGarbage() bool {
 	stored := m.view.Load().data.Stored
 	if m.store.lowSpace.Load() &&
@@ -102,7 +104,8 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 	return err
 }
 
-// mirror repeats a commit in the part that is copied already. If that fails, the rewrite begins again later.
+// mirror repeats a commit in the part that is copied already. If that fails, the rewrite begins
+// again later.
 func (m *Machine) mirror(changes []tree.Entry, size int64) {
 	if r := m.rewrite; r != nil {
 		var err error

@@ -13,8 +13,9 @@ import (
 
 // caller is the part of a draft that knows on whose behalf the current request runs.
 //
-// Rights are checked against the same draft that the request then reads or changes, so no change of rights can come between the
-// two. They follow from what the request says, and from the keys of the leases that it names. The zero value may do everything.
+// Rights are checked against the same draft that the request then reads or changes, so no change of
+// rights can come between the two. They follow from what the request says, and from the keys of the
+// leases that it names. The zero value may do everything.
 type caller struct {
 	limited bool   // Auth is on, and the caller is neither the owner nor has the role root
 	name    string // of a limited caller
@@ -25,9 +26,10 @@ type caller struct {
 	lease   int64
 }
 
-// readableInterval is an interval that a user may read at one Auth revision. A machine keeps the last one that a query has found, because
-// the seek costs a read of one key a tenth of its time, and most keyspaces have one busy user. Commands never use it: their seeks
-// count as work, which must be the same on all replicas.
+// readableInterval is an interval that a user may read at one Auth revision. A machine keeps the
+// last one that a query has found, because the seek costs a read of one key a tenth of its time,
+// and most keyspaces have one busy user. Commands never use it: their seeks count as work, which
+// must be the same on all replicas.
 type readableInterval struct {
 	revision uint64
 	user     string
@@ -37,12 +39,13 @@ type readableInterval struct {
 // maxReadable bounds the bytes of the keys in a readable.
 const maxReadable = 1 << 10
 
-// identify sets d.caller for a request. It refuses a caller who may do nothing, such as one whose login has ended with a new
-// password. The server has checked password and token before, and the permit functions below then check the rights.
+// identify sets d.caller for a request. It refuses a caller who may do nothing, such as one whose
+// login has ended with a new password. The server has checked password and token before, and the
+// permit functions below then check the rights.
 func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	d.caller = caller{}
-	// Until the first change of users or roles, a node of 0.2 may be a member. It would pass on a caller that a client has written,
-	// and apply the command without checking it.
+	// Until the first change of users or roles, a node of 0.2 may be a member. It would pass on a
+	// caller that a client has written, and apply the command without checking it.
 	if d.Auth.Revision == 0 && !d.isQuery && op != mvccwire.OpAuth {
 		return nil
 	}
@@ -80,7 +83,8 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		}
 	}
 
-	// A login from a later revision reaches a replica that is behind, where the name may still be somebody else's.
+	// A login from a later revision reaches a replica that is behind, where the name may still be
+	// somebody else's.
 	if c.Login != 0 && (user == nil || c.Login < since || c.Login > d.Auth.Revision) {
 		return mvccwire.ErrInvalidAuthToken
 	}
@@ -120,8 +124,9 @@ func (d *draft) permitAdmin() error {
 	return mvccwire.ErrPermissionDenied
 }
 
-// allowedUntil returns a key above key, up to which one of the caller's roles allows an access. It is empty if there is no end.
-// The seeks count as work of a command, since a user may have thousands of roles.
+// allowedUntil returns a key above key, up to which one of the caller's roles allows an access. It
+// is empty if there is no end. The seeks count as work of a command, since a user may have
+// thousands of roles.
 func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	last := &d.caller.allowed[a]
 	if last.has(key) {
@@ -157,8 +162,8 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	return nil, mvccwire.ErrPermissionDenied
 }
 
-// permit refuses an access unless the caller's roles together allow it for every key that s could hold. A range that ends
-// before it begins holds none, and needs the right to its first key.
+// permit refuses an access unless the caller's roles together allow it for every key that s could
+// hold. A range that ends before it begins holds none, and needs the right to its first key.
 func (d *draft) permit(a access, s span) error {
 	for key := s.key; d.caller.limited; {
 		end, err := d.allowedUntil(a, key)
@@ -170,7 +175,8 @@ func (d *draft) permit(a access, s span) error {
 	return nil
 }
 
-// permitLease refuses unless the caller has an access to every key of a lease. It looks at one key in each allowed interval.
+// permitLease refuses unless the caller has an access to every key of a lease. It looks at one key
+// in each allowed interval.
 func (d *draft) permitLease(a access, id int64) (err error) {
 	for next := []byte{}; d.caller.limited && id != 0 && next != nil && err == nil; {
 		first := next
@@ -187,8 +193,9 @@ func (d *draft) permitLease(a access, id int64) (err error) {
 	return err
 }
 
-// permitPut also requires the right to write the other keys of the put's lease, as etcd does. Renewing or revoking a lease takes
-// rights to all its keys, so a user who could attach a key to a foreign lease would lock its owner out.
+// permitPut also requires the right to write the other keys of the put's lease, as etcd does.
+// Renewing or revoking a lease takes rights to all its keys, so a user who could attach a key to a
+// foreign lease would lock its owner out.
 func (d *draft) permitPut(p *putRequest) error {
 	err := d.permit(writing, span{key: p.key})
 	if err == nil && p.lease != d.caller.lease {
@@ -238,7 +245,8 @@ func (d *draft) permitTxn(t *txnRequest) (err error) {
 	return nil
 }
 
-// permitOther checks a request whose message is the numbers n. An op that is not listed here needs the role root.
+// permitOther checks a request whose message is the numbers n. An op that is not listed here needs
+// the role root.
 func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 	switch {
 	case !d.caller.limited:

@@ -31,13 +31,15 @@ func (d requestGen) authCommand() []byte {
 	return allow(role, authpb.Permission_Type(d.IntN(3)), string(d.key()), string(d.end()))
 }
 
-// rightsModel checks ann's requests key by key, from what the Auth service reports about her roles. It merges nothing.
+// rightsModel checks ann's requests key by key, from what the Auth service reports about her roles.
+// It merges nothing.
 type rightsModel struct {
 	permissions []*authpb.Permission
 	leases      map[int64][][]byte
 }
 
-// probes has every key that requestGen generates and the key just after it, so it has a key of each gap between permissions.
+// probes has every key that requestGen generates and the key just after it, so it has a key of each
+// gap between permissions.
 var probes = func() (keys []string) {
 	for c := 'a'; c <= 'h'; c++ {
 		for _, tail := range []string{"", "\x00", strings.Repeat("x", 200)} {
@@ -111,7 +113,8 @@ func (m rightsModel) allows(request proto.Message) bool {
 	return ok
 }
 
-// attempt returns a request that rights decide. Its transactions are short, so that one part is often the only one without the right.
+// attempt returns a request that rights decide. Its transactions are short, so that one part is
+// often the only one without the right.
 func (d requestGen) attempt(inTxn bool) (mvccwire.Op, proto.Message) {
 	choices := 9
 	if inTxn {

@@ -11,7 +11,8 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// maxFragment is the size at which a fragment ends. A fragment has at least one entry, however large.
+// maxFragment is the size at which a fragment ends. A fragment has at least one entry,
+// however large.
 const maxFragment = 512 << 10
 
 // salvagedCommit is one commit of a keyspace's file that may be damaged.
@@ -23,7 +24,8 @@ type salvagedCommit struct {
 	newest bool // of the commits in its file
 }
 
-// salvageSet has the commits in some files of one keyspace, the latest state first. They serve one goroutine.
+// salvageSet has the commits in some files of one keyspace, the latest state first. They serve one
+// goroutine.
 type salvageSet struct {
 	all   []*salvagedCommit
 	files []*os.File
@@ -72,20 +74,25 @@ func (h *salvageSet) close() {
 	}
 }
 
-// fragmentQuery asks for the entries with From <= key < To. It and fragment travel between nodes, so their fields keep their order.
+// fragmentQuery asks for the entries with From <= key < To. It and fragment travel between nodes,
+// so their fields keep their order.
 type fragmentQuery struct {
 	From, To []byte
-	// Metadata is that of the requester's commit. The entries are to be those of its state, and of one table.
+	// Metadata is that of the requester's commit. The entries are to be those of its state, and of
+	// one table.
 	Metadata []byte
-	// RawBytes, if not 0, asks instead for about so many bytes of unverified entries, whatever their state.
+	// RawBytes, if not 0, asks instead for about so many bytes of unverified entries, whatever
+	// their state.
 	RawBytes uint32
 }
 
-// fragment answers a query up to Reached. If Resume is above that, damage hides the keys between the two.
+// fragment answers a query up to Reached. If Resume is above that, damage hides the keys between
+// the two.
 type fragment struct {
 	Entries         []fragmentEntry
 	Reached, Resume []byte
-	// Ahead is 0 if Entries lacks nothing. Otherwise it is the index of a later state, which may have removed some.
+	// Ahead is 0 if Entries lacks nothing. Otherwise it is the index of a later state, which may
+	// have removed some.
 	Ahead uint64
 }
 
@@ -95,7 +102,8 @@ type fragmentEntry struct {
 	Unfiltered bool
 }
 
-// A donor answers a query with a fragment for each commit that has relevant entries. An unreachable donor returns none.
+// A donor answers a query with a fragment for each commit that has relevant entries. An unreachable
+// donor returns none.
 type donor func(fragmentQuery) []fragment
 
 func (h *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
@@ -129,7 +137,8 @@ func (r *salvagedCommit) readUnverified(q fragmentQuery) (p fragment) {
 	return p
 }
 
-// read returns entries that the state of requester has, and never any other but those marked as unfiltered.
+// read returns entries that the state of requester has, and never any other but those marked as
+// unfiltered.
 func (r *salvagedCommit) read(from, to []byte, requester *head) (p fragment) {
 	end, resume, complete := r.coverage(from, to, requester)
 	if bytes.Compare(end, from) <= 0 {
@@ -160,8 +169,8 @@ func (r *salvagedCommit) read(from, to []byte, requester *head) (p fragment) {
 	return p
 }
 
-// coverage returns up to which key r can supply entries of the requester's state, and whether it then has all of them. If it
-// cannot supply from, it may be able to again from resume on.
+// coverage returns up to which key r can supply entries of the requester's state, and whether it
+// then has all of them. If it cannot supply from, it may be able to again from resume on.
 func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, complete bool) {
 	switch from[0] {
 	case tableUsers, tableRoles:
@@ -171,7 +180,8 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 	case tableKeys:
 		complete = r.Revision == requester.Revision
 	case tableLeases:
-		// Each grant and renewal takes a new stamp. So a lease that a later state has with an old stamp was there all the time.
+		// Each grant and renewal takes a new stamp. So a lease that a later state has with an old
+		// stamp was there all the time.
 		complete = r.Stamp == requester.Stamp && r.leases == requester.leases
 		if r.applied > requester.applied {
 			return to, to, complete
@@ -182,7 +192,8 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 		if r.sweep.goal <= max(requester.Compacted, 0) || bytes.Compare(from, revisionKey(r.sweep.goal+1)) >= 0 {
 			return end, to, true
 		}
-		// Deletions at the compact revision add nothing to the size, so nobody would notice that they are missing.
+		// Deletions at the compact revision add nothing to the size, so nobody would notice that
+		// they are missing.
 		after := revisionKey(requester.Compacted + 1)
 		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
 			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false

@@ -9,9 +9,10 @@ import (
 
 // scratchIndex holds the index of a file that is being restored, once that has outgrown the memory.
 //
-// Records come by revision, so their keys may come in any order, and each merge may write the whole index again. In the new file that
-// garbage would grow with the square of the size, and a keyspace could not be rebuilt on the disk that has held it. So the index is
-// built in files without a name, each of which is freed when the next is complete, and goes to the new file once.
+// Records come by revision, so their keys may come in any order, and each merge may write the whole
+// index again. In the new file that garbage would grow with the square of the size, and a keyspace
+// could not be rebuilt on the disk that has held it. So the index is built in files without a name,
+// each of which is freed when the next is complete, and goes to the new file once.
 type scratchIndex struct {
 	store     *Store
 	path      string

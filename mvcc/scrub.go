@@ -10,15 +10,16 @@ import (
 )
 
 const (
-	// scrubSlice is how much of a file is read between two pauses. No view is held during a pause, so a slow scrub keeps neither
-	// layers in memory nor a replaced file on the disk.
+	// scrubSlice is how much of a file is read between two pauses. No view is held during a pause,
+	// so a slow scrub keeps neither layers in memory nor a replaced file on the disk.
 	scrubSlice = 256 << 10
-	// scrubOpening is what the opening of a file and its headers count as. It paces a node with thousands of tiny files.
+	// scrubOpening is what the opening of a file and its headers count as. It paces a node with
+	// thousands of tiny files.
 	scrubOpening = 16 << 10
 )
 
-// Scrub implements flotilla.KeyspaceFiles. A machine whose file is damaged ends, as if a read had found the damage.
-// Damage that was repaired from the page cache is only counted.
+// Scrub implements flotilla.KeyspaceFiles. A machine whose file is damaged ends, as if a read had
+// found the damage. Damage that was repaired from the page cache is only counted.
 func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
 	for _, g := range s.Groups() {
 		m := s.Lookup(g)
@@ -79,7 +80,8 @@ func (m *Machine) scrubHeader() error {
 	return nil
 }
 
-// scrubFrom checks one slice. Unlike read, it does not count as a use, so an idle keyspace stays idle.
+// scrubFrom checks one slice. Unlike read, it does not count as a use, so an idle keyspace
+// stays idle.
 func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 	var stored tree.Version
 	guard.Locked(&m.mu, func() {

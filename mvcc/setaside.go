@@ -15,13 +15,16 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// A file that cannot be used is renamed, because it may be the last copy of most of its keys. These suffixes follow fileSuffix.
+// A file that cannot be used is renamed, because it may be the last copy of most of its keys. These
+// suffixes follow fileSuffix.
 const (
-	// damagedSuffix marks a damaged file until it is repaired or replaced. If the replacement is damaged before it is complete,
-	// it gets damagedAgainSuffix, and so does each later one in its place. So a bad disk keeps two files of a keyspace at most.
+	// damagedSuffix marks a damaged file until it is repaired or replaced. If the replacement is
+	// damaged before it is complete, it gets damagedAgainSuffix, and so does each later one in its
+	// place. So a bad disk keeps two files of a keyspace at most.
 	damagedSuffix      = ".damaged"
 	damagedAgainSuffix = ".damaged-again"
-	// foreignSuffix is followed by the cluster, group and index of the file. Only an operator removes such a file.
+	// foreignSuffix is followed by the cluster, group and index of the file. Only an operator
+	// removes such a file.
 	foreignSuffix = ".foreign-"
 )
 
@@ -32,7 +35,8 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 	return flotilla.GroupID(n), suffix, ours && err == nil && strconv.FormatUint(n, 10) == number
 }
 
-// SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers, even if that is intact.
+// SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers,
+// even if that is intact.
 func (m *Machine) SetAside() error {
 	// otherwise it is closed, or the file is suspect already
 	if err := m.failure(); err == nil || guard.Aborted(err) {
@@ -72,8 +76,9 @@ func (s *Store) setAsideForeign(e *foreignError, applied int64) error {
 	return s.syncDir(s.dir)
 }
 
-// Leftovers returns the groups that have a file which no machine uses: one that was set aside as damaged, or one from which no
-// machine could be made. The Store's owner knows when it is no longer needed, and then calls DropLeftovers.
+// Leftovers returns the groups that have a file which no machine uses: one that was set aside as
+// damaged, or one from which no machine could be made. The Store's owner knows when it is no longer
+// needed, and then calls DropLeftovers.
 func (s *Store) Leftovers() []flotilla.GroupID {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()
@@ -90,8 +95,9 @@ func (s *Store) Leftovers() []flotilla.GroupID {
 	return slices.Sorted(maps.Keys(s.leftovers))
 }
 
-// DropLeftovers removes those files of g. replacement is the group's machine, which must have caught up with the group. It is nil
-// if the keyspace has left this node. If the group has another machine by now, or that one has failed, nothing is removed.
+// DropLeftovers removes those files of g. replacement is the group's machine, which must have
+// caught up with the group. It is nil if the keyspace has left this node. If the group has another
+// machine by now, or that one has failed, nothing is removed.
 func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 	paths := []string{s.path(g) + damagedAgainSuffix, s.path(g) + damagedSuffix}
 	if replacement == nil {

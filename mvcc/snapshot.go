@@ -33,7 +33,8 @@ func (m *Machine) freeze() (flotilla.Frozen, error) {
 // compareFormat must change with any version that writes another state after the same commands.
 const compareFormat = "keyspace 1"
 
-// FreezeToCompare implements flotilla.Comparable. Unlike Freeze it flushes nothing, so Apply does not wait for the disk.
+// FreezeToCompare implements flotilla.Comparable. Unlike Freeze it flushes nothing, so Apply does
+// not wait for the disk.
 func (m *Machine) FreezeToCompare() (flotilla.Frozen, string, error) {
 	d, err := m.begin()
 	if err != nil {
@@ -42,7 +43,8 @@ func (m *Machine) FreezeToCompare() (flotilla.Frozen, string, error) {
 	return &frozen{m, d}, compareFormat, nil
 }
 
-// WriteState writes the present state as a stream of package state. However slow w is, it delays nothing else.
+// WriteState writes the present state as a stream of package state. However slow w is, it delays
+// nothing else.
 func (m *Machine) WriteState(w io.Writer) error {
 	return m.read(func(d *draft) error { return d.writeState(w) })
 }
@@ -63,13 +65,15 @@ func (m *Machine) Capture() (Capture, error) {
 	return Capture{&frozen{m, d}, flotilla.Index(d.applied), d.Revision}, nil
 }
 
-// Latest returns the index and the revision that a Capture would have now. It leaves the file closed.
+// Latest returns the index and the revision that a Capture would have now. It leaves the
+// file closed.
 func (m *Machine) Latest() (index flotilla.Index, revision int64) {
 	v := m.view.Load()
 	return flotilla.Index(v.applied), v.Revision
 }
 
-// Head returns the head of the keyspace's state from memory. It is exported for flotilla's own packages, which must not change its alarms.
+// Head returns the head of the keyspace's state from memory. It is exported for flotilla's own
+// packages, which must not change its alarms.
 func (m *Machine) Head() state.Head { return m.view.Load().Head }
 
 type frozen struct {
@@ -102,8 +106,9 @@ func (d *draft) writeState(to io.Writer) error {
 	return err
 }
 
-// writeSegment writes the part of the state that begins at from: the key of a lease, record or part in the file, or nil for the head.
-// Once it has read limit bytes of those, it returns the key of the next one. At the end of the state it returns nil.
+// writeSegment writes the part of the state that begins at from: the key of a lease, record or part
+// in the file, or nil for the head. Once it has read limit bytes of those, it returns the key of
+// the next one. At the end of the state it returns nil.
 func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte, err error) {
 	d.data.Once = true
 	var w *state.Writer

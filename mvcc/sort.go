@@ -7,14 +7,16 @@ import (
 )
 
 const (
-	// maxSortBytes bounds the values that a sort keeps in memory. It asks the meter for sortStep of them at a time.
+	// maxSortBytes bounds the values that a sort keeps in memory. It asks the meter for sortStep of
+	// them at a time.
 	maxSortBytes = 256 << 20
 	sortStep     = 1 << 20
 	// valueOverhead is the memory of a kept value besides its bytes.
 	valueOverhead = 96
 
-	// A sort with a limit keeps only the best keys once it has seen this many. Up to there, ties come out as in etcd.
-	// Beyond maxSortedByCommand a transaction has used up its steps, so no later operation depends on the order of ties.
+	// A sort with a limit keeps only the best keys once it has seen this many. Up to there, ties
+	// come out as in etcd. Beyond maxSortedByCommand a transaction has used up its steps, so no
+	// later operation depends on the order of ties.
 	maxSortedByQuery   = 1 << 16
 	maxSortedByCommand = 1 << 20
 )
@@ -22,7 +24,8 @@ const (
 // sorts reports whether the response to r has another order than that of the keys.
 func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
 
-// sortedRange answers a range that sorts, and that has more candidates than the first pass has kept.
+// sortedRange answers a range that sorts, and that has more candidates than the first pass
+// has kept.
 func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 	defer func() { d.scratch = 0 }()
 	each, capacity := int64(hitBytes), s.candidates
@@ -63,19 +66,22 @@ func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 	return d.appendHits(r, d.sortAndLimit(r, hits))
 }
 
-// sortedAtOnce returns how many candidates a sort with a limit may gather before it drops the worst.
+// sortedAtOnce returns how many candidates a sort with a limit may gather before it drops
+// the worst.
 func (d *draft) sortedAtOnce(r *rangeRequest, s *rangeStats) int64 {
 	switch longest := (encodedSize{counted: responseTail + r.limit*(s.largest+pairFraming)}); {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
 	case s.smallest != s.largest && d.checkLimit(longest) != nil:
-		// the order of ties may decide whether the command is refused, so it must be that of every version
+		// the order of ties may decide whether the command is refused, so it must be that of
+		// every version
 		return s.candidates
 	}
 	return maxSortedByCommand
 }
 
-// sortAndLimit sorts hits as r asks, and cuts them to its limit. For a sort by key, they must be in the order of their keys.
+// sortAndLimit sorts hits as r asks, and cuts them to its limit. For a sort by key, they must be in
+// the order of their keys.
 func (d *draft) sortAndLimit(r *rangeRequest, hits []hit) []hit {
 	switch {
 	case r.target != byKey:
@@ -110,7 +116,8 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 	})
 }
 
-// valueCache returns a function that reads values. Those that it has no memory to keep are read again each time.
+// valueCache returns a function that reads values. Those that it has no memory to keep are read
+// again each time.
 func (d *draft) valueCache() func(position) []byte {
 	values := map[position][]byte{}
 	used := 0

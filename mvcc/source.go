@@ -9,7 +9,8 @@ import (
 // segmentBytes is how much of a file a source reads for one segment.
 const segmentBytes = 1 << 20
 
-// flushed is a frozen state that lies wholly in the machine's file, so that a snapshot can refer to it.
+// flushed is a frozen state that lies wholly in the machine's file, so that a snapshot can refer
+// to it.
 type flushed struct{ *frozen }
 
 // Source returns the state for such a snapshot. It stays valid after Close.
@@ -18,8 +19,9 @@ func (f flushed) Source() snapshotstream.Source {
 	return &source{machine: f.machine, view: view{head: d.head, data: d.data.Map, sweep: d.sweep}}
 }
 
-// source is an earlier version of a machine's file. Commits only append, so it stays readable until a rewrite or a restore replaces
-// that file. It keeps neither a descriptor nor a replaced file on the disk, except while it is held.
+// source is an earlier version of a machine's file. Commits only append, so it stays readable until
+// a rewrite or a restore replaces that file. It keeps neither a descriptor nor a replaced file on
+// the disk, except while it is held.
 type source struct {
 	machine *Machine
 	view    view
@@ -28,7 +30,8 @@ type source struct {
 // Size implements snapshotstream.Source.
 func (s *source) Size() int64 { return s.view.size() }
 
-// Lapsed implements snapshotstream.Source: it reports whether the file has been replaced. A machine that has failed has no file.
+// Lapsed implements snapshotstream.Source: it reports whether the file has been replaced. A machine
+// that has failed has no file.
 func (s *source) Lapsed() bool {
 	return s.machine.view.Load().data.Stored.File != s.view.data.Stored.File
 }
@@ -52,7 +55,8 @@ func (s *source) Hold() (release func(), err error) {
 	}, nil
 }
 
-// AppendPiece implements snapshotstream.Source. If the file is damaged, the machine stops as after any other read.
+// AppendPiece implements snapshotstream.Source. If the file is damaged, the machine stops as after
+// any other read.
 func (s *source) AppendPiece(dst, from []byte) (segment, next []byte, err error) {
 	defer s.machine.store.options.Guard.Recover(s.machine.group, "reading a snapshot", &err)
 	d, to := &draft{head: s.view.head, sweep: s.view.sweep}, bytes.NewBuffer(dst)

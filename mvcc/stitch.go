@@ -17,7 +17,8 @@ import (
 const (
 	// maxGaps bounds the memory for the key ranges that no file has.
 	maxGaps = 1 << 16
-	// extraRawBytes is how much more than a leaf's size a donor is asked for, since it may have keys that the leaf lacks.
+	// extraRawBytes is how much more than a leaf's size a donor is asked for, since it may have
+	// keys that the leaf lacks.
 	extraRawBytes = 32 << 10
 
 	recordKeyBytes, leaseKeyBytes, partKeyBytes = 17, 9, 9
@@ -26,14 +27,17 @@ const (
 // errIncomplete says that the files that are available do not add up to a state.
 var errIncomplete = errors.New("a part of the state is intact in none of the files that were read")
 
-// repairer recovers the state of one commit of a damaged file, with the help of other files. It has two methods. patch restores
-// the bytes of single nodes. writeState stitches the state together from whichever file has each fragment.
+// repairer recovers the state of one commit of a damaged file, with the help of other files. It has
+// two methods. patch restores the bytes of single nodes. writeState stitches the state together
+// from whichever file has each fragment.
 //
 // The files may be at other indexes, and may have swept more or less. The invariants:
 //
 //   - A patch has the checksum that the parent of its node holds.
-//   - A stitched entry comes from a leaf with the right checksum, and is part of the base's state (salvagedCommit.read).
-//   - So a stitched state can only lack entries. It lacks none if it has the size and the number of leases in the base's header.
+//   - A stitched entry comes from a leaf with the right checksum, and is part of the base's state
+//     (salvagedCommit.read).
+//   - So a stitched state can only lack entries. It lacks none if it has the size and the number of
+//     leases in the base's header.
 type repairer struct {
 	base   *salvagedCommit
 	donors []donor
@@ -49,7 +53,8 @@ func (m *repairer) patch(sync func(*os.File) error) (repaired, left int, err err
 	return m.base.Patch(tree.Donors{Fetch: m.fetchUnverified, Payload: payload, Wait: m.wait}, sync)
 }
 
-// payload is the length of a record's pair. The numbers before it depend on when the file was last restored.
+// payload is the length of a record's pair. The numbers before it depend on when the file was last
+// restored.
 func payload(e tree.Entry) int {
 	if len(e.Key) != recordKeyBytes || e.Key[0] != tableRecords {
 		return 0
@@ -109,7 +114,8 @@ func (m *repairer) each(table byte, yield func(key, value []byte) error) error {
 	return nil
 }
 
-// next returns the best fragment that begins at from. It reaches beyond from, if only by passing a gap.
+// next returns the best fragment that begins at from. It reaches beyond from, if only by passing
+// a gap.
 func (m *repairer) next(from, to []byte) fragment {
 	q := fragmentQuery{From: from, To: to, Metadata: m.base.Metadata}
 	own := func(q fragmentQuery) []fragment {
@@ -143,8 +149,9 @@ func (m *repairer) next(from, to []byte) fragment {
 	return fragment{Reached: to}
 }
 
-// filter cuts p down to what q has asked for, and drops the records that the base knows to be obsolete. The fragment ends before one
-// of which the base does not know that either. A malformed fragment becomes empty.
+// filter cuts p down to what q has asked for, and drops the records that the base knows to be
+// obsolete. The fragment ends before one of which the base does not know that either. A malformed
+// fragment becomes empty.
 func (m *repairer) filter(p fragment, q fragmentQuery) fragment {
 	all := p.Entries
 	p.Entries, p.Reached = nil, minKey(p.Reached, q.To)
@@ -175,7 +182,8 @@ func (m *repairer) filter(p fragment, q fragmentQuery) fragment {
 	return p
 }
 
-// writeComplete writes the base's state as a stream of package state. If any of it is missing, the stream gets no end.
+// writeComplete writes the base's state as a stream of package state. If any of it is missing, the
+// stream gets no end.
 func (m *repairer) writeComplete(to io.Writer) error {
 	w := state.NewWriter(to, m.base.Head)
 	if err := m.writeState(w, nil); err != nil {
@@ -190,7 +198,8 @@ func (m *repairer) writeComplete(to io.Writer) error {
 	return w.Close()
 }
 
-// writeState writes what the files have of the state, without an end. It adds a placeholder for each of lost, which rise by position.
+// writeState writes what the files have of the state, without an end. It adds a placeholder for
+// each of lost, which rise by position.
 func (m *repairer) writeState(w *state.Writer, lost []lostKey) error {
 	m.gaps = nil
 	m.leases = 0
@@ -250,8 +259,8 @@ func (m *repairer) missing() int64 {
 	return m.base.size() - m.recordBytes - m.leases*leaseOverhead - m.authBytes
 }
 
-// isComplete reports whether writeState has found all. A gap may have hidden only obsolete records, or none. The size shows that,
-// except at the compact revision, whose deletions it does not count.
+// isComplete reports whether writeState has found all. A gap may have hidden only obsolete records,
+// or none. The size shows that, except at the compact revision, whose deletions it does not count.
 func (m *repairer) isComplete() bool {
 	first := revisionKey(m.base.Compacted)
 	end := revisionKey(m.base.Compacted + 1)

@@ -27,14 +27,18 @@ const (
 	fileSuffix = ".tree"
 	newSuffix  = ".new" // after fileSuffix, while a file is built
 
-	// reserveBytes is the free space on the disk that keyspaces leave to others. It is less than the log's reserve, so that
-	// a node whose log is full can still store what it has applied, and replace a large file by a small one.
+	// reserveBytes is the free space on the disk that keyspaces leave to others. It is less than
+	// the log's reserve, so that a node whose log is full can still store what it has applied, and
+	// replace a large file by a small one.
 	reserveBytes = 48 << 20
-	// cacheBytes bounds the cached nodes of all files, and the cached counts. It holds the latest versions of two million short keys.
+	// cacheBytes bounds the cached nodes of all files, and the cached counts. It holds the latest
+	// versions of two million short keys.
 	cacheBytes = 128 << 20
-	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves save enough writing to be worth their reads.
+	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves save
+	// enough writing to be worth their reads.
 	largeFileShare = 8
-	// maxFlushBytes keeps a layer, which may grow to 15 times Options.FlushBytes, within the 16 GiB that it can address.
+	// maxFlushBytes keeps a layer, which may grow to 15 times Options.FlushBytes, within the 16 GiB
+	// that it can address.
 	maxFlushBytes = 1 << 30
 )
 
@@ -42,21 +46,26 @@ const (
 type Options struct {
 	// Logger logs problems with files.
 	Logger *slog.Logger
-	// Damaged is called once for a machine that has found its file damaged and has stopped. The error is a flotilla.ErrReopen:
-	// reopening the machine repairs it. It is also called for a machine that a panic has stopped. That error is no ErrReopen, and
-	// Host.ReportDamage does not take it for damage. It must not block or call the machine.
+	// Damaged is called once for a machine that has found its file damaged and has stopped. The
+	// error is a flotilla.ErrReopen: reopening the machine repairs it. It is also called for a
+	// machine that a panic has stopped. That error is no ErrReopen, and Host.ReportDamage does not
+	// take it for damage. It must not block or call the machine.
 	Damaged func(flotilla.GroupID, error)
 	// Guard is notified of panics. Package server/keyspaces sets it.
 	Guard *guard.Guard
-	// Memory is the memory of the node, in bytes. On a small node it lowers the size of the caches and the defaults below.
-	// Package server/keyspaces derives its budget from it, and finds it out if it is 0.
+	// Memory is the memory of the node, in bytes. On a small node it lowers the size of the caches
+	// and the defaults below. Package server/keyspaces derives its budget from it, and finds it out
+	// if it is 0.
 	Memory int64
-	// FlushBytes is how much a keyspace changes before the next Tick writes it, and the size of a slice of other work. Default: 8 MiB.
-	// A keyspace whose writes are scattered over many keys gathers up to six times as much. More than 1 GiB counts as 1 GiB.
+	// FlushBytes is how much a keyspace changes before the next Tick writes it, and the size of a
+	// slice of other work. Default: 8 MiB. A keyspace whose writes are scattered over many keys
+	// gathers up to six times as much. More than 1 GiB counts as 1 GiB.
 	FlushBytes int64
-	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the disk. Default: 256 MiB.
+	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the
+	// disk. Default: 256 MiB.
 	MaxDirtyBytes int64
-	// MaxOpenFiles bounds the files that stay open between requests. Default: a quarter of the process's limit, up to 4,096.
+	// MaxOpenFiles bounds the files that stay open between requests. Default: a quarter of the
+	// process's limit, up to 4,096.
 	MaxOpenFiles int
 	// FreeSpace replaces the query of the file system, for tests.
 	FreeSpace func(dir string) (int64, error)
@@ -64,7 +73,8 @@ type Options struct {
 	NoSync bool
 }
 
-// Store has the machines of one node and owns their directory. Its methods are safe for concurrent use.
+// Store has the machines of one node and owns their directory. Its methods are safe for
+// concurrent use.
 type Store struct {
 	// Set by Open.
 	dir     string
@@ -88,7 +98,8 @@ type Store struct {
 	tickMu sync.Mutex
 	active []*Machine // those that Tick visits
 
-	// createMu is held while a machine is created, or the files without one are removed. So no file is removed under a new machine.
+	// createMu is held while a machine is created, or the files without one are removed. So no file
+	// is removed under a new machine.
 	createMu   sync.Mutex
 	closed     bool
 	cluster    wire.ClusterID            // zero before Identify
@@ -103,7 +114,8 @@ type Store struct {
 	woken    []*Machine                 // active from the next Tick on
 }
 
-// Open returns the Store in dir. It reads nothing before the first call of Machine, and makes dir with the first file.
+// Open returns the Store in dir. It reads nothing before the first call of Machine, and makes dir
+// with the first file.
 func Open(dir string, o Options) (*Store, error) {
 	if dir == "" || o.Memory < 0 || o.FlushBytes < 0 || o.MaxDirtyBytes < 0 || o.MaxOpenFiles < 0 {
 		return nil, errors.New("a store of keyspaces needs a directory, and limits that are not negative")
@@ -158,7 +170,8 @@ func Open(dir string, o Options) (*Store, error) {
 	return s, nil
 }
 
-// Machine creates the *Machine of a group from its file, if there is one. An earlier machine of the group is stopped.
+// Machine creates the *Machine of a group from its file, if there is one. An earlier machine of the
+// group is stopped.
 func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()
@@ -213,7 +226,8 @@ func (s *Store) forget(m *Machine) {
 	}
 }
 
-// Close flushes and closes all files. Call it after Host.Close. What a full disk does not take is left to the log.
+// Close flushes and closes all files. Call it after Host.Close. What a full disk does not take is
+// left to the log.
 func (s *Store) Close() (err error) {
 	for _, g := range s.Groups() {
 		if m := s.Lookup(g); m != nil && m.failure() == nil {
@@ -242,7 +256,8 @@ func (s *Store) Abandon() {
 	}
 }
 
-// prune removes the files of groups that nobody has asked for. A crash during the removal of a replica leaves one behind.
+// prune removes the files of groups that nobody has asked for. A crash during the removal of a
+// replica leaves one behind.
 func (s *Store) prune() {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()

@@ -127,7 +127,8 @@ func TestFullDiskDelaysWritesAndLosesNone(t *testing.T) {
 	}
 }
 
-// A file with a flipped bit or a lost end gives the right state of the index that it reports, or ErrDamaged.
+// A file with a flipped bit or a lost end gives the right state of the index that it reports, or
+// ErrDamaged.
 func TestDamageGivesNoWrongAnswer(t *testing.T) {
 	reported, found := 0, 0
 	r := start(t, mvcc.Options{Damaged: func(flotilla.GroupID, error) { reported++ }})
@@ -205,7 +206,8 @@ func TestRestoreDropsObsoleteRecords(t *testing.T) {
 	}
 }
 
-// testdata/format1 has a log, and the file and snapshot that it led to. They must never be regenerated.
+// testdata/format1 has a log, and the file and snapshot that it led to. They must never be
+// regenerated.
 func TestStoredFormats(t *testing.T) {
 	read := func(name string) []byte {
 		b, err := os.ReadFile(filepath.Join("testdata", "format1", name))

@@ -19,10 +19,12 @@ const (
 	retryTicks = 5 * TicksPerSecond  // the backoff after a failure
 	pruneTick  = 60 * TicksPerSecond // by then the node has made the machines of all its replicas
 
-	// maxMaintainedPerTick bounds the machines that write in one Tick unless memory is short, so that the log keeps its share of the disk.
+	// maxMaintainedPerTick bounds the machines that write in one Tick unless memory is short, so
+	// that the log keeps its share of the disk.
 	maxMaintainedPerTick = 16
-	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So Tick gets a further goroutine for
-	// every helperProcessors, as far as the node has helperMemory for each.
+	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So
+	// Tick gets a further goroutine for every helperProcessors, as far as the node has helperMemory
+	// for each.
 	helperProcessors = 4
 	helperMemory     = 2 << 30
 )
@@ -41,8 +43,8 @@ type maintenancePlan struct {
 	shortfall    shortfall
 }
 
-// Tick does what is due: it flushes changes, removes compacted history, rewrites files with much garbage and closes idle ones. It
-// waits for the disk. Idle keyspaces cost it nothing.
+// Tick does what is due: it flushes changes, removes compacted history, rewrites files with much
+// garbage and closes idle ones. It waits for the disk. Idle keyspaces cost it nothing.
 func (s *Store) Tick() {
 	s.tickMu.Lock()
 	defer s.tickMu.Unlock()
@@ -92,7 +94,8 @@ func (s *Store) Tick() {
 	s.active = append(s.active, served...)
 }
 
-// runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The caller holds m.fileMu.
+// runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The
+// caller holds m.fileMu.
 func (m *Machine) runGuarded(do func()) bool {
 	if m.guardPanic(maintenanceTask, func() error {
 		do()
@@ -107,7 +110,8 @@ func (m *Machine) runGuarded(do func()) bool {
 	return false
 }
 
-// paused reports whether maintenance waits because the keyspace is suspended. It does not if the disk needs the space that it frees.
+// paused reports whether maintenance waits because the keyspace is suspended. It does not if the
+// disk needs the space that it frees.
 func (m *Machine) paused() bool {
 	return m.store.options.Guard.Suspended(m.group) && !m.store.lowSpace.Load()
 }
@@ -133,7 +137,8 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 
 func due(tick, now int64) bool { return tick != 0 && tick <= now }
 
-// rewriteDue lets a sweep finish first, so that nothing is copied only to be removed. It stops waiting when there is much garbage.
+// rewriteDue lets a sweep finish first, so that nothing is copied only to be removed. It stops
+// waiting when there is much garbage.
 func (m *Machine) rewriteDue(now int64) bool {
 	stored := m.view.Load().data.Stored
 	return m.rewrite != nil || now >= m.plan.retryRewrite &&

@@ -9,8 +9,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A short transaction can read the whole keyspace thousands of times, on every replica and again after each start. So its work is
-// counted in steps, one for each key that it passes. The count decides what a command does, so it is part of the format.
+// A short transaction can read the whole keyspace thousands of times, on every replica and again
+// after each start. So its work is counted in steps, one for each key that it passes. The count
+// decides what a command does, so it is part of the format.
 const (
 	maxTxnSteps = 1 << 24 // beyond it, no further operation or comparison begins
 	lookupSteps = 16      // for sorting a key, or finding its earlier version or its value
@@ -31,7 +32,8 @@ func (d *draft) txn(t *txnRequest) error {
 
 func (t *txnRequest) chosen() []any { return t.branches[boolToInt(!t.succeeded)] }
 
-// chooseBranches chooses the branches and checks their operations. All of that sees the state before the transaction, at any depth.
+// chooseBranches chooses the branches and checks their operations. All of that sees the state
+// before the transaction, at any depth.
 func (d *draft) chooseBranches(t *txnRequest) (err error) {
 	t.succeeded = true
 	for i := 0; i < len(t.compares) && t.succeeded; i++ {
@@ -60,7 +62,8 @@ func (d *draft) chooseBranches(t *txnRequest) (err error) {
 	return nil
 }
 
-// holds reports whether all keys of c satisfy it. If there are none, numbers count as 0 and a value satisfies nothing.
+// holds reports whether all keys of c satisfy it. If there are none, numbers count as 0 and a value
+// satisfies nothing.
 func (d *draft) holds(c *compare) bool {
 	holds := c.target != targetValue && d.satisfies(c, version{})
 	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
@@ -125,8 +128,8 @@ func (d *draft) execute(t *txnRequest) (err error) {
 	return nil
 }
 
-// wrap makes the response of size bytes at d.out[start:] one of a transaction's. As in etcd, its header has only the revision,
-// and that of a nested transaction is empty.
+// wrap makes the response of size bytes at d.out[start:] one of a transaction's. As in etcd, its
+// header has only the revision, and that of a nested transaction is empty.
 func (d *draft) wrap(start, size, field int) {
 	var buffers [4][32]byte
 	var revision []byte

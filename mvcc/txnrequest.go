@@ -59,7 +59,8 @@ func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 	return t, err
 }
 
-// parse takes one pass for each list, so that the first error is the same in whatever order the fields come.
+// parse takes one pass for each list, so that the first error is the same in whatever order the
+// fields come.
 func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 	// of comparisons, and of the operations in each branch
 	var counts [etcdfield.TxnRequestFailure + 1]int
@@ -199,8 +200,9 @@ type writeSet struct {
 	deletes []span
 }
 
-// writeSetOf refuses a branch that may write a key twice. It overlooks what etcd overlooks: a delete whose end is "\x00", and a
-// nested delete after a nested put. So one revision can have several changes of a key.
+// writeSetOf refuses a branch that may write a key twice. It overlooks what etcd overlooks: a
+// delete whose end is "\x00", and a nested delete after a nested put. So one revision can have
+// several changes of a key.
 func writeSetOf(branch []any) (all writeSet, err error) {
 	var own [][]byte
 	for _, op := range branch {

@@ -11,14 +11,15 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// handshakeKey finds, in a connection's context, the function that keeps its end from counting as a failed handshake.
+// handshakeKey finds, in a connection's context, the function that keeps its end from counting as a
+// failed handshake.
 type handshakeKey struct{}
 
 // errTooManyHandshakes refuses a handshake before it costs anything.
 var errTooManyHandshakes = errors.New("too many handshakes under way")
 
-// connContext counts an incoming handshake, or refuses it at the limit. The address may be forged; under load QUIC's Retry
-// validates it.
+// connContext counts an incoming handshake, or refuses it at the limit. The address may be forged;
+// under load QUIC's Retry validates it.
 func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	udp, ok := info.RemoteAddr.(*net.UDPAddr)
 	known := ok && (*t.peerAddrs.Load())[unmapAddr(udp.AddrPort())]

@@ -27,8 +27,8 @@ func (r *rawPeer) dialWith(to *node, change func(*quic.Config)) (*quic.Conn, err
 	return r.qt.Dial(ctx, addr, r.w.credentials(r.id).DialNode(pki.PeerProtocol, to.id), conf)
 }
 
-// One node that lies about the epoch, in steps that are each plausible, must not disconnect honest nodes from
-// each other: an epoch that one of them has observed is still plausible to the others.
+// One node that lies about the epoch, in steps that are each plausible, must not disconnect honest
+// nodes from each other: an epoch that one of them has observed is still plausible to the others.
 func TestPoisonedEpochDisconnectsNoHonestNodes(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -47,8 +47,8 @@ func TestPoisonedEpochDisconnectsNoHonestNodes(t *testing.T) {
 	})
 }
 
-// A peer that gives no credit for streams gets no lanes, and is refused; the node must not use a stream that it never
-// opened.
+// A peer that gives no credit for streams gets no lanes, and is refused; the node must not use a
+// stream that it never opened.
 func TestPeerWithoutStreamCredit(t *testing.T) {
 	for _, streams := range []int64{-1, 1, 2, 3} {
 		onBothNetworks(t, func(t *testing.T, w *testNetwork) {
@@ -81,7 +81,8 @@ func TestPeerWithoutStreamCredit(t *testing.T) {
 	}
 }
 
-// A peer that sends requests and reads no replies is cut off before the refusals it provokes fill the memory.
+// A peer that sends requests and reads no replies is cut off before the refusals it provokes fill
+// the memory.
 func TestUnreadRefusalsAreBounded(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		const lane = 64 << 10
@@ -123,7 +124,8 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 	})
 }
 
-// The fence loses no large frame either: a reply with the largest value is written again like any other.
+// The fence loses no large frame either: a reply with the largest value is written again like
+// any other.
 func TestLargeRefusedFrameIsWrittenAgain(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -140,7 +142,8 @@ func TestLargeRefusedFrameIsWrittenAgain(t *testing.T) {
 	})
 }
 
-// Above the limit, and only above it, a client must validate its address with a Retry. The count restarts each second.
+// Above the limit, and only above it, a client must validate its address with a Retry. The count
+// restarts each second.
 func TestRetryIsAskedAboveTheLimit(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, func(c *Config) { c.Limits.UnvalidatedPerSecond = 3 })

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// appendLaneSet carries log appends. Senders fill the outboxes, and one goroutine per lane writes them. One mutex guards all
-// lanes, so a batch is queued whole or not at all.
+// appendLaneSet carries log appends. Senders fill the outboxes, and one goroutine per lane writes
+// them. One mutex guards all lanes, so a batch is queued whole or not at all.
 type appendLaneSet struct {
 	mu sync.Mutex
 	// bytes counts what waits and what is being written, in both lanes.
@@ -31,7 +31,8 @@ func laneOf(g wire.GroupID) int {
 	return int(uint64(g) * 0x9e3779b97f4a7c15 >> 32 % appendLanes)
 }
 
-// sendAppends queues msgs, all of them or none. It does not block and, once the buffers have grown, allocates nothing.
+// sendAppends queues msgs, all of them or none. It does not block and, once the buffers have grown,
+// allocates nothing.
 func (c *conn) sendAppends(msgs []wire.Message) error {
 	size := 0
 	for i := range msgs {
@@ -44,7 +45,8 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 
 	set := &c.appends
 	set.mu.Lock()
-	// A batch larger than the whole bound passes when nothing else waits: it could never leave otherwise.
+	// A batch larger than the whole bound passes when nothing else waits: it could never leave
+	// otherwise.
 	if set.bytes > 0 && set.bytes+size > c.t.limits.LaneBytes {
 		set.mu.Unlock()
 		c.t.counters.lanes[framing.LaneAppend].dropped.Add(uint64(len(msgs)))

@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// bannedLabel precedes the list of nodes in the text of a ban. Release 0.4 sends no list, and shows it as any other text.
+	// bannedLabel precedes the list of nodes in the text of a ban. Release 0.4 sends no list, and
+	// shows it as any other text.
 	bannedLabel = "; refused are nodes "
-	// maxBannedNamed bounds that list, because the text must fit into one packet. The highest ids are named.
+	// maxBannedNamed bounds that list, because the text must fit into one packet. The highest ids
+	// are named.
 	maxBannedNamed = 32
 )
 
@@ -35,7 +37,8 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 	t.forgetIfUnusedLocked(p)
 }
 
-// ShutOut bans nodes: it adds to those whose current and future connections are closed with ReasonShutOut. Nothing undoes it.
+// ShutOut bans nodes: it adds to those whose current and future connections are closed with
+// ReasonShutOut. Nothing undoes it.
 func (t *Transport) ShutOut(ids []wire.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,8 +83,8 @@ func bannedText(sorted []wire.NodeID) string {
 	return bannedLabel + strings.Join(words, ",")
 }
 
-// Banned returns the nodes that the peer refuses for the same reason as this one, if that is ReasonShutOut or ReasonRemoved.
-// The list may lack some.
+// Banned returns the nodes that the peer refuses for the same reason as this one, if that is
+// ReasonShutOut or ReasonRemoved. The list may lack some.
 func (e Event) Banned() (ids []wire.NodeID) {
 	closed, ok := errors.AsType[*CloseError](e.Err)
 	if !ok || e.Said() != ReasonShutOut && e.Said() != ReasonRemoved {

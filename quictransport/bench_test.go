@@ -39,8 +39,8 @@ func benchPair(b *testing.B) (x, y *Transport, at *counter) {
 	return x, y, at
 }
 
-// BenchmarkAppends sends batches of appends, 64 bytes of them per message and 128 bytes of data each, and waits for the
-// last of a window of 16 batches.
+// BenchmarkAppends sends batches of appends, 64 bytes of them per message and 128 bytes of data
+// each, and waits for the last of a window of 16 batches.
 func BenchmarkAppends(b *testing.B) {
 	for _, groups := range []int{1, 64} {
 		b.Run(fmt.Sprintf("groups=%d", groups), func(b *testing.B) {

@@ -6,7 +6,8 @@ import (
 	"flotilla/internal/util/ticks"
 )
 
-// clock is coarse time: nanoseconds since the transport was made, as of the last tick. Reading it costs one load.
+// clock is coarse time: nanoseconds since the transport was made, as of the last tick. Reading it
+// costs one load.
 type clock int64
 
 // never is before every time.
@@ -17,7 +18,8 @@ func (c clock) since(earlier clock) time.Duration { return time.Duration(c - ear
 // now returns the coarse time.
 func (t *Transport) now() clock { return clock(t.coarse.Load()) }
 
-// tick is the transport's one ticker: it moves the coarse time and checks the health of every connection in use.
+// tick is the transport's one ticker: it moves the coarse time and checks the health of every
+// connection in use.
 func (t *Transport) tick() {
 	ticker := ticks.NewTicker(t.limits.Beacon)
 	defer ticker.Stop()
@@ -25,7 +27,8 @@ func (t *Transport) tick() {
 		before := t.now()
 		now := clock(time.Since(t.created)) + 1 // never 0, which means "not set"
 		t.coarse.Store(int64(now))
-		// If this process was paused (SIGSTOP, a busy machine), the peers only seem silent: their frames wait in the socket.
+		// If this process was paused (SIGSTOP, a busy machine), the peers only seem silent: their
+		// frames wait in the socket.
 		paused := now.since(before) > t.limits.Silence/2
 		for _, c := range *t.routes.Load() {
 			if paused {

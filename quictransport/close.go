@@ -14,8 +14,9 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-// Close says goodbye to the peers and waits briefly for them to disconnect. It then closes the remaining connections with
-// ReasonShutdown, joins every goroutine and closes the socket. ctx bounds only the wait for the peers. Close is idempotent.
+// Close says goodbye to the peers and waits briefly for them to disconnect. It then closes the
+// remaining connections with ReasonShutdown, joins every goroutine and closes the socket. ctx
+// bounds only the wait for the peers. Close is idempotent.
 func (t *Transport) Close(ctx context.Context) error {
 	if !t.beginClosing() {
 		<-t.done
@@ -60,7 +61,8 @@ func (t *Transport) Close(ctx context.Context) error {
 	return t.finish()
 }
 
-// Kill stops without telling the peers, as kill -9 would. It joins every goroutine and closes the socket.
+// Kill stops without telling the peers, as kill -9 would. It joins every goroutine and closes
+// the socket.
 func (t *Transport) Kill() {
 	if !t.beginClosing() {
 		<-t.done

@@ -306,7 +306,8 @@ func heartbeat(from, to wire.NodeID, number uint64) []wire.Message {
 	return []wire.Message{{Type: wire.MsgHeartbeat, Group: 7, From: from, To: to, Term: 3, Context: number}}
 }
 
-// appendOf returns one append with one entry of the given data. Context is free for tests to tell messages apart.
+// appendOf returns one append with one entry of the given data. Context is free for tests to tell
+// messages apart.
 func appendOf(from, to wire.NodeID, group wire.GroupID, number uint64, data []byte) []wire.Message {
 	return []wire.Message{{
 		Type: wire.MsgAppend, Group: group, From: from, To: to, Term: 3, Context: number,

@@ -24,46 +24,52 @@ type Config struct {
 	Self        wire.NodeID
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
-	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it. On Linux, a
-	// *net.UDPConn gets IP_RECVERR, by which the death of a peer's process is noticed at once.
+	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it.
+	// On Linux, a *net.UDPConn gets IP_RECVERR, by which the death of a peer's process is noticed
+	// at once.
 	Conn net.PacketConn
-	// Names caches the addresses of the peers' host names. A Host sets it, to keep that over a restart. If it is nil, the Transport
-	// makes its own. The Transport closes it.
+	// Names caches the addresses of the peers' host names. A Host sets it, to keep that over a
+	// restart. If it is nil, the Transport makes its own. The Transport closes it.
 	Names *dnscache.Cache
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
-	// Fence holds the node's epochs: outgoing frames are stamped with them, and incoming ones are checked against them. It belongs to the
-	// node, which raises it.
+	// Fence holds the node's epochs: outgoing frames are stamped with them, and incoming ones are
+	// checked against them. It belongs to the node, which raises it.
 	Fence *epoch.Holder
-	// ClientConn serves one client connection, in its own goroutine. It must return soon after the connection's context ends. If
-	// nil, clients are refused.
+	// ClientConn serves one client connection, in its own goroutine. It must return soon after the
+	// connection's context ends. If nil, clients are refused.
 	ClientConn func(*quic.Conn)
-	// RestrictedClients admits restricted certificates too. ClientConn must then enforce pki.PeerRights.
+	// RestrictedClients admits restricted certificates too. ClientConn must then enforce
+	// pki.PeerRights.
 	RestrictedClients bool
-	// HandshakeFailed is called for each incoming handshake that has not finished, from many goroutines. It must not block. May be nil.
+	// HandshakeFailed is called for each incoming handshake that has not finished, from many
+	// goroutines. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
-	// Join answers one request to join the cluster, in its own goroutine. A *wire.Error reaches the joiner with its code. It must
-	// return soon after ctx ends. If nil, joiners are refused.
+	// Join answers one request to join the cluster, in its own goroutine. A *wire.Error reaches the
+	// joiner with its code. It must return soon after ctx ends. If nil, joiners are refused.
 	Join func(ctx context.Context, from Joiner, request []byte) ([]byte, error)
-	// Snapshot serves one incoming snapshot stream, in its own goroutine. The stream is closed when it returns. It must return
-	// soon after ctx ends, which happens when the connection or the transport closes. If nil, snapshots are refused.
+	// Snapshot serves one incoming snapshot stream, in its own goroutine. The stream is closed when
+	// it returns. It must return soon after ctx ends, which happens when the connection or the
+	// transport closes. If nil, snapshots are refused.
 	Snapshot func(ctx context.Context, from wire.NodeID, s *Stream)
-	// Generations returns the data generation registered for a node, or 0. A peer with a different generation is refused. It must
-	// not block. If nil, generations are not checked.
+	// Generations returns the data generation registered for a node, or 0. A peer with a different
+	// generation is refused. It must not block. If nil, generations are not checked.
 	Generations func(wire.NodeID) wire.Generation
-	// Registration returns what the catalog says about a peer. A peer whose catalog is newer is accepted in spite of Generations.
-	// It must not block. If nil, Generations alone decides.
+	// Registration returns what the catalog says about a peer. A peer whose catalog is newer is
+	// accepted in spite of Generations. It must not block. If nil, Generations alone decides.
 	Registration func(wire.NodeID) wire.Registration
 	// Profile is sent to every peer.
 	Profile framing.Profile
-	// Upgraded reports whether peers without Profile.Upgraded are refused. It must not block. May be nil.
+	// Upgraded reports whether peers without Profile.Upgraded are refused. It must not block. May
+	// be nil.
 	Upgraded func() bool
-	// Level returns the lowest Profile.Level with which a peer is accepted. It must not block. May be nil.
+	// Level returns the lowest Profile.Level with which a peer is accepted. It must not block. May
+	// be nil.
 	Level func() uint8
 	// Starts finds data directories that went back in time. Nil checks nothing.
 	Starts Starts
-	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at each start
-	// of a node and secret: derive it from the node's private key. Zero turns this off.
+	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at
+	// each start of a node and secret: derive it from the node's private key. Zero turns this off.
 	ResetKey [32]byte
 	// Events is called for each event, from many goroutines; it must not block. Nil is fine.
 	Events func(Event)
@@ -132,16 +138,18 @@ func (l Limits) validate() error {
 	return nil
 }
 
-// Handler receives what peers send. It is called concurrently. Only HandleForward may block: it runs in its own goroutine.
+// Handler receives what peers send. It is called concurrently. Only HandleForward may block: it
+// runs in its own goroutine.
 type Handler interface {
-	// HandleMessages takes one frame's messages, all from one peer and addressed to this node. msgs is valid during
-	// the call; the data of entries is never written again and may be kept.
+	// HandleMessages takes one frame's messages, all from one peer and addressed to this node. msgs
+	// is valid during the call; the data of entries is never written again and may be kept.
 	HandleMessages(from wire.NodeID, msgs []wire.Message)
-	// HandleForward serves one forwarded request, which it may keep. A *wire.Error reaches the caller with its code, any other
-	// error as CodeUnknownOutcome. It must return soon after ctx ends, which happens when the caller cancels or times out, or the
-	// connection closes.
+	// HandleForward serves one forwarded request, which it may keep. A *wire.Error reaches the
+	// caller with its code, any other error as CodeUnknownOutcome. It must return soon after ctx
+	// ends, which happens when the caller cancels or times out, or the connection closes.
 	HandleForward(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error)
-	// HandlePeer receives connection events in order, from one goroutine. The first messages may arrive before PeerUp. There is
-	// no event if a connection is replaced by another to the same process.
+	// HandlePeer receives connection events in order, from one goroutine. The first messages may
+	// arrive before PeerUp. There is no event if a connection is replaced by another to the same
+	// process.
 	HandlePeer(id wire.NodeID, event wire.PeerEvent)
 }

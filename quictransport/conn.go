@@ -14,8 +14,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// conn is one QUIC connection with an authenticated peer. Its run goroutine owns its lifecycle: it alone closes the
-// QUIC connection and joins the lanes' goroutines. Others request the close with fail.
+// conn is one QUIC connection with an authenticated peer. Its run goroutine owns its lifecycle: it
+// alone closes the QUIC connection and joins the lanes' goroutines. Others request the close
+// with fail.
 type conn struct {
 	t    *Transport
 	qc   *quic.Conn
@@ -32,10 +33,11 @@ type conn struct {
 	forward forwardLane
 	tail    tail
 
-	// validated is closed once the peer's preface is accepted, ready once the peer has accepted ours too and the
-	// connection is the one in use.
+	// validated is closed once the peer's preface is accepted, ready once the peer has accepted
+	// ours too and the connection is the one in use.
 	validated, ready chan struct{}
-	// closeRequest buffers the arguments of the first fail. The method run closes the connection with them.
+	// closeRequest buffers the arguments of the first fail. The method run closes the connection
+	// with them.
 	closeRequest chan CloseError
 
 	mu sync.Mutex
@@ -43,18 +45,21 @@ type conn struct {
 	hello *framing.Preface
 	// establishedAt is when the connection was put to use; guarded by the transport's mutex.
 	establishedAt time.Time
-	// rejectedProcess is the last process that was refused in favour of this connection; guarded by the transport's mutex.
+	// rejectedProcess is the last process that was refused in favour of this connection; guarded by
+	// the transport's mutex.
 	rejectedProcess rejectedProcess
 	// seen are the lanes the peer has opened; guarded by mu.
 	seen map[[2]uint8]bool
 
-	// lastReceived is when the last frame arrived, refusedSince when the fence began to refuse this peer (0: it does not).
+	// lastReceived is when the last frame arrived, refusedSince when the fence began to refuse this
+	// peer (0: it does not).
 	lastReceived, refusedSince atomic.Int64
 	// lastFrame is lastReceived without the allowance that is made after a pause of this process.
 	lastFrame atomic.Int64
 	// goodbye is set once the peer has said that it is stopping.
 	goodbye atomic.Bool
-	// suspected is signalled when ICMP reports that the peer's port is closed. dead is set if the peer then does not answer (deadpeer.go).
+	// suspected is signalled when ICMP reports that the peer's port is closed. dead is set if the
+	// peer then does not answer (deadpeer.go).
 	suspected chan struct{}
 	dead      atomic.Bool
 
@@ -93,11 +98,12 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	return c
 }
 
-// run opens the lanes, waits for the peer's preface, and stays until the connection has ended and everything it
-// started is joined.
+// run opens the lanes, waits for the peer's preface, and stays until the connection has ended and
+// everything it started is joined.
 func (c *conn) run() {
 	if c.t.ban(c.peer) != nil {
-		// It gets no preface. If this node's disk is newer than the ban, it would refuse that, and never learn why it is refused.
+		// It gets no preface. If this node's disk is newer than the ban, it would refuse that, and
+		// never learn why it is refused.
 		c.wg.Go(c.acceptLanes)
 	} else if err := c.open(); err != nil {
 		// Start no readers: they would answer the peer on streams that do not exist.
@@ -185,8 +191,8 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 // markAlive records that a frame has arrived from the peer.
 func (c *conn) markAlive() { c.lastReceived.Store(int64(c.t.now())) }
 
-// checkHealth runs at each tick. It closes the connection if the peer is silent or keeps sending stale frames, or if a lane is
-// stuck. Otherwise it sends a beacon.
+// checkHealth runs at each tick. It closes the connection if the peer is silent or keeps sending
+// stale frames, or if a lane is stuck. Otherwise it sends a beacon.
 func (c *conn) checkHealth(now clock) {
 	l := &c.t.limits
 	if now.since(clock(c.lastReceived.Load())) > l.Silence {

@@ -55,7 +55,8 @@ func TestOneConnectionPerPair(t *testing.T) {
 	})
 }
 
-// Where only the higher id can dial, it does; where both dial at once, both sides keep the same connection.
+// Where only the higher id can dial, it does; where both dial at once, both sides keep the same
+// connection.
 func TestHigherIDDialsAsFallback(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -87,8 +88,9 @@ func TestGoodbye(t *testing.T) {
 	})
 }
 
-// A restarted node is connected again at once: the new process answers for the old one (stateless reset), its
-// higher incarnation replaces the old connection, and the handler gets PeerDown, then PeerUp.
+// A restarted node is connected again at once: the new process answers for the old one (stateless
+// reset), its higher incarnation replaces the old connection, and the handler gets PeerDown,
+// then PeerUp.
 func TestRestartAfterKill(t *testing.T) {
 	for _, killed := range []wire.NodeID{1, 2} {
 		simulated(t, func(t *testing.T, w *testNetwork) {
@@ -109,7 +111,8 @@ func TestRestartAfterKill(t *testing.T) {
 	}
 }
 
-// A cut is noticed after the silence timeout, and the healed network is used long before QUIC would.
+// A cut is noticed after the silence timeout, and the healed network is used long before
+// QUIC would.
 func TestCutAndHeal(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -152,7 +155,8 @@ func TestPausedProcessKeepsConnections(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, _ := w.connectedPair(t)
 		after(time.Second)
-		// This is the state of a process after SIGSTOP: its last tick and the last frame that it received are ten seconds old.
+		// This is the state of a process after SIGSTOP: its last tick and the last frame that it
+		// received are ten seconds old.
 		past := a.coarse.Load() - int64(10*time.Second)
 		a.Transport.mu.Lock()
 		c := a.Transport.peers[2].conn
@@ -249,8 +253,8 @@ func TestWhichConnectionIsKept(t *testing.T) {
 	}
 }
 
-// A node that connected before anything was registered for it loses its connection when another data
-// directory is registered, which the transport learns at the next SetPeer for the peer.
+// A node that connected before anything was registered for it loses its connection when another
+// data directory is registered, which the transport learns at the next SetPeer for the peer.
 func TestGenerationRegisteredLater(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		var registered atomic.Uint64
@@ -368,8 +372,8 @@ func TestSwappedAddresses(t *testing.T) {
 	})
 }
 
-// Two clusters in one process, even of one name and one CA, stay apart: the wrong one is refused before its
-// epoch is looked at, and each fence is its node's own.
+// Two clusters in one process, even of one name and one CA, stay apart: the wrong one is refused
+// before its epoch is looked at, and each fence is its node's own.
 func TestTwoClustersInOneProcess(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)

@@ -11,19 +11,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// minBeaconsToSkip is how many beacon intervals Limits.Silence must span for a beacon to be skipped, which can double the gap between
-// frames.
+// minBeaconsToSkip is how many beacon intervals Limits.Silence must span for a beacon to be
+// skipped, which can double the gap between frames.
 const minBeaconsToSkip = 5
 
-// controlLane writes votes, heartbeats, acknowledgements, notices and beacons. It has no queue of its own: a
-// frame is stamped and handed to QUIC at once, or refused at once when the stream has no credit.
+// controlLane writes votes, heartbeats, acknowledgements, notices and beacons. It has no queue of
+// its own: a frame is stamped and handed to QUIC at once, or refused at once when the stream has
+// no credit.
 type controlLane struct {
 	mu     sync.Mutex
 	stream *quic.SendStream // set before the connection is known to anybody, then immutable
 	box    framing.Outbox   // empty whenever mu is free
 	// used says that messages were written since the last call of beacon; guarded by mu.
 	used bool
-	// sentCommits is the count of commits that the peer was last sent, 0 if that may not have arrived.
+	// sentCommits is the count of commits that the peer was last sent, 0 if that may not have
+	// arrived.
 	sentCommits atomic.Uint64
 }
 
@@ -74,7 +76,8 @@ func (c *conn) ping() {
 	_ = c.flushControl(1) // a full lane has frames in flight that need an answer too
 }
 
-// flushControl hands what is in the outbox to QUIC; l.mu is held. QUIC copies or refuses, it does not wait.
+// flushControl hands what is in the outbox to QUIC; l.mu is held. QUIC copies or refuses, it does
+// not wait.
 func (c *conn) flushControl(messages int) error {
 	l := &c.control
 	defer l.box.Reset()

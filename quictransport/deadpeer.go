@@ -8,9 +8,11 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// When a process dies and its machine lives, the machine answers the next datagram with "port unreachable" (icmp_linux.go). Anybody
-// can forge that, and it may be about an earlier process. So it only makes this node probe the peer, which counts as dead if it then
-// fails to acknowledge a frame in time. A peer that is merely paused or hard to reach causes no such report, and keeps Limits.Silence.
+// When a process dies and its machine lives, the machine answers the next datagram with "port
+// unreachable" (icmp_linux.go). Anybody can forge that, and it may be about an earlier process. So
+// it only makes this node probe the peer, which counts as dead if it then fails to acknowledge a
+// frame in time. A peer that is merely paused or hard to reach causes no such report, and keeps
+// Limits.Silence.
 
 // portClosed handles a report that nobody listens at addr. It does not block.
 func (t *Transport) portClosed(addr netip.AddrPort) {
@@ -35,8 +37,9 @@ func (c *conn) probeSuspectedPeer() {
 	}
 }
 
-// probe sends an empty frame, and reports whether any packet of the peer arrives in the time that an acknowledgement may take.
-// QUIC acknowledges by itself, so every release answers, however busy its handler is.
+// probe sends an empty frame, and reports whether any packet of the peer arrives in the time that
+// an acknowledgement may take. QUIC acknowledges by itself, so every release answers, however busy
+// its handler is.
 func (c *conn) probe() bool {
 	before := c.qc.ConnectionStats()
 	c.ping()

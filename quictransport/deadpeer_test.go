@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// One report is enough, though packets of the dead process arrive after it. A request in flight ends with the connection.
+// One report is enough, though packets of the dead process arrive after it. A request in flight
+// ends with the connection.
 func TestClosedPortEndsTheConnection(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -57,7 +58,8 @@ func TestSilenceIsNoDeath(t *testing.T) {
 	})
 }
 
-// A new process reveals the death of the old one: by a stateless reset if it has the higher id, and by dialling if it has the lower.
+// A new process reveals the death of the old one: by a stateless reset if it has the higher id, and
+// by dialling if it has the lower.
 func TestNewProcessRevealsPeerDeath(t *testing.T) {
 	for _, ids := range [][2]wire.NodeID{{1, 2}, {2, 1}} {
 		simulated(t, func(t *testing.T, w *testNetwork) {

@@ -37,8 +37,9 @@ func (p *peer) stop() {
 	}
 }
 
-// Redial closes the connections to all peers, and for the time of Limits.Silence dials each without waiting for it to dial. A node
-// calls it to learn whether its peers still accept it: one that does not will never dial. It may be called before Start.
+// Redial closes the connections to all peers, and for the time of Limits.Silence dials each without
+// waiting for it to dial. A node calls it to learn whether its peers still accept it: one that does
+// not will never dial. It may be called before Start.
 func (t *Transport) Redial() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -59,7 +60,8 @@ func (p *peer) waitsForPeer() bool {
 	return p.t.cfg.Self > p.id && !time.Now().Before(p.t.urgentUntil)
 }
 
-// keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the other after dialTimeout.
+// keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the
+// other after dialTimeout.
 func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	var (
 		backoff time.Duration
@@ -75,7 +77,8 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			continue
 		}
 
-		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is not hammered.
+		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is
+		// not hammered.
 		if !up.IsZero() && time.Since(up) >= p.t.limits.Silence {
 			backoff = 0
 		}
@@ -111,7 +114,8 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// sleep waits until wake is signalled, over fires or ctx ends, and reports whether it was woken. over may be nil.
+// sleep waits until wake is signalled, over fires or ctx ends, and reports whether it was woken.
+// over may be nil.
 func sleep(ctx context.Context, wake <-chan struct{}, over <-chan time.Time) bool {
 	select {
 	case <-wake:
@@ -145,7 +149,8 @@ func (p *peer) recordFailure(err error) bool {
 // errConnected says that an attempt was given up, because the peer has connected by itself.
 var errConnected = errors.New("the peer has connected")
 
-// dialUnlessConnected is dial until the peer connects. A second connection could replace that one, and fail the requests on it.
+// dialUnlessConnected is dial until the peer connects. A second connection could replace that one,
+// and fail the requests on it.
 func (p *peer) dialUnlessConnected(ctx context.Context, addr string) (*conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -163,7 +168,8 @@ func (p *peer) dialUnlessConnected(ctx context.Context, addr string) (*conn, err
 	return c, err
 }
 
-// dial makes one attempt. On success the peer is authenticated and the exchange of prefaces has begun.
+// dial makes one attempt. On success the peer is authenticated and the exchange of prefaces
+// has begun.
 func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	t := p.t
 	t.counters.dials.Add(1)
@@ -215,7 +221,8 @@ func closeDuplicate(qc *quic.Conn) {
 	closeWithReason(qc, ReasonDuplicate, "another address answered first")
 }
 
-// exemptLocked frees a peer's address from the limit on handshakes in progress: a node dials from the socket it listens on.
+// exemptLocked frees a peer's address from the limit on handshakes in progress: a node dials from
+// the socket it listens on.
 func (t *Transport) exemptLocked(addr netip.AddrPort) {
 	key := unmapAddr(addr)
 	known := *t.peerAddrs.Load()

@@ -1,10 +1,12 @@
-// Package quictransport carries messages between the nodes of one cluster over QUIC. It handles sockets, streams, certificates
-// and reconnecting. Every message that reaches a Handler is well formed, is addressed to this node, has passed the epoch fence,
-// and comes from the cluster node that its certificate names.
+// Package quictransport carries messages between the nodes of one cluster over QUIC. It handles
+// sockets, streams, certificates and reconnecting. Every message that reaches a Handler is well
+// formed, is addressed to this node, has passed the epoch fence, and comes from the cluster node
+// that its certificate names.
 //
-// A Transport has one UDP socket and uses one connection per peer. The connection has several streams, called lanes: a control
-// lane that never waits behind bulk data, append lanes, and a forward lane for requests and replies. Send never blocks. A slow,
-// dead or hostile peer does not hold up the others.
+// A Transport has one UDP socket and uses one connection per peer. The connection has several
+// streams, called lanes: a control lane that never waits behind bulk data, append lanes, and a
+// forward lane for requests and replies. Send never blocks. A slow, dead or hostile peer does not
+// hold up the others.
 //
 //	t, err := quictransport.New(quictransport.Config{Cluster: id, ClusterName: "flotilla", Self: 1, ...})
 //	err = t.Start(handler)
@@ -17,11 +19,14 @@
 //
 // # Files
 //
-//   - The API: transport.go, config.go, limits.go, event.go, stats.go, reason.go (why a connection ended), close.go.
-//   - Connecting: dial.go, accept.go, ratemeter.go (of handshakes), peers.go (one connection per peer), conn.go, join.go (new nodes).
-//   - Checking a peer: ban.go (removed or shut out), generation.go (its data directory), starts.go (reverted or cloned directories),
-//     fence.go (epochs).
-//   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request), snapshot.go, receive.go, write.go.
+//   - The API: transport.go, config.go, limits.go, event.go, stats.go, reason.go (why a connection
+//     ended), close.go.
+//   - Connecting: dial.go, accept.go, ratemeter.go (of handshakes), peers.go (one connection per
+//     peer), conn.go, join.go (new nodes).
+//   - Checking a peer: ban.go (removed or shut out), generation.go (its data directory), starts.go
+//     (reverted or cloned directories), fence.go (epochs).
+//   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request),
+//     snapshot.go, receive.go, write.go.
 //   - Liveness: clock.go, deadpeer.go and icmp_*.go (closed ports), tail.go (fast loss recovery).
 //   - Warnings: errorthrottle.go (repeated errors), buffer*.go (small UDP buffers).
 package quictransport

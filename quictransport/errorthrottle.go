@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errorThrottle keeps one peer's repeated errors from filling the log. A refused peer comes back several times a second,
-// so an errorThrottle outlives both the connection and the peer struct.
+// errorThrottle keeps one peer's repeated errors from filling the log. A refused peer comes back
+// several times a second, so an errorThrottle outlives both the connection and the peer struct.
 type errorThrottle struct {
 	texts []string // the errors already reported, at most maxReportedErrors, oldest first
 	last  time.Time

@@ -30,8 +30,9 @@ func (l *warnings) take() []Event {
 	return all
 }
 
-// A node that is refused repeatedly is reported once for each reason. That includes an unknown node, and one whose reasons
-// alternate or never have the same text. After it has stayed connected for a while, its errors are reported again.
+// A node that is refused repeatedly is reported once for each reason. That includes an unknown
+// node, and one whose reasons alternate or never have the same text. After it has stayed connected
+// for a while, its errors are reported again.
 func TestRefusalsAreReportedOnce(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		var log warnings

@@ -16,16 +16,19 @@ const (
 	EventConnected EventKind = 1
 	// EventClosed: an established connection has ended; Err is a *CloseError.
 	EventClosed EventKind = 2
-	// EventRefused: a connection of an authenticated peer ended before it was established; Err says why.
+	// EventRefused: a connection of an authenticated peer ended before it was established; Err
+	// says why.
 	EventRefused EventKind = 3
-	// EventDialFailed: dialling Peer failed. Like EventRefused, it is emitted once per error text until Peer has stayed connected
-	// for a while. After eight different texts, at most one a minute is emitted.
+	// EventDialFailed: dialling Peer failed. Like EventRefused, it is emitted once per error text
+	// until Peer has stayed connected for a while. After eight different texts, at most one a
+	// minute is emitted.
 	EventDialFailed EventKind = 4
 	// EventGoodbye: Peer is stopping on purpose.
 	EventGoodbye EventKind = 5
 	// EventStale: the fence has begun to refuse Peer's frames; Err is an *epoch.StaleError.
 	EventStale EventKind = 6
-	// EventSmallBuffer: the system grants smaller UDP buffers than QUIC wants; Err says how much and what to do.
+	// EventSmallBuffer: the system grants smaller UDP buffers than QUIC wants; Err says how much
+	// and what to do.
 	EventSmallBuffer EventKind = 7
 )
 
@@ -57,8 +60,8 @@ type Event struct {
 	Err  error
 }
 
-// Trouble reports whether the event is a problem that an operator should look at. A duplicate connection is normal when both sides dial at
-// once.
+// Trouble reports whether the event is a problem that an operator should look at. A duplicate
+// connection is normal when both sides dial at once.
 func (e Event) Trouble() bool {
 	switch e.Kind {
 	case EventDialFailed, EventSmallBuffer:
@@ -69,7 +72,8 @@ func (e Event) Trouble() bool {
 	return false
 }
 
-// Said returns the peer's close reason: the one for which the peer closed the connection, 0 when it did not.
+// Said returns the peer's close reason: the one for which the peer closed the connection, 0 when it
+// did not.
 func (e Event) Said() Reason {
 	if closed, ok := errors.AsType[*CloseError](e.Err); ok && closed.Remote {
 		return closed.Reason

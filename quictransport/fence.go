@@ -8,9 +8,10 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-// admit checks a frame's stamp (its sender's epochs) against the epoch fence, before the rest of the frame is decoded. A stale frame is
-// refused with a notice. The notice's own stamp carries the current epoch, so the sender catches up in one round trip. An implausible epoch
-// ends the connection.
+// admit checks a frame's stamp (its sender's epochs) against the epoch fence, before the rest of
+// the frame is decoded. A stale frame is refused with a notice. The notice's own stamp carries the
+// current epoch, so the sender catches up in one round trip. An implausible epoch ends the
+// connection.
 func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 	err := c.t.cfg.Fence.Admit(s)
 	if err == nil {
@@ -29,7 +30,8 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 		c.emit(EventStale, err)
 	}
 
-	// A refusal that does not fit into the lane is dropped: the next frame is refused too, and each beacon carries the epoch.
+	// A refusal that does not fit into the lane is dropped: the next frame is refused too, and each
+	// beacon carries the epoch.
 	_ = c.sendNotice(framing.Notice{
 		Kind:  framing.NoticeRefused,
 		Lane:  l.kind,
@@ -43,8 +45,8 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 func (c *conn) handleNotice(n framing.Notice) {
 	switch n.Kind {
 	case framing.NoticeRefused:
-		// The epoch was observed when this frame was admitted. Raft repeats its messages by itself; forwards are
-		// written again, with a new stamp.
+		// The epoch was observed when this frame was admitted. Raft repeats its messages by itself;
+		// forwards are written again, with a new stamp.
 		c.t.counters.refusalsReceived.Add(1)
 		c.control.sentCommits.Store(0)
 		if n.Lane == framing.LaneForward {

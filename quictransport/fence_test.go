@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A frame older than the receiver's applied epoch is refused whole; the sender observes the current one and is
-// accepted again within one round trip.
+// A frame older than the receiver's applied epoch is refused whole; the sender observes the current
+// one and is accepted again within one round trip.
 func TestStaleSenderHealsInOneRoundTrip(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) { // 1 ms each way
 		a, b := w.connectedPair(t)
@@ -97,8 +97,8 @@ func TestEpochIsStampedAtWriteTime(t *testing.T) {
 	})
 }
 
-// A forwarded request is refused while its sender has not applied the receiver's epoch, with a typed error that
-// says it was not applied; then it passes.
+// A forwarded request is refused while its sender has not applied the receiver's epoch, with a
+// typed error that says it was not applied; then it passes.
 func TestForwardNeedsAppliedEpoch(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -115,7 +115,8 @@ func TestForwardNeedsAppliedEpoch(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 
-		// Refused whole once, written again with the epoch just observed, refused because that epoch is not applied: two round trips.
+		// Refused whole once, written again with the epoch just observed, refused because that
+		// epoch is not applied: two round trips.
 		if took := time.Since(start); took > 6*time.Millisecond {
 			t.Errorf("took %v", took)
 		}

@@ -14,14 +14,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forwardLane carries requests and replies, matched by an id that the requester chooses. All requests share one stream each way,
-// because opening a stream can block and a half-closed stream leaks credit.
+// forwardLane carries requests and replies, matched by an id that the requester chooses. All
+// requests share one stream each way, because opening a stream can block and a half-closed stream
+// leaks credit.
 type forwardLane struct {
 	stream  *quic.SendStream
 	wake    chan struct{}
 	stall   stallWatch
 	callers syncutil.Coalescer
-	// idle holds calls whose result was read. An abandoned call is not reused, because its result may still come.
+	// idle holds calls whose result was read. An abandoned call is not reused, because its result
+	// may still come.
 	idle sync.Pool
 
 	mu sync.Mutex // guards everything below
@@ -109,9 +111,10 @@ func (l *forwardLane) queued() int {
 	return l.items
 }
 
-// expectsMore reports whether more requests are in flight than items wait for the writer. Requests of many groups come in bursts, each
-// from a goroutine of its own, and so do their replies. Go runs the writer as soon as the first has woken it, so each would get a
-// frame and a datagram, unless the writer lets the others run first. A lone request and its reply never wait.
+// expectsMore reports whether more requests are in flight than items wait for the writer. Requests
+// of many groups come in bursts, each from a goroutine of its own, and so do their replies. Go runs
+// the writer as soon as the first has woken it, so each would get a frame and a datagram, unless
+// the writer lets the others run first. A lone request and its reply never wait.
 func (l *forwardLane) expectsMore() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -233,9 +236,10 @@ func (c *conn) resend(seq uint64) {
 	syncutil.Notify(l.wake)
 }
 
-// Forward carries one request to node to and returns its reply. Errors are *wire.Error: CodeUnreachable, CodeOverloaded,
-// CodeTooLarge, CodeTimeout and CodeStopped before anything was sent, CodeUnknownOutcome once the request may have left,
-// and whatever the peer's handler answered.
+// Forward carries one request to node to and returns its reply. Errors are *wire.Error:
+// CodeUnreachable, CodeOverloaded, CodeTooLarge, CodeTimeout and CodeStopped before anything was
+// sent, CodeUnknownOutcome once the request may have left, and whatever the peer's handler
+// answered.
 func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	return t.ForwardUntil(ctx, context.Background(), to, request)
 }
@@ -265,7 +269,8 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 	return c.reply(ctx, until, id, k)
 }
 
-// errorOf converts a handler's error for the wire. An error without a code becomes CodeUnknownOutcome.
+// errorOf converts a handler's error for the wire. An error without a code becomes
+// CodeUnknownOutcome.
 func errorOf(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e

@@ -50,7 +50,8 @@ func TestManyEarlyErrors(t *testing.T) {
 	}
 }
 
-// A storm of cancelled requests, at the limit of those in flight, blocks nobody and cancels the handlers.
+// A storm of cancelled requests, at the limit of those in flight, blocks nobody and cancels the
+// handlers.
 func TestCancelStorm(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, func(c *Config) { c.Limits.Forwards = 64 }), w.node(2, nil)
@@ -102,7 +103,8 @@ func TestCancelStorm(t *testing.T) {
 	})
 }
 
-// Deadlines reach the handler. A request that expires before it is sent fails differently from one that may have been applied.
+// Deadlines reach the handler. A request that expires before it is sent fails differently from one
+// that may have been applied.
 func TestForwardOutcomes(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
@@ -254,7 +256,8 @@ func TestForwardBytesAreBounded(t *testing.T) {
 	})
 }
 
-// Requests that many goroutines make at one moment share frames, and so do their replies, although nobody was answered just before.
+// Requests that many goroutines make at one moment share frames, and so do their replies, although
+// nobody was answered just before.
 func TestBurstOfRequestsSharesFrames(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	simulated(t, func(t *testing.T, w *testNetwork) {

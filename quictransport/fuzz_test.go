@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An anonymous joiner's request is read exactly and within its size limit, and nothing beyond it is read.
+// An anonymous joiner's request is read exactly and within its size limit, and nothing beyond it
+// is read.
 func FuzzJoinRequest(f *testing.F) {
 	f.Add(byteio.AppendFrame(nil, []byte("let me in")))
 	f.Add(byteio.AppendFrame(nil, nil))

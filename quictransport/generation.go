@@ -16,7 +16,8 @@ type peerRequirements struct {
 	applied         wire.Index
 }
 
-// requirementsFor asks the catalog about a peer. It reads the index last: if the catalog changes in between, the check gets stricter.
+// requirementsFor asks the catalog about a peer. It reads the index last: if the catalog changes in
+// between, the check gets stricter.
 func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 	e := peerRequirements{own: t.cfg.Generation, applied: math.MaxUint64}
 	if t.cfg.Generations != nil {

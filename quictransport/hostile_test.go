@@ -18,7 +18,8 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// A peer with a valid certificate that misbehaves is cut off with a typed reason; its neighbours notice nothing.
+// A peer with a valid certificate that misbehaves is cut off with a typed reason; its neighbours
+// notice nothing.
 func TestHostilePeer(t *testing.T) {
 	bomb := frameOf(epoch.Stamp{}, math.MaxUint32, []byte{0})
 	huge := binary.BigEndian.AppendUint32(nil, framing.MaxFrame+1)

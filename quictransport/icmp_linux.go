@@ -21,18 +21,23 @@ import (
 )
 
 const (
-	// sendTries is how often a datagram is offered to a socket that keeps failing with the errors of earlier ones.
+	// sendTries is how often a datagram is offered to a socket that keeps failing with the errors
+	// of earlier ones.
 	sendTries = 4
-	// maxUnexplained is how many reads in a row may fail without a report. A few do, if a writer takes the report first.
+	// maxUnexplained is how many reads in a row may fail without a report. A few do, if a writer
+	// takes the report first.
 	maxUnexplained = 1000
-	// maxReportsPerDrain bounds one visit to the error queue, so that a flood cannot hold a reader or writer there.
+	// maxReportsPerDrain bounds one visit to the error queue, so that a flood cannot hold a reader
+	// or writer there.
 	maxReportsPerDrain = 64
 )
 
-// icmpSocket is a UDP socket with IP_RECVERR, which learns from ICMP that a datagram has met a closed port.
+// icmpSocket is a UDP socket with IP_RECVERR, which learns from ICMP that a datagram has met a
+// closed port.
 //
-// The option has a price: each ICMP error, about whichever address, makes the next read or write fail. QUIC would close the
-// transport or an innocent connection over that. So the calls that QUIC uses take the reports off the error queue and try again.
+// The option has a price: each ICMP error, about whichever address, makes the next read or write
+// fail. QUIC would close the transport or an innocent connection over that. So the calls that QUIC
+// uses take the reports off the error queue and try again.
 type icmpSocket struct {
 	udpSocket
 	raw     syscall.RawConn
@@ -55,8 +60,9 @@ type batchReader interface {
 	ReadBatch(ms []ipv4.Message, flags int) (int, error)
 }
 
-// withICMPErrors returns the socket for QUIC to use in place of conn. It calls closed, which must not block, with each address that
-// is said to have no listener. Anything but a plain UDP socket is returned as it is.
+// withICMPErrors returns the socket for QUIC to use in place of conn. It calls closed, which must
+// not block, with each address that is said to have no listener. Anything but a plain UDP socket is
+// returned as it is.
 func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
 	var udp udpSocket
 	var batches batchReader
@@ -104,8 +110,8 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 				}
 			}
 		case strings.HasSuffix(err.Error(), "not pollable"):
-			// If a report comes while the send buffer is full, Go's poller refuses reads until the socket's next event.
-			// The error is not exported.
+			// If a report comes while the send buffer is full, Go's poller refuses reads until the
+			// socket's next event. The error is not exported.
 			s.drainErrorQueue()
 			_ = syncutil.Sleep(context.Background(), time.Millisecond)
 		default:
@@ -114,7 +120,8 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	}
 }
 
-// WriteMsgUDP is how QUIC writes. It returns only the errors that a socket without IP_RECVERR would.
+// WriteMsgUDP is how QUIC writes. It returns only the errors that a socket without
+// IP_RECVERR would.
 func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
 	before := s.reports.Load()
 	for range sendTries {

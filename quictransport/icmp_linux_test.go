@@ -36,7 +36,8 @@ func TestICMPRevealsPeerDeath(t *testing.T) {
 	}
 }
 
-// A report neither fails nor loses the next write or read, and a write's own error still comes through.
+// A report neither fails nor loses the next write or read, and a write's own error still comes
+// through.
 func TestReportsDoNotDisturbTheSocket(t *testing.T) {
 	t.Run("net", func(t *testing.T) { testReports(t, net.ListenPacket) })
 	t.Run("udpsock", func(t *testing.T) { testReports(t, udpsock.Listen) })
@@ -66,7 +67,8 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 			needs(err)
 			defer other.Close()
 
-			// A connected socket refuses everybody else as a closed port does, and keeps other tests from taking the port.
+			// A connected socket refuses everybody else as a closed port does, and keeps other
+			// tests from taking the port.
 			closed, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(at(other)))
 			must(t, err)
 			defer closed.Close()
@@ -92,7 +94,8 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 	}
 }
 
-// An embedder's wrapper must see all traffic, and its reads would fail if the socket inside got the option.
+// An embedder's wrapper must see all traffic, and its reads would fail if the socket inside got
+// the option.
 func TestWrappedSocketIsLeftAlone(t *testing.T) {
 	wrapped := struct{ *net.UDPConn }{quictest.Loopback(t)}
 	defer wrapped.Close()

@@ -7,5 +7,6 @@ import (
 	"net/netip"
 )
 
-// withICMPErrors returns conn as it is: only Linux tells an unconnected socket which port was closed.
+// withICMPErrors returns conn as it is: only Linux tells an unconnected socket which port
+// was closed.
 func withICMPErrors(conn net.PacketConn, _ func(netip.AddrPort)) net.PacketConn { return conn }

@@ -78,7 +78,8 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 	return nil
 }
 
-// serveJoin reads one request, answers it and waits until the joiner has gone: a close from here could overtake the reply.
+// serveJoin reads one request, answers it and waits until the joiner has gone: a close from here
+// could overtake the reply.
 func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	limit := joinTimeout
 	if from.anonymous() {
@@ -149,9 +150,10 @@ func readSized(r io.Reader, limit uint32) ([]byte, error) {
 	return body, nil
 }
 
-// AskJoin sends request to the node at addr (HOST:PORT) and returns the answer of its Config.Join. It is for a node that is not
-// running yet. It needs exclusive use of conn and leaves it open; if conn is nil, it opens its own socket. Errors: *wire.Error if
-// the node refused, *CloseError if it closed the connection, or a network error.
+// AskJoin sends request to the node at addr (HOST:PORT) and returns the answer of its Config.Join.
+// It is for a node that is not running yet. It needs exclusive use of conn and leaves it open; if
+// conn is nil, it opens its own socket. Errors: *wire.Error if the node refused, *CloseError if it
+// closed the connection, or a network error.
 func AskJoin(
 	ctx context.Context,
 	conn net.PacketConn,
@@ -174,7 +176,8 @@ func AskJoin(
 	return askJoin(ctx, qt, &names, conf, addr, request)
 }
 
-// AskJoin is the function AskJoin for a running node. It dials from the node's socket, also after Withdraw.
+// AskJoin is the function AskJoin for a running node. It dials from the node's socket, also after
+// Withdraw.
 func (t *Transport) AskJoin(ctx context.Context, addr string, request []byte) ([]byte, error) {
 	return askJoin(ctx, t.qt, t.cfg.Names, t.cfg.TLS.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
 }

@@ -37,8 +37,8 @@ func token(t *testing.T, w *testNetwork) *pki.JoinToken {
 	return tok
 }
 
-// A node asks from the socket that it will serve on, by certificate or by token; refusals keep their type. The socket is good for
-// the node afterwards.
+// A node asks from the socket that it will serve on, by certificate or by token; refusals keep
+// their type. The socket is good for the node afterwards.
 func TestJoinersAreAnswered(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, echoJoiner)
@@ -84,7 +84,8 @@ func TestJoinersAreAnswered(t *testing.T) {
 	})
 }
 
-// The certificate decides the protocol. Without a certificate nothing but the join protocol, with a client's nothing but the client protocol.
+// The certificate decides the protocol. Without a certificate nothing but the join protocol, with a
+// client's nothing but the client protocol.
 func TestCertificateDecidesProtocol(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, echoJoiner)
@@ -148,7 +149,8 @@ func TestCertificateDecidesProtocol(t *testing.T) {
 	})
 }
 
-// A token pins the CA: a member that cannot show it is not sent the secret. Nor is a member of another cluster.
+// A token pins the CA: a member that cannot show it is not sent the secret. Nor is a member of
+// another cluster.
 func TestTokenPinsTheCA(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, echoJoiner)
@@ -166,7 +168,8 @@ func TestTokenPinsTheCA(t *testing.T) {
 	})
 }
 
-// Anonymous joiners get a few slots for a limited time, and nodes still get one meanwhile. A malformed request ends the connection.
+// Anonymous joiners get a few slots for a limited time, and nodes still get one meanwhile. A
+// malformed request ends the connection.
 func TestTooManyJoinersAreRefused(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, echoJoiner)

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A tunnel with an MTU of 1,280 bytes carries UDP payloads of 1,232 bytes over IPv6. quic-go's default first packet is larger.
+// A tunnel with an MTU of 1,280 bytes carries UDP payloads of 1,232 bytes over IPv6. quic-go's
+// default first packet is larger.
 func TestNarrowPath(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		w.sim.DropAbove(1232)

@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// peer is another node, known from SetPeer or from an incoming connection. The transport's mutex guards it.
+// peer is another node, known from SetPeer or from an incoming connection. The transport's mutex
+// guards it.
 type peer struct {
 	t  *Transport
 	id wire.NodeID
@@ -22,8 +23,8 @@ type peer struct {
 	// conn is the connection in use. conns also holds those still in their handshake, oldest first.
 	conn  *conn
 	conns []*conn
-	// wake tells the dialling goroutine that addr or conn has changed; cancel ends it. Each goroutine gets a new channel, so one
-	// that is exiting cannot consume its successor's signal.
+	// wake tells the dialling goroutine that addr or conn has changed; cancel ends it. Each
+	// goroutine gets a new channel, so one that is exiting cannot consume its successor's signal.
 	wake    chan struct{}
 	cancel  context.CancelFunc
 	lastErr error
@@ -39,8 +40,9 @@ type peerNotification struct {
 	event wire.PeerEvent
 }
 
-// SetPeer sets a node's address (HOST:PORT) and keeps a connection to it from Start on. It undoes RemovePeer. If the node is
-// connected with a data generation other than the one registered by now, it is disconnected.
+// SetPeer sets a node's address (HOST:PORT) and keeps a connection to it from Start on. It undoes
+// RemovePeer. If the node is connected with a data generation other than the one registered by now,
+// it is disconnected.
 func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if id == wire.NoNode || id > wire.MaxNodeID || id == t.cfg.Self {
 		return fmt.Errorf("set peer %d: not the id of another node", uint64(id))
@@ -102,7 +104,8 @@ func (t *Transport) Peers() []PeerStatus {
 	return all
 }
 
-// NodeOfSerial returns this node or the connected peer whose certificate has a serial, in hexadecimal. Otherwise it returns NoNode.
+// NodeOfSerial returns this node or the connected peer whose certificate has a serial, in
+// hexadecimal. Otherwise it returns NoNode.
 func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 	if t.cfg.TLS.Current().Certificate.Leaf.SerialNumber.Text(16) == serial {
 		return t.cfg.Self
@@ -125,7 +128,8 @@ func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 	return wire.NoNode
 }
 
-// Profile returns what a node said of itself when it last connected, and from which data directory. id may be this node.
+// Profile returns what a node said of itself when it last connected, and from which data directory.
+// id may be this node.
 func (t *Transport) Profile(id wire.NodeID) (framing.Profile, wire.Generation) {
 	if id == t.cfg.Self {
 		return t.cfg.Profile, t.cfg.Generation
@@ -155,8 +159,8 @@ func (t *Transport) forgetIfUnusedLocked(p *peer) {
 	}
 }
 
-// begin registers and runs an authenticated connection. If the peer already has maxConnsPerNode connections, the oldest unused one is
-// closed.
+// begin registers and runs an authenticated connection. If the peer already has maxConnsPerNode
+// connections, the oldest unused one is closed.
 func (t *Transport) begin(c *conn) *CloseError {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -186,7 +190,8 @@ func (t *Transport) begin(c *conn) *CloseError {
 	return nil
 }
 
-// establish starts using a connection that both sides have validated. If there are two, both sides choose the same one.
+// establish starts using a connection that both sides have validated. If there are two, both sides
+// choose the same one.
 func (t *Transport) establish(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -249,9 +254,10 @@ func (t *Transport) validateLocked(c *conn) error {
 	return nil
 }
 
-// refuseDuplicate returns why c must not replace old, or "". A newer incarnation at the same address wins, because the old process
-// must have released the socket. Between the same two processes, the connection dialled by the lower id wins. If one side dialled
-// both, the newer wins, because that side has abandoned the older.
+// refuseDuplicate returns why c must not replace old, or "". A newer incarnation at the same
+// address wins, because the old process must have released the socket. Between the same two
+// processes, the connection dialled by the lower id wins. If one side dialled both, the newer wins,
+// because that side has abandoned the older.
 func (t *Transport) refuseDuplicate(old, c *conn) string {
 	was, is := old.hello, c.hello
 	switch {
@@ -319,8 +325,8 @@ func (t *Transport) publishLocked() {
 	t.routes.Store(&routes)
 }
 
-// notifyGoodbye reports, once, that a connected peer is stopping. It does nothing while this node closes, because peers then merely echo
-// its own goodbye.
+// notifyGoodbye reports, once, that a connected peer is stopping. It does nothing while this node
+// closes, because peers then merely echo its own goodbye.
 func (t *Transport) notifyGoodbye(c *conn) {
 	t.mu.Lock()
 	p := t.peers[c.peer]
@@ -334,20 +340,23 @@ func (t *Transport) notifyGoodbye(c *conn) {
 	}
 }
 
-// notifyDeathLocked reports that the process at the other end of c has died, unless it said goodbye; mu is held.
+// notifyDeathLocked reports that the process at the other end of c has died, unless it said
+// goodbye; mu is held.
 func (t *Transport) notifyDeathLocked(c *conn) {
 	if !c.goodbye.Load() {
 		t.notifyLocked(c.peer, wire.PeerDied)
 	}
 }
 
-// notifyLocked queues a notification for the handler; mu is held. Handshakes bound how fast notifications can come.
+// notifyLocked queues a notification for the handler; mu is held. Handshakes bound how fast
+// notifications can come.
 func (t *Transport) notifyLocked(id wire.NodeID, e wire.PeerEvent) {
 	t.notifications = append(t.notifications, peerNotification{id, e})
 	syncutil.Notify(t.notify)
 }
 
-// deliverNotifications is the goroutine that delivers peer events to the handler, in order and without a lock.
+// deliverNotifications is the goroutine that delivers peer events to the handler, in order and
+// without a lock.
 func (t *Transport) deliverNotifications() {
 	for {
 		t.mu.Lock()

@@ -17,7 +17,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// rawPeer is a peer that uses QUIC directly. It has valid credentials but need not follow the protocol.
+// rawPeer is a peer that uses QUIC directly. It has valid credentials but need not follow the
+// protocol.
 type rawPeer struct {
 	t    testing.TB
 	w    *testNetwork

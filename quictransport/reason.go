@@ -8,17 +8,20 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Reason is why a connection ended. Most reasons are sent as QUIC application error codes, so their numbers never change.
+// Reason is why a connection ended. Most reasons are sent as QUIC application error codes, so their
+// numbers never change.
 type Reason uint8
 
-// ReasonNone ends the stream of a snapshot whose owner is done with it. A connection never ends with it.
+// ReasonNone ends the stream of a snapshot whose owner is done with it. A connection never ends
+// with it.
 const ReasonNone Reason = 0
 
 // The reasons that are sent to the peer.
 const (
 	// ReasonShutdown: the node that closed is stopping on purpose.
 	ReasonShutdown Reason = 1
-	// ReasonStaleEpoch: the other side kept sending frames of an epoch that is over, or claimed an implausible one.
+	// ReasonStaleEpoch: the other side kept sending frames of an epoch that is over, or claimed an
+	// implausible one.
 	ReasonStaleEpoch Reason = 2
 	// ReasonWrongCluster: the other side belongs to another cluster.
 	ReasonWrongCluster Reason = 3
@@ -36,15 +39,18 @@ const (
 	ReasonGeneration Reason = 9
 	// ReasonIdentity: the certificate and the preface name different nodes.
 	ReasonIdentity Reason = 10
-	// ReasonSilence: nothing was received for too long, or the other side's port is closed and it does not answer.
+	// ReasonSilence: nothing was received for too long, or the other side's port is closed and it
+	// does not answer.
 	ReasonSilence Reason = 11
 	// ReasonRefused: this node does not serve the protocol asked for.
 	ReasonRefused Reason = 12
 	// ReasonReverted: the data directory of the node that closed is an older copy or a clone.
 	ReasonReverted Reason = 17
-	// ReasonClone: another process of the other side's node is connected, and has proved to be alive.
+	// ReasonClone: another process of the other side's node is connected, and has proved to
+	// be alive.
 	ReasonClone Reason = 18
-	// ReasonShutOut: the operator has declared the other side gone for good, and the cluster goes on without it.
+	// ReasonShutOut: the operator has declared the other side gone for good, and the cluster goes
+	// on without it.
 	ReasonShutOut Reason = 19
 )
 
@@ -106,7 +112,8 @@ func (r Reason) sendable() bool {
 	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone || r == ReasonShutOut
 }
 
-// reasonOf reads a QUIC error code. It returns fallback if the code is not that of a sendable reason.
+// reasonOf reads a QUIC error code. It returns fallback if the code is not that of a
+// sendable reason.
 func reasonOf(code uint64, fallback Reason) Reason {
 	if code < numReasons && Reason(code).sendable() {
 		return Reason(code)

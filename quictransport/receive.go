@@ -25,14 +25,16 @@ func (c *conn) acceptLanes() {
 	}
 }
 
-// readLane reads one lane until the connection ends. Any error on the lane closes this connection with a matching Reason.
+// readLane reads one lane until the connection ends. Any error on the lane closes this connection
+// with a matching Reason.
 func (c *conn) readLane(s *quic.ReceiveStream) {
 	if err := c.serveLane(s); !c.failFor(err) { // the end of a stream that must not end, or a reset
 		c.fail(ReasonBadFrame, fmt.Sprintf("lane ended: %v", err))
 	}
 }
 
-// failFor ends the connection if err is a refusal or a breach of the protocol. It reports whether the connection is ending.
+// failFor ends the connection if err is a refusal or a breach of the protocol. It reports whether
+// the connection is ending.
 func (c *conn) failFor(err error) bool {
 	var refused *CloseError
 	switch {
@@ -83,9 +85,9 @@ func readPreface(s timedReader) (framing.Preface, error) {
 	return p, cmp.Or(err, s.SetReadDeadline(time.Time{}))
 }
 
-// acceptPreface checks a lane's preface and waits until the lane may be read. The first preface of a connection decides whether
-// the peer is accepted; later ones must agree with it. The other lanes wait for the peer's first control frame, which shows that
-// the peer has accepted this side too.
+// acceptPreface checks a lane's preface and waits until the lane may be read. The first preface of
+// a connection decides whether the peer is accepted; later ones must agree with it. The other lanes
+// wait for the peer's first control frame, which shows that the peer has accepted this side too.
 func (c *conn) acceptPreface(p *framing.Preface) error {
 	if err := c.identify(p); err != nil {
 		return err
@@ -105,7 +107,8 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 		if err := c.t.validate(c); err != nil {
 			return err
 		}
-		// Nothing is sent on a connection before this; so the first frame tells the peer that it is accepted.
+		// Nothing is sent on a connection before this; so the first frame tells the peer that it is
+		// accepted.
 		if err := c.beacon(); err != nil {
 			return fmt.Errorf("first frame: %w", err)
 		}
@@ -129,7 +132,8 @@ func (c *conn) waitForGate(gate <-chan struct{}) error {
 	}
 }
 
-// identify validates a preface. The cluster id is checked first, because no other field of a foreign cluster means anything here.
+// identify validates a preface. The cluster id is checked first, because no other field of a
+// foreign cluster means anything here.
 func (c *conn) identify(p *framing.Preface) error {
 	t := c.t
 	switch {
@@ -267,7 +271,8 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	return nil
 }
 
-// check verifies the sender, receiver and lane of each message, so that a peer cannot speak for another node.
+// check verifies the sender, receiver and lane of each message, so that a peer cannot speak for
+// another node.
 func (l *laneReader) check() error {
 	self, lane := l.c.t.cfg.Self, wire.LaneControl
 	if l.kind == framing.LaneAppend {

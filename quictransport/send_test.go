@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A peer that never answers delays no Send, whatever is sent; the excess is refused with a typed error and
-// counted, all of a batch or none of it.
+// A peer that never answers delays no Send, whatever is sent; the excess is refused with a typed
+// error and counted, all of a batch or none of it.
 func TestSilentPeerNeverBlocksSend(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -63,8 +63,8 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 	})
 }
 
-// Control frames neither queue behind bulk data nor share bandwidth with it: with the append lanes full, the
-// heartbeats of ten thousand groups take as long as they do alone.
+// Control frames neither queue behind bulk data nor share bandwidth with it: with the append lanes
+// full, the heartbeats of ten thousand groups take as long as they do alone.
 func TestControlPassesBulk(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -107,8 +107,8 @@ func TestControlPassesBulk(t *testing.T) {
 	})
 }
 
-// On a narrow link, where whatever is sent has to queue, control goes before forwards and forwards go before
-// appends: with the append lanes full, either takes little more than alone.
+// On a narrow link, where whatever is sent has to queue, control goes before forwards and forwards
+// go before appends: with the append lanes full, either takes little more than alone.
 func TestLanesHavePriorities(t *testing.T) {
 	const rate = 1 << 20 // bytes a second
 	simulated(t, func(t *testing.T, w *testNetwork) {
@@ -209,7 +209,8 @@ func TestStalledLaneIsCutOff(t *testing.T) {
 	})
 }
 
-// A Send to an unreachable peer fails at once with a typed error. After Close the error has another code.
+// A Send to an unreachable peer fails at once with a typed error. After Close the error has
+// another code.
 func TestUnreachable(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)

@@ -60,13 +60,15 @@ func (c *conn) handleItem(it framing.Item, stamp epoch.Stamp) error {
 // ForwardStarter is a Handler that can serve some requests without a goroutine for each.
 type ForwardStarter interface {
 	Handler
-	// StartForward begins a request, which is valid during the call, and must not block. It calls done once, now or later, with
-	// what HandleForward would return. After leave, which cancels the request and may be called repeatedly, done must have run.
-	// If it returns nil, it has done nothing, and the request goes to HandleForward.
+	// StartForward begins a request, which is valid during the call, and must not block. It calls
+	// done once, now or later, with what HandleForward would return. After leave, which cancels the
+	// request and may be called repeatedly, done must have run. If it returns nil, it has done
+	// nothing, and the request goes to HandleForward.
 	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (cancelRequest func(cause error))
 }
 
-// maxStarted bounds the lifetime of a request in a ForwardStarter, so that a group without progress cannot use up Limits.Forwards.
+// maxStarted bounds the lifetime of a request in a ForwardStarter, so that a group without progress
+// cannot use up Limits.Forwards.
 const maxStarted = 30 * time.Second
 
 // inboundRequest is a request of the peer that is in flight.
@@ -154,8 +156,8 @@ func (c *conn) expireInbound(now clock, cause error) {
 	}
 }
 
-// respond queues the reply to the peer's request id. If the reply does not fit, it sends CodeUnknownOutcome instead, because the
-// request may have been applied.
+// respond queues the reply to the peer's request id. If the reply does not fit, it sends
+// CodeUnknownOutcome instead, because the request may have been applied.
 func (c *conn) respond(id uint64, reply []byte, err error) {
 	it := framing.Item{Kind: framing.ItemReply, ID: id, Body: reply}
 	if err == nil && len(reply) > framing.MaxBody {
@@ -168,8 +170,8 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 	l := &c.forward
 	l.mu.Lock()
 	if l.bytes > 2*c.t.limits.LaneBytes {
-		// Errors may exceed the lane's limit, because a caller waits for each. At twice the limit, disconnect a peer that keeps
-		// asking and never reads.
+		// Errors may exceed the lane's limit, because a caller waits for each. At twice the limit,
+		// disconnect a peer that keeps asking and never reads.
 		l.mu.Unlock()
 		c.fail(ReasonOverload, "replies are not read")
 		return
@@ -185,7 +187,8 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 	l.add(it)
 }
 
-// requestContext returns the context of a served request: it ends with the connection, and after timeout if that is not 0.
+// requestContext returns the context of a served request: it ends with the connection, and after
+// timeout if that is not 0.
 func (c *conn) requestContext(timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return context.WithCancel(c.ctx)

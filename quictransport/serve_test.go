@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// blockingStarter is a ForwardStarter that answers nothing until its caller cancels. It declines empty requests.
+// blockingStarter is a ForwardStarter that answers nothing until its caller cancels. It declines
+// empty requests.
 type blockingStarter struct{ *recorder }
 
 func (blockingStarter) StartForward(_ wire.NodeID, request []byte, done func([]byte, error)) func(error) {

@@ -12,8 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// 10,000 transfers that end early, in every way there is, with bytes that nobody read: none leaves a half open, and
-// neither stream nor connection credit is lost.
+// 10,000 transfers that end early, in every way there is, with bytes that nobody read: none leaves
+// a half open, and neither stream nor connection credit is lost.
 func TestEarlyEndsLeakNothing(t *testing.T) {
 	const transfers = 10_000
 	simulated(t, func(t *testing.T, w *testNetwork) {

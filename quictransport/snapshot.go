@@ -20,11 +20,12 @@ import (
 // snapshotUrgency is the lowest priority: all other traffic goes first.
 const snapshotUrgency = 7
 
-// Stream is the two-way byte stream of one snapshot transfer. Its user does the framing and the epoch checks. One goroutine may
-// read while another writes. SetDeadline and Reset may be called at any time.
+// Stream is the two-way byte stream of one snapshot transfer. Its user does the framing and the
+// epoch checks. One goroutine may read while another writes. SetDeadline and Reset may be called at
+// any time.
 //
-// Errors of Read and Write: io.EOF where the peer closed, os.ErrDeadlineExceeded, *ResetError when either side has aborted the stream,
-// *CloseError when the connection has ended.
+// Errors of Read and Write: io.EOF where the peer closed, os.ErrDeadlineExceeded, *ResetError when
+// either side has aborted the stream, *CloseError when the connection has ended.
 type Stream struct {
 	c        *conn
 	qs       *quic.Stream
@@ -50,11 +51,11 @@ func (e *ResetError) Error() string {
 	return "snapshot stream reset here: " + e.Reason.String()
 }
 
-// OpenSnapshot opens a snapshot stream to a peer. It does not wait for an answer: a peer that refuses resets the stream. ctx
-// bounds only the opening. The caller must call Close or Reset.
+// OpenSnapshot opens a snapshot stream to a peer. It does not wait for an answer: a peer that
+// refuses resets the stream. ctx bounds only the opening. The caller must call Close or Reset.
 //
-// Errors are *wire.Error: CodeUnreachable without a connection, CodeOverloaded if no stream becomes free before ctx ends,
-// CodeStopped.
+// Errors are *wire.Error: CodeUnreachable without a connection, CodeOverloaded if no stream becomes
+// free before ctx ends, CodeStopped.
 func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, error) {
 	c, err := t.route(to)
 	if err != nil {
@@ -93,7 +94,8 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 	return s, nil
 }
 
-// acceptSnapshots accepts the streams on which the peer sends snapshots. QUIC bounds how many there are.
+// acceptSnapshots accepts the streams on which the peer sends snapshots. QUIC bounds how many
+// there are.
 func (c *conn) acceptSnapshots() {
 	for {
 		qs, err := c.qc.AcceptStream(c.ctx)
@@ -104,8 +106,8 @@ func (c *conn) acceptSnapshots() {
 	}
 }
 
-// serveSnapshot serves one incoming stream. A malformed or contradictory preface closes the connection. An incomplete preface
-// only resets the stream.
+// serveSnapshot serves one incoming stream. A malformed or contradictory preface closes the
+// connection. An incomplete preface only resets the stream.
 func (c *conn) serveSnapshot(qs *quic.Stream) {
 	s := &Stream{c: c, qs: qs, incoming: true}
 	if err := c.checkPreface(qs); err != nil || c.ctx.Err() != nil {
@@ -175,14 +177,16 @@ func (t *Transport) registerStream(s *Stream) Reason {
 	return ReasonNone
 }
 
-// unregisterStream unregisters a stream: an outgoing one when it ends, an incoming one when its handler returns.
+// unregisterStream unregisters a stream: an outgoing one when it ends, an incoming one when its
+// handler returns.
 func (t *Transport) unregisterStream(s *Stream) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.streams, s)
 }
 
-// endStreams unregisters the outgoing streams of an ended connection, without waiting for their owners to notice.
+// endStreams unregisters the outgoing streams of an ended connection, without waiting for their
+// owners to notice.
 func (c *conn) endStreams() {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
@@ -207,8 +211,9 @@ func (s *Stream) Read(p []byte) (int, error) {
 
 // Write writes p; it waits while the peer does not read.
 func (s *Stream) Write(p []byte) (int, error) {
-	// The plain Write of quic-go v0.65.0 buffers its last bytes even if the peer has stopped reading. The stream then never
-	// completes and its credit is lost. WriteWithLimit does not buffer. See docs/internals/upstream/quic-go-credit.md.
+	// The plain Write of quic-go v0.65.0 buffers its last bytes even if the peer has stopped
+	// reading. The stream then never completes and its credit is lost. WriteWithLimit does not
+	// buffer. See docs/internals/upstream/quic-go-credit.md.
 	n, err := s.qs.WriteWithLimit(p, func(n int) int { return n })
 	s.c.t.counters.lanes[framing.LaneSnapshot].sentBytes.Add(uint64(n))
 	return n, streamError(err)
@@ -217,8 +222,9 @@ func (s *Stream) Write(p []byte) (int, error) {
 // SetDeadline sets the deadline of pending and future reads and writes. The zero time clears it.
 func (s *Stream) SetDeadline(t time.Time) error { return s.qs.SetDeadline(t) }
 
-// Close ends both directions, because a half-open stream would leak credit. Written data is still delivered; unread data is
-// discarded. Call it from the writing goroutine. It may be repeated, also after Reset, and always returns nil.
+// Close ends both directions, because a half-open stream would leak credit. Written data is still
+// delivered; unread data is discarded. Call it from the writing goroutine. It may be repeated, also
+// after Reset, and always returns nil.
 func (s *Stream) Close() error {
 	if s.end(nil) {
 		_ = s.qs.Close()
@@ -227,7 +233,8 @@ func (s *Stream) Close() error {
 	return nil
 }
 
-// Reset aborts both directions and sends r to the peer. ReasonNone means that this side is simply done.
+// Reset aborts both directions and sends r to the peer. ReasonNone means that this side is
+// simply done.
 func (s *Stream) Reset(r Reason) {
 	if s.end(&ResetError{Reason: r}) {
 		s.qs.CancelWrite(quic.StreamErrorCode(r))
@@ -235,7 +242,8 @@ func (s *Stream) Reset(r Reason) {
 	}
 }
 
-// end marks the stream as ended and returns true on the first call only. A non-nil cause also cancels the handler's context.
+// end marks the stream as ended and returns true on the first call only. A non-nil cause also
+// cancels the handler's context.
 func (s *Stream) end(cause error) bool {
 	if s.ended.Swap(true) {
 		return false

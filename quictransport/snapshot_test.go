@@ -45,8 +45,8 @@ func wantReset(t testing.TB, what string, err error, want ResetError) {
 	}
 }
 
-// wantShutdown checks that a stream's end says that a node stops: by its reset, or by the end of the connection that a peer closes when
-// it receives the goodbye.
+// wantShutdown checks that a stream's end says that a node stops: by its reset, or by the end of
+// the connection that a peer closes when it receives the goodbye.
 func wantShutdown(t testing.TB, what string, err error) {
 	t.Helper()
 	var (
@@ -93,7 +93,8 @@ func TestSnapshotStream(t *testing.T) {
 	})
 }
 
-// A node limits the concurrent snapshots per peer and in total, or serves none, and reports why it refuses.
+// A node limits the concurrent snapshots per peer and in total, or serves none, and reports why it
+// refuses.
 func TestConcurrentSnapshotsAreLimited(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, serves(stalls))
@@ -140,7 +141,8 @@ func TestConcurrentSnapshotsAreLimited(t *testing.T) {
 	})
 }
 
-// Close resets every stream in both directions and waits for no stuck peer. Later streams are refused.
+// Close resets every stream in both directions and waits for no stuck peer. Later streams are
+// refused.
 func TestCloseEndsSnapshots(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		causes := make(chan error, 2)
@@ -198,8 +200,8 @@ func TestCloseEndsSnapshots(t *testing.T) {
 	})
 }
 
-// Streams in flight are reset with the code for shutdown, in both directions, before the connection ends; those that begin while the
-// node says goodbye to its peers do not miss it.
+// Streams in flight are reset with the code for shutdown, in both directions, before the connection
+// ends; those that begin while the node says goodbye to its peers do not miss it.
 func TestStreamsAreResetForShutdown(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		var served atomic.Int64
@@ -250,8 +252,8 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 	})
 }
 
-// A reader learns of the shutdown; of a killed peer by the end of the connection. The handler of a stream
-// learns of both from its context.
+// A reader learns of the shutdown; of a killed peer by the end of the connection. The handler of a
+// stream learns of both from its context.
 func TestReadersLearnOfShutdown(t *testing.T) {
 	for name, stop := range map[string]func(*node){
 		"close": func(n *node) { _ = n.Close(context.Background()) }, "kill": func(n *node) { n.Kill() },
@@ -283,7 +285,8 @@ func TestReadersLearnOfShutdown(t *testing.T) {
 	}
 }
 
-// Openings that are cancelled while all streams are taken leave nothing behind, and those that go on get a stream.
+// Openings that are cancelled while all streams are taken leave nothing behind, and those that go
+// on get a stream.
 func TestCancelledOpenings(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
@@ -334,7 +337,8 @@ func (h *slowHandler) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	h.recorder.HandleMessages(from, msgs)
 }
 
-// Snapshots that are not read, beside appends that are not read, take no credit of the control lane.
+// Snapshots that are not read, beside appends that are not read, take no credit of the
+// control lane.
 func TestStalledSnapshotsLeaveCredit(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
@@ -413,7 +417,8 @@ func TestSnapshotsComeLast(t *testing.T) {
 	})
 }
 
-// A snapshot stream with a malformed or contradictory preface closes the connection. One that just ends does not.
+// A snapshot stream with a malformed or contradictory preface closes the connection. One that just
+// ends does not.
 func TestHostileSnapshots(t *testing.T) {
 	open := func(r *rawPeer, qc *quic.Conn, b []byte) *quic.Stream {
 		s, err := qc.OpenStream()

@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestImageFromBeforeTheUpgrade: the image holds a program that keeps no record, so only its peer can notice.
+// TestImageFromBeforeTheUpgrade: the image holds a program that keeps no record, so only its peer
+// can notice.
 func TestImageFromBeforeTheUpgrade(t *testing.T) {
 	seen := wire.Start{Generation: 7, Incarnation: 3, Boot: 1}
 	for name, tc := range map[string]struct {

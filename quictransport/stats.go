@@ -18,23 +18,27 @@ type LaneStats struct {
 // Stats is a snapshot of a Transport's counters.
 type Stats struct {
 	Control, Append, Forward LaneStats
-	// Snapshot counts streams instead of frames: opened (sent), served (received) and refused (dropped).
+	// Snapshot counts streams instead of frames: opened (sent), served (received) and refused
+	// (dropped).
 	Snapshot LaneStats
 	// SnapshotsOut and SnapshotsIn are the open snapshot streams.
 	SnapshotsOut, SnapshotsIn int
-	// FenceRefused counts frames refused as stale, FenceImplausible those with an epoch out of reach,
-	// AuthorityRefused forwarded requests whose sender had not applied the current epoch.
+	// FenceRefused counts frames refused as stale, FenceImplausible those with an epoch out of
+	// reach, AuthorityRefused forwarded requests whose sender had not applied the current epoch.
 	FenceRefused, FenceImplausible, AuthorityRefused uint64
-	// RefusalsHeard counts this node's frames that peers refused. Resent counts the forward frames that were then sent again.
+	// RefusalsHeard counts this node's frames that peers refused. Resent counts the forward frames
+	// that were then sent again.
 	RefusalsHeard, Resent uint64
 	// Unreachable counts sends without a connection.
 	Unreachable uint64
-	// Peers and Clients are the current connections. Connected counts all peer connections ever established.
+	// Peers and Clients are the current connections. Connected counts all peer connections ever
+	// established.
 	Peers, Clients int
 	Connected      uint64
 	// Dials counts attempts, DialsFailed those without success.
 	Dials, DialsFailed uint64
-	// HandshakesRefused counts incoming handshakes that failed: bad certificates, floods, lost packets.
+	// HandshakesRefused counts incoming handshakes that failed: bad certificates, floods, lost
+	// packets.
 	HandshakesRefused uint64
 	// Closed counts ended peer connections by reason.
 	Closed map[Reason]uint64

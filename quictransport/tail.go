@@ -7,14 +7,17 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// QUIC sees that a packet is lost once a later one is acknowledged, which takes a round trip. But Raft writes in short bursts and
-// then waits. If the last packet of a burst is lost, no later one comes, and QUIC waits for its probe timeout of over 25 ms.
-// So on a link that has lately lost packets or signalled congestion, empty frames follow each burst. Other links carry none of them.
+// QUIC sees that a packet is lost once a later one is acknowledged, which takes a round trip. But
+// Raft writes in short bursts and then waits. If the last packet of a burst is lost, no later one
+// comes, and QUIC waits for its probe timeout of over 25 ms. So on a link that has lately lost
+// packets or signalled congestion, empty frames follow each burst. Other links carry none of them.
 
 const (
-	// tailFrames is how many empty frames follow a burst. The first, or its acknowledgement, may be lost too.
+	// tailFrames is how many empty frames follow a burst. The first, or its acknowledgement, may be
+	// lost too.
 	tailFrames = 2
-	// tailDelay is the delay before each of them. A further write within it makes the frame unnecessary.
+	// tailDelay is the delay before each of them. A further write within it makes the frame
+	// unnecessary.
 	tailDelay = time.Millisecond
 	// lossyPeriod is for how long a link counts as lossy after its last loss.
 	lossyPeriod = 5 * time.Second
@@ -25,13 +28,15 @@ type tail struct {
 	lossy atomic.Bool
 	// wrote is signalled after a write to a lossy link.
 	wrote chan struct{}
-	// lost is QUIC's count of lost packets, and lostAt when that last changed. Both belong to the transport's ticker.
+	// lost is QUIC's count of lost packets, and lostAt when that last changed. Both belong to the
+	// transport's ticker.
 	lost   uint64
 	lostAt clock
 }
 
-// updateLossy decides at each tick whether the link counts as lossy. QUIC counts only the losses that a later packet has shown, so
-// the first must be within a burst. From then on the empty frames show the others.
+// updateLossy decides at each tick whether the link counts as lossy. QUIC counts only the losses
+// that a later packet has shown, so the first must be within a burst. From then on the empty frames
+// show the others.
 func (c *conn) updateLossy(now clock) {
 	t := &c.tail
 	if lost := c.qc.ConnectionStats().PacketsLost; lost != t.lost {

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Each message waits for the one before, so it is the last of its burst. QUIC alone would be late with one in twenty.
+// Each message waits for the one before, so it is the last of its burst. QUIC alone would be late
+// with one in twenty.
 func TestLostEndOfABurstIsResentSoon(t *testing.T) {
 	t.Run("control", func(t *testing.T) {
 		expectFewLate(t, wire.LaneControl, func(n uint64) []wire.Message { return heartbeat(1, 2, n) })

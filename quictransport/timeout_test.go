@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// With a long election timeout, no fixed timer disconnects a peer earlier: neither QUIC's nor that of a stuck lane.
+// With a long election timeout, no fixed timer disconnects a peer earlier: neither QUIC's nor that
+// of a stuck lane.
 func TestLongSilenceIsHonoured(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		longTimeout := func(c *Config) { c.Limits.Beacon, c.Limits.Silence = time.Second, time.Minute }

@@ -21,7 +21,8 @@ import (
 // errClosing is the cause with which a Transport's context ends.
 var errClosing = errors.New("transport is closing")
 
-// Transport connects one node with the others of its cluster. All methods are safe for concurrent use.
+// Transport connects one node with the others of its cluster. All methods are safe for
+// concurrent use.
 type Transport struct {
 	cfg     Config
 	limits  Limits
@@ -35,7 +36,8 @@ type Transport struct {
 	coarse        atomic.Int64
 	// routes are the connections in use, by peer: replaced whole under mu, read without it.
 	routes atomic.Pointer[map[wire.NodeID]*conn]
-	// peerAddrs are where known peers dial from, exempt from the limit on handshakes; replaced whole.
+	// peerAddrs are where known peers dial from, exempt from the limit on handshakes;
+	// replaced whole.
 	peerAddrs  atomic.Pointer[map[netip.AddrPort]bool]
 	handshakes atomic.Int64
 
@@ -157,8 +159,8 @@ func (t *Transport) listen(h Handler) error {
 	return nil
 }
 
-// peerConfig is quicConfig with an idle timeout that outlasts Limits.Silence. The lower timeout of a connection's two sides applies,
-// so clients and joiners keep a short one.
+// peerConfig is quicConfig with an idle timeout that outlasts Limits.Silence. The lower timeout of
+// a connection's two sides applies, so clients and joiners keep a short one.
 func (t *Transport) peerConfig() *quic.Config {
 	conf := quicConfig()
 	conf.MaxIdleTimeout = max(idleTimeout, 2*t.limits.Silence)
@@ -184,9 +186,9 @@ func quicConfig() *quic.Config {
 // Addr returns the socket's address.
 func (t *Transport) Addr() net.Addr { return t.cfg.Conn.LocalAddr() }
 
-// Send queues one turn's messages for one peer on one lane. It never blocks, reads msgs before it returns and keeps
-// nothing of them. Errors are *wire.Error: CodeUnreachable without a connection, CodeOverloaded when the lane is full,
-// CodeTooLarge, CodeStopped; then none of msgs is sent.
+// Send queues one turn's messages for one peer on one lane. It never blocks, reads msgs before it
+// returns and keeps nothing of them. Errors are *wire.Error: CodeUnreachable without a connection,
+// CodeOverloaded when the lane is full, CodeTooLarge, CodeStopped; then none of msgs is sent.
 func (t *Transport) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	c, err := t.route(to)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// stallWatch detects a stuck lane without a timer per write. The writer records when it begins each chunk, and the transport's
-// ticker checks that time.
+// stallWatch detects a stuck lane without a timer per write. The writer records when it begins each
+// chunk, and the transport's ticker checks that time.
 type stallWatch struct {
 	since atomic.Int64 // clock at which the chunk in flight began; 0 when none is
 }

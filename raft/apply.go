@@ -8,16 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyTracker tracks committed entries on their way to the state machine. Indexes are in this order (I7):
+// applyTracker tracks committed entries on their way to the state machine. Indexes are in this
+// order (I7):
 //
 //	applied <= handedOut <= min(commit, durable)
 type applyTracker struct {
 	handedOut, applied wire.Index
-	// batches are the batches handed out and not yet applied; bytes is their total size. Config.MaxCommittedBytes bounds it, so a
-	// slow state machine cannot fill the memory.
+	// batches are the batches handed out and not yet applied; bytes is their total size.
+	// Config.MaxCommittedBytes bounds it, so a slow state machine cannot fill the memory.
 	batches []applyBatch
 	bytes   int
-	// lastAtStart is the last index at start. Membership changes up to there are discovered only as entries are handed out.
+	// lastAtStart is the last index at start. Membership changes up to there are discovered only as
+	// entries are handed out.
 	lastAtStart wire.Index
 	// changes are the indexes of known changes that have not taken effect, rising.
 	changes []wire.Index
@@ -102,7 +104,8 @@ func (c *Core) markHandedOut(entries []wire.Entry) int {
 	return bytes
 }
 
-// Applied tells the core that the state machine has applied everything up to and including i. A lower i than before is ignored.
+// Applied tells the core that the state machine has applied everything up to and including i. A
+// lower i than before is ignored.
 func (c *Core) Applied(i wire.Index) {
 	a := &c.apply
 	assert.That(i <= a.handedOut, "I7: applied what was never handed out")

@@ -6,10 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The core counts entries, which say little about how far behind a follower is: a hundred may be a millisecond or a gigabyte. The
-// host knows times and sizes, so it judges with what is here. Safety depends on none of this.
+// The core counts entries, which say little about how far behind a follower is: a hundred may be a
+// millisecond or a gigabyte. The host knows times and sizes, so it judges with what is here. Safety
+// depends on none of this.
 
-// Matches yields each follower of a leader with the index up to which it is known to hold the log. Unlike Status, it makes no copy.
+// Matches yields each follower of a leader with the index up to which it is known to hold the log.
+// Unlike Status, it makes no copy.
 func (c *Core) Matches() iter.Seq2[wire.NodeID, wire.Index] {
 	return func(yield func(wire.NodeID, wire.Index) bool) {
 		for i := range c.lead.followers {
@@ -20,6 +22,7 @@ func (c *Core) Matches() iter.Seq2[wire.NodeID, wire.Index] {
 	}
 }
 
-// SetRecent tells a leader which index was the last committed a moment ago. A learner that holds it may be promoted, however many
-// entries have come since. Without that, one whose syncs are slower than the voters' would stay a learner while the group is busy.
+// SetRecent tells a leader which index was the last committed a moment ago. A learner that holds it
+// may be promoted, however many entries have come since. Without that, one whose syncs are slower
+// than the voters' would stay a learner while the group is busy.
 func (c *Core) SetRecent(i wire.Index) { c.lead.recentCommit = i }

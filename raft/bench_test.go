@@ -6,9 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// BenchmarkReplicate is the steady state of a leader of three: a proposal, its append to both, the own write,
-// one acknowledgement, commit, application. Allocations are those of the log's arrays, one in maxTailEntries
-// entries.
+// BenchmarkReplicate is the steady state of a leader of three: a proposal, its append to both, the
+// own write, one acknowledgement, commit, application. Allocations are those of the log's arrays,
+// one in maxTailEntries entries.
 func BenchmarkReplicate(b *testing.B) {
 	for _, pack := range []int{1, 16} {
 		b.Run(map[int]string{1: "1", 16: "16"}[pack], func(b *testing.B) {
@@ -46,7 +46,8 @@ func BenchmarkReplicate(b *testing.B) {
 	}
 }
 
-// BenchmarkFollow is the steady state of a follower: an append, its write, the acknowledgement, application.
+// BenchmarkFollow is the steady state of a follower: an append, its write, the acknowledgement,
+// application.
 func BenchmarkFollow(b *testing.B) {
 	c, rd := benchCore(b, discardLog{}), &Ready{}
 	entries := []wire.Entry{{Term: 1, Kind: wire.EntryData, Data: make([]byte, 128)}}

@@ -16,9 +16,10 @@ const (
 // transferContext is MsgVote's Context when the leader ordered the election.
 const transferContext = 1
 
-// electable reports whether this node may campaign. It must be a voter, with a working disk and no install in progress. It must
-// have applied the change that added it and every change that it knows to be committed: with an outdated membership it could win a
-// majority that does not overlap the one that elected another leader (I13).
+// electable reports whether this node may campaign. It must be a voter, with a working disk and no
+// install in progress. It must have applied the change that added it and every change that it knows
+// to be committed: with an outdated membership it could win a majority that does not overlap the
+// one that elected another leader (I13).
 func (c *Core) electable() bool {
 	if c.membership.Index < c.cfg.Since {
 		return false
@@ -30,8 +31,8 @@ func (c *Core) electable() bool {
 		c.term < wire.MaxNumber
 }
 
-// Campaign starts a (pre-)election now. It does nothing on a leader, on a node that is no voter, and on one
-// that may not campaign yet.
+// Campaign starts a (pre-)election now. It does nothing on a leader, on a node that is no voter,
+// and on one that may not campaign yet.
 func (c *Core) Campaign() {
 	c.Wake()
 	if c.err == nil && c.role != Leader && c.electable() {
@@ -39,8 +40,9 @@ func (c *Core) Campaign() {
 	}
 }
 
-// LeaderGone tells the core that peer has shut down on purpose. If peer was the leader, this node grants votes again at once and
-// shortens its election timeout. The timeout stays random, because voters that campaign together split the vote.
+// LeaderGone tells the core that peer has shut down on purpose. If peer was the leader, this node
+// grants votes again at once and shortens its election timeout. The timeout stays random, because
+// voters that campaign together split the vote.
 func (c *Core) LeaderGone(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
@@ -69,7 +71,8 @@ func (c *Core) campaign(why campaignReason) {
 	c.decideElection()
 }
 
-// becomeCandidate asks for votes in the next term. The requests are held, and our own vote does not count, until term and vote are on disk.
+// becomeCandidate asks for votes in the next term. The requests are held, and our own vote does not
+// count, until term and vote are on disk.
 func (c *Core) becomeCandidate(why campaignReason) {
 	c.setTermAndVote(c.term+1, c.self)
 	c.setRole(Candidate, wire.NoNode)
@@ -92,7 +95,8 @@ func (c *Core) voteRequest(t wire.MessageType) wire.Message {
 	return m
 }
 
-// countVote records a reply in the current election. Replies of earlier terms never get here, and those of non-voters never count.
+// countVote records a reply in the current election. Replies of earlier terms never get here, and
+// those of non-voters never count.
 func (c *Core) countVote(m wire.Message) error {
 	c.learnCommit(&m)
 	if m.Refused() {

@@ -10,23 +10,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The membership changes one step at a time, and a step takes effect when it is applied. A step moves at most one voter (thesis
-// section 4.1), enters a joint configuration, or leaves one (section 4.3). Any majority of one membership therefore overlaps any
-// majority of the next. Three rules, all needed, keep a candidate at most one step behind any membership in use:
+// The membership changes one step at a time, and a step takes effect when it is applied. A step
+// moves at most one voter (thesis section 4.1), enters a joint configuration, or leaves one
+// (section 4.3). Any majority of one membership therefore overlaps any majority of the next. Three
+// rules, all needed, keep a candidate at most one step behind any membership in use:
 //
-//   - A leader proposes a change only after it has applied the previous one and committed an entry of its own term
-//     (whyChangeMustWait; a correction to section 4.1 found after publication). That includes leaving a joint configuration.
-//   - Entries reach the disk together with the current commit index (takeUpdate). So a node that holds a change knows that
-//     the previous one is committed, even after a restart.
-//   - A node does not campaign while it knows of a committed change that it has not applied (electable).
+//   - A leader proposes a change only after it has applied the previous one and committed an entry
+//     of its own term (whyChangeMustWait; a correction to section 4.1 found after publication).
+//     That includes leaving a joint configuration.
+//   - Entries reach the disk together with the current commit index (takeUpdate). So a node that
+//     holds a change knows that the previous one is committed, even after a restart.
+//   - A node does not campaign while it knows of a committed change that it has not applied
+//     (electable).
 //
 // docs/internals/adr/0004 has the full argument.
 
-// ProposeChange appends set to the leader's log and returns the entry's index and term. The set takes effect on each node in
-// ApplyChange. If it moves more than one voter, it enters a joint configuration, which the leader then leaves by itself.
+// ProposeChange appends set to the leader's log and returns the entry's index and term. The set
+// takes effect on each node in ApplyChange. If it moves more than one voter, it enters a joint
+// configuration, which the leader then leaves by itself.
 //
-// Refusals are those of Propose, and: CodeBadRequest for an illegal set, with a sentinel of package membership as cause;
-// CodeConflict if the set was meant for another membership; CodeOverloaded if it may be retried later.
+// Refusals are those of Propose, and: CodeBadRequest for an illegal set, with a sentinel of package
+// membership as cause; CodeConflict if the set was meant for another membership; CodeOverloaded if
+// it may be retried later.
 func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) {
 	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
@@ -115,14 +120,15 @@ func (c *Core) checkAvailability(next *wire.Membership) error {
 		// No majority would exist without the new voters, and their logs are still empty.
 		return c.deny(wire.CodeBadRequest, "add new voters as learners first, and promote them when they have caught up")
 	case !stays && len(c.membership.Voters) <= 2:
-		// If we left before the other voter learned that the change is committed, it would wait for our vote forever.
+		// If we left before the other voter learned that the change is committed, it would wait for
+		// our vote forever.
 		return c.deny(wire.CodeBadRequest, "hand leadership to the other voter first")
 	}
 	return nil
 }
 
-// shouldLeaveJoint reports whether the joint configuration in effect is to be left now. That waits for a transfer of
-// leadership to end: the next leader leaves it as well.
+// shouldLeaveJoint reports whether the joint configuration in effect is to be left now. That waits
+// for a transfer of leadership to end: the next leader leaves it as well.
 func (c *Core) shouldLeaveJoint() bool {
 	return c.role == Leader && c.membership.Joint() && c.lead.transfer.to == wire.NoNode && c.whyChangeMustWait() == ""
 }
@@ -134,8 +140,8 @@ func (c *Core) leaveJoint() {
 	}
 }
 
-// unappliedChange reports whether a committed change may not have taken effect here yet. Committed entries restored at start count
-// as possible changes until they are handed out.
+// unappliedChange reports whether a committed change may not have taken effect here yet. Committed
+// entries restored at start count as possible changes until they are handed out.
 func (c *Core) unappliedChange() bool {
 	a := &c.apply
 	return a.handedOut < min(c.commit, a.lastAtStart) || (len(a.changes) > 0 && a.changes[0] <= c.commit)
@@ -150,9 +156,10 @@ func (c *Core) trackChanges(entries []wire.Entry) {
 	}
 }
 
-// ApplyChange puts the change in e into effect and returns the resulting membership. Call it for each EntryChange of
-// Ready.Committed, in order, before applying any later entry. A change that is replayed after a restart has no effect. If e cannot
-// be decoded, the core stops and the group must be quarantined: skipping e would make replicas differ.
+// ApplyChange puts the change in e into effect and returns the resulting membership. Call it for
+// each EntryChange of Ready.Committed, in order, before applying any later entry. A change that is
+// replayed after a restart has no effect. If e cannot be decoded, the core stops and the group must
+// be quarantined: skipping e would make replicas differ.
 func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	if c.err != nil {
 		return c.membership, c.err
@@ -175,8 +182,9 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	return c.membership, nil
 }
 
-// MembershipAfter returns the membership that a replica with m has once it has applied e. A correct leader proposes no change that is
-// illegal or meant for another membership. If e holds one anyway, it moves only the membership's index, on every replica alike.
+// MembershipAfter returns the membership that a replica with m has once it has applied e. A correct
+// leader proposes no change that is illegal or meant for another membership. If e holds one anyway,
+// it moves only the membership's index, on every replica alike.
 func MembershipAfter(m wire.Membership, e *wire.Entry) (wire.Membership, error) {
 	if e.Kind != wire.EntryChange || e.Index <= m.Index {
 		return m, nil
@@ -205,13 +213,15 @@ func (c *Core) setMembership(m wire.Membership) {
 	c.persist.membership = true
 }
 
-// reevaluateRole re-evaluates the role and everything that waits for a quorum, after the membership has changed.
+// reevaluateRole re-evaluates the role and everything that waits for a quorum, after the membership
+// has changed.
 func (c *Core) reevaluateRole() {
 	switch {
 	case c.role == Leader && c.rescue != nil: // it leads even if it is no voter yet
 		c.syncFollowers()
 	case c.role == Leader && !c.membership.IsVoter(c.self):
-		// We are removed or demoted. The others should know that it is committed before we stop sending (thesis section 4.2.2).
+		// We are removed or demoted. The others should know that it is committed before we stop
+		// sending (thesis section 4.2.2).
 		c.syncFollowers()
 		c.sendHeartbeats()
 		c.replicate()
@@ -230,8 +240,9 @@ func (c *Core) reevaluateRole() {
 	}
 }
 
-// replayChanges applies the log's membership changes up to Config.Applied. A membership reaches the disk only with a later update,
-// so a durable state machine may be ahead of it. first is the log's first index.
+// replayChanges applies the log's membership changes up to Config.Applied. A membership reaches the
+// disk only with a later update, so a durable state machine may be ahead of it. first is the log's
+// first index.
 func (c *Core) replayChanges(first wire.Index) error {
 	var page []wire.Entry
 	for i := max(c.membership.Index+1, first); i <= c.cfg.Applied; {

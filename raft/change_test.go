@@ -24,7 +24,8 @@ func (b *testCore) proposeChange(kind wire.ChangeKind, n wire.NodeID) error {
 	return err
 }
 
-// No change is accepted before an entry of the term is committed, nor while an earlier change has not taken effect.
+// No change is accepted before an entry of the term is committed, nor while an earlier change has
+// not taken effect.
 func TestOneChangeAtATime(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).lead()
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 4), wire.CodeOverloaded)
@@ -82,7 +83,8 @@ func TestQuorumIsReevaluated(t *testing.T) {
 func TestRemovedLeaderStepsDown(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3, 4).leadAndCommit()
 	must(t, b.proposeChange(wire.ChangeRemove, 1))
-	// 2 and 3 make a majority with us; 2 cannot be sent appends at the moment, it gets heartbeats only.
+	// 2 and 3 make a majority with us; 2 cannot be sent appends at the moment, it gets
+	// heartbeats only.
 	b.sync().ack(2, 2).core.Unreachable(2)
 	b.clear().ack(3, 2)
 	b.sync().wantRole(Follower, 1, wire.NoNode)
@@ -104,8 +106,8 @@ func TestRemovedLeaderStepsDown(t *testing.T) {
 	}
 }
 
-// Replay of what the membership holds already changes nothing; a change that is not legal changes nothing
-// either, but on every replica alike.
+// Replay of what the membership holds already changes nothing; a change that is not legal changes
+// nothing either, but on every replica alike.
 func TestApplyChangeIsIdempotent(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries,
@@ -215,13 +217,14 @@ func TestLearnersDoNotCount(t *testing.T) {
 	b.ack(4, 1).ack(5, 1).wantCommit(0)
 	b.ack(2, 1).wantCommit(1)
 	i := b.propose("x")
-	// the leader's own write makes it count who holds the entry, and learners must not count then either
+	// the leader's own write makes it count who holds the entry, and learners must not count
+	// then either
 	b.drain().ack(4, i).ack(5, i).sync().wantCommit(1)
 	b.ack(3, i).wantCommit(i)
 }
 
-// The safety of changes that take effect when applied: a node that knows of a committed change that has not
-// taken effect here does not campaign, found in the log at the start or appended since.
+// The safety of changes that take effect when applied: a node that knows of a committed change that
+// has not taken effect here does not campaign, found in the log at the start or appended since.
 func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries, change(2, 1, wire.ChangePromote, 4))
@@ -303,8 +306,8 @@ func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
 	}
 }
 
-// A node is removed and added again within one term, with a new and empty replica. Answers of its old replica that arrive late
-// say nothing about what the new one holds.
+// A node is removed and added again within one term, with a new and empty replica. Answers of its
+// old replica that arrive late say nothing about what the new one holds.
 func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).lead()
 	b.sync().ack(2, 1).ack(3, 1)
@@ -340,8 +343,8 @@ func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 	}
 }
 
-// A follower's answer repeats which of the node's replicas the leader has addressed, so the leader can tell an old one's answers
-// from a new one's.
+// A follower's answer repeats which of the node's replicas the leader has addressed, so the leader
+// can tell an old one's answers from a new one's.
 func TestRepliesCarryTheIncarnation(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	m := wire.Message{

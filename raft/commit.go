@@ -7,16 +7,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// advanceCommit decides that entries are committed. The leader commits up to index i when both of these hold (I9 in doc.go):
+// advanceCommit decides that entries are committed. The leader commits up to index i when both of
+// these hold (I9 in doc.go):
 //
-//   - A majority of voters has i on disk. The leader counts itself only by its durable log, and learners do not count.
-//   - The entry at i is of the leader's term. An entry of an earlier term can still be overwritten although a majority holds
-//     it (thesis section 3.6.2, figure 3.7), so it is committed only together with a later one.
+//   - A majority of voters has i on disk. The leader counts itself only by its durable log, and
+//     learners do not count.
+//   - The entry at i is of the leader's term. An entry of an earlier term can still be overwritten
+//     although a majority holds it (thesis section 3.6.2, figure 3.7), so it is committed only
+//     together with a later one.
 //
 // Example: with voters at 9, 7 and 4, the commit index moves to 7 if the term began at or before 7.
 //
-// It runs after an acknowledgement, a write of the leader's own, and a membership change. Other nodes only learn the result: in
-// handleAppend, handleHeartbeat, commitReadIndex, learnCommit, or from a snapshot.
+// It runs after an acknowledgement, a write of the leader's own, and a membership change. Other
+// nodes only learn the result: in handleAppend, handleHeartbeat, commitReadIndex, learnCommit, or
+// from a snapshot.
 func (c *Core) advanceCommit() {
 	match := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
 	if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {
@@ -25,8 +29,9 @@ func (c *Core) advanceCommit() {
 	}
 }
 
-// quorumValue returns the highest value that a majority of voters has reached; a joint configuration needs a majority of each half. A
-// value is a number such as a log index or a read round: own is the leader's, and valueOf returns a follower's.
+// quorumValue returns the highest value that a majority of voters has reached; a joint
+// configuration needs a majority of each half. A value is a number such as a log index or a read
+// round: own is the leader's, and valueOf returns a follower's.
 func (c *Core) quorumValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	if c.rescue != nil {
 		return c.survivorsValue(own, valueOf)
@@ -60,9 +65,9 @@ func (c *Core) setCommit(i wire.Index) {
 	c.commit = i
 }
 
-// attachCommit adds our commit index and that entry's term to an election message. A node that holds a membership change but does
-// not know that it is committed may be unable to campaign, or ask the wrong voters. Without a leader, only election messages can
-// tell it.
+// attachCommit adds our commit index and that entry's term to an election message. A node that
+// holds a membership change but does not know that it is committed may be unable to campaign, or
+// ask the wrong voters. Without a leader, only election messages can tell it.
 func (c *Core) attachCommit(m *wire.Message) {
 	term, err := c.log.term(c.commit)
 	if err != nil {
@@ -71,8 +76,8 @@ func (c *Core) attachCommit(m *wire.Message) {
 	m.Commit, m.HintTerm = c.commit, term
 }
 
-// learnCommit adopts the commit index sent by attachCommit. That is safe from any sender: if our log holds an entry of that term
-// at that index, the logs are equal up to there.
+// learnCommit adopts the commit index sent by attachCommit. That is safe from any sender: if our
+// log holds an entry of that term at that index, the logs are equal up to there.
 func (c *Core) learnCommit(m *wire.Message) {
 	if c.role == Leader || m.Commit <= c.commit || m.HintTerm == 0 {
 		return

@@ -9,11 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNotThere says that the index given to SnapshotAt is not applied, or that the membership has changed since.
+// ErrNotThere says that the index given to SnapshotAt is not applied, or that the membership has
+// changed since.
 var ErrNotThere = errors.New("not the state that is applied")
 
-// SnapshotAt describes a snapshot of a machine that has applied exactly the entries up to i: the index, its term, and the
-// membership at that index. If a later change has taken effect, it returns ErrNotThere and the host must take a later state.
+// SnapshotAt describes a snapshot of a machine that has applied exactly the entries up to i: the
+// index, its term, and the membership at that index. If a later change has taken effect, it returns
+// ErrNotThere and the host must take a later state.
 func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 	if c.err != nil {
 		return wire.Snapshot{}, c.err
@@ -29,10 +31,11 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 	return wire.Snapshot{Index: i, Term: term, Membership: c.membership}, nil
 }
 
-// Compact discards log entries up to at most i with the next update, and returns the last index discarded. The host must hold a
-// snapshot that covers i. A leader keeps the entries that a responsive follower has not acknowledged, except those up to floor: for
-// a follower that far behind a snapshot is cheaper. The host chooses floor because it knows the sizes; the core does the rest
-// because it knows the match indexes.
+// Compact discards log entries up to at most i with the next update, and returns the last index
+// discarded. The host must hold a snapshot that covers i. A leader keeps the entries that a
+// responsive follower has not acknowledged, except those up to floor: for a follower that far
+// behind a snapshot is cheaper. The host chooses floor because it knows the sizes; the core does
+// the rest because it knows the match indexes.
 func (c *Core) Compact(i, floor wire.Index) wire.Index {
 	assert.That(i <= c.apply.applied, "I7: compaction of what is not applied")
 	compacted := c.log.first() - 1

@@ -9,37 +9,42 @@ import (
 	"flotilla/raft/wire"
 )
 
-// LogReader is the durable log of one group as the core reads it. The core calls it from whatever goroutine
-// calls the core; it must not block on anything but the disk. An update is visible here before Persisted is
-// called for its token. Errors: wire.ErrCompacted below the log's start, wire.ErrUnavailable above its end; any
-// other error means the log cannot be trusted and quarantines the group.
+// LogReader is the durable log of one group as the core reads it. The core calls it from whatever
+// goroutine calls the core; it must not block on anything but the disk. An update is visible here
+// before Persisted is called for its token. Errors: wire.ErrCompacted below the log's start,
+// wire.ErrUnavailable above its end; any other error means the log cannot be trusted and
+// quarantines the group.
 type LogReader interface {
 	// Bounds returns the first and last index held; last = first-1 when empty.
 	Bounds() (first, last wire.Index)
-	// Term returns the term of the entry at i; first-1 is legal and answers the compacted entry's term.
+	// Term returns the term of the entry at i; first-1 is legal and answers the compacted
+	// entry's term.
 	Term(i wire.Index) (wire.Term, error)
-	// Entries appends to dst the entries of [lo, hi), at least one if lo < hi and then as long as the sum of
-	// Entry.Size stays within maxBytes, and returns dst. The entries' data is immutable.
+	// Entries appends to dst the entries of [lo, hi), at least one if lo < hi and then as long as
+	// the sum of Entry.Size stays within maxBytes, and returns dst. The entries' data is immutable.
 	Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error)
 }
 
-// Config configures a core. Durations are counted in ticks; the caller of Tick decides how long a tick lasts.
+// Config configures a core. Durations are counted in ticks; the caller of Tick decides how long a
+// tick lasts.
 type Config struct {
 	Group wire.GroupID
 	Self  wire.NodeID
-	// ElectionTicks is the base election timeout; the actual one is drawn from [ElectionTicks, 2*ElectionTicks).
-	// At least 3 times HeartbeatTicks. Default 10.
+	// ElectionTicks is the base election timeout; the actual one is drawn from [ElectionTicks,
+	// 2*ElectionTicks). At least 3 times HeartbeatTicks. Default 10.
 	ElectionTicks int
 	// HeartbeatTicks is the interval of a leader's heartbeats. At least 1. Default 1.
 	HeartbeatTicks int
 	// MaxAppendBytes bounds the entries of one append. Default 1 MiB.
 	MaxAppendBytes int
-	// MaxInflightBytes and MaxInflightMessages bound what is unacknowledged per follower. Defaults 8 MiB, 256.
+	// MaxInflightBytes and MaxInflightMessages bound what is unacknowledged per follower. Defaults
+	// 8 MiB, 256.
 	MaxInflightBytes    int
 	MaxInflightMessages int
 	// MaxCommittedBytes bounds Ready.Committed. Default 4 MiB.
 	MaxCommittedBytes int
-	// MaxUncommittedBytes bounds the entries that a leader accepts beyond its commit index. Default 64 MiB.
+	// MaxUncommittedBytes bounds the entries that a leader accepts beyond its commit index. Default
+	// 64 MiB.
 	MaxUncommittedBytes int
 	// Seed feeds the source of randomness. Same seed, same inputs, same outputs.
 	Seed uint64
@@ -47,11 +52,13 @@ type Config struct {
 	Log        LogReader
 	HardState  wire.HardState
 	Membership wire.Membership
-	// Since, if not 0, is the index of the change that made this node a member, or of a later committed change. The node does not
-	// campaign before it has applied that change, because it starts from the group's first membership, where it may be the only
-	// voter. rebuilt.go explains how Since also limits its votes and acknowledgements.
+	// Since, if not 0, is the index of the change that made this node a member, or of a later
+	// committed change. The node does not campaign before it has applied that change, because it
+	// starts from the group's first membership, where it may be the only voter. rebuilt.go explains
+	// how Since also limits its votes and acknowledgements.
 	Since wire.Index
-	// Applied is the last index that the state machine already holds. Later entries are handed out again.
+	// Applied is the last index that the state machine already holds. Later entries are handed
+	// out again.
 	Applied wire.Index
 }
 
@@ -66,7 +73,8 @@ const (
 	DefaultMaxUncommittedBytes = 64 << 20
 )
 
-// minElectionHeartbeats is how many heartbeats an election timeout must hold: two may be lost without an election.
+// minElectionHeartbeats is how many heartbeats an election timeout must hold: two may be lost
+// without an election.
 const minElectionHeartbeats = 3
 
 // withDefaults returns c with every zero limit replaced by its default.
@@ -81,7 +89,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate reports all faults of c, joined, and changes nothing. Zero limits stand for their defaults.
+// Validate reports all faults of c, joined, and changes nothing. Zero limits stand for their
+// defaults.
 func (c Config) Validate() error {
 	full := c.withDefaults()
 	var faults []error

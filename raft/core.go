@@ -10,8 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Core is one replica's consensus: everything that Raft knows and decides for one group on one node, as a state
-// machine without time or I/O of its own. doc.go tells how to drive it and numbers its invariants.
+// Core is one replica's consensus: everything that Raft knows and decides for one group on one
+// node, as a state machine without time or I/O of its own. doc.go tells how to drive it and numbers
+// its invariants.
 //
 // A Core is not safe for concurrent use; successive calls may come from different goroutines.
 type Core struct {
@@ -42,7 +43,8 @@ type Core struct {
 	// a leader has shown that it knows what made this replica a member (rebuilt.go)
 	leaderKnowsSince bool
 	leader           wire.NodeID
-	// this replica's incarnation in the group, as the last leader counts it (progress.Follower.Life)
+	// this replica's incarnation in the group, as the last leader counts it
+	// (progress.Follower.Life)
 	incarnation uint64
 	membership  wire.Membership
 	commit      wire.Index
@@ -70,12 +72,13 @@ type softState struct {
 
 type election struct {
 	tally quorum.Tally
-	// ownVoteToken is the token that makes a candidate's own vote durable, 0 when that has happened.
+	// ownVoteToken is the token that makes a candidate's own vote durable, 0 when that has
+	// happened.
 	ownVoteToken Token
 }
 
-// New returns a follower restored from cfg. It fails if cfg is invalid or the restored state contradicts itself (ErrInconsistent).
-// The group must then not run on this node.
+// New returns a follower restored from cfg. It fails if cfg is invalid or the restored state
+// contradicts itself (ErrInconsistent). The group must then not run on this node.
 func New(cfg Config) (*Core, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -127,8 +130,8 @@ func (c *Core) restore(known wire.Index) error {
 	return nil
 }
 
-// Err returns the error that stopped the core, such as a failed read of the log, or nil. A stopped core does nothing, and the group
-// must be quarantined on this node.
+// Err returns the error that stopped the core, such as a failed read of the log, or nil. A stopped
+// core does nothing, and the group must be quarantined on this node.
 func (c *Core) Err() error { return c.err }
 
 // fail stops the core for good.
@@ -168,14 +171,16 @@ func (c *Core) Tick() {
 		c.campaign(byTimeout)
 	}
 
-	// A voter forgets a silent leader by campaigning. A learner never campaigns, and would wait for that leader for ever.
+	// A voter forgets a silent leader by campaigning. A learner never campaigns, and would wait for
+	// that leader for ever.
 	if c.elapsed >= c.electionTimeout && c.leader != wire.NoNode && !c.membership.IsVoter(c.self) {
 		c.leader = wire.NoNode
 		c.refuseReads(nil)
 	}
 }
 
-// becomeFollower makes the core a follower of term and leader. Going to a higher term forgets the vote (I16).
+// becomeFollower makes the core a follower of term and leader. Going to a higher term forgets the
+// vote (I16).
 func (c *Core) becomeFollower(term wire.Term, leader wire.NodeID) {
 	assert.That(term >= c.term, "I16: term falls")
 	if term > c.term {
@@ -184,7 +189,8 @@ func (c *Core) becomeFollower(term wire.Term, leader wire.NodeID) {
 	c.setRole(Follower, leader)
 }
 
-// setRole changes the role within the current term. It resets timers, the tally, reads and the leader's state.
+// setRole changes the role within the current term. It resets timers, the tally, reads and the
+// leader's state.
 func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
 	if r != Leader {
@@ -209,13 +215,15 @@ func (c *Core) soleVoter() bool {
 	return len(voters) == 1 && voters[0] == c.self
 }
 
-// send queues m for its To, in the present term, to leave at once or as soon as the term is on disk (I2).
+// send queues m for its To, in the present term, to leave at once or as soon as the term is on
+// disk (I2).
 func (c *Core) send(m wire.Message) {
 	m.Term = c.term
 	c.sendAfter(m, c.persist.hardStateToken())
 }
 
-// sendAfter queues m, to leave once need is durable; need 0 is at once. From and Group are filled in.
+// sendAfter queues m, to leave once need is durable; need 0 is at once. From and Group are
+// filled in.
 func (c *Core) sendAfter(m wire.Message, need Token) {
 	assert.That(m.To != c.self && m.To != wire.NoNode, "I17: message to nobody or to itself")
 	m.Group, m.From = c.group, c.self
@@ -226,7 +234,8 @@ func (c *Core) sendAfter(m wire.Message, need Token) {
 	c.out = appendMessage(c.out, m)
 }
 
-// appendMessage appends m to list. Consecutive acknowledgements to the same leader are merged into one.
+// appendMessage appends m to list. Consecutive acknowledgements to the same leader are merged
+// into one.
 func appendMessage(list []wire.Message, m wire.Message) []wire.Message {
 	if n := len(list); n > 0 && extendsAck(&list[n-1], &m) {
 		list[n-1].Index = max(list[n-1].Index, m.Index)
@@ -239,7 +248,8 @@ func extendsAck(a, b *wire.Message) bool {
 	return a.IsAck() && b.IsAck() && a.To == b.To && a.Term == b.Term && a.Context == b.Context
 }
 
-// isBenignReadError reports whether the log can still be trusted after a read returned err. Compacted and missing entries are expected.
+// isBenignReadError reports whether the log can still be trusted after a read returned err.
+// Compacted and missing entries are expected.
 func isBenignReadError(err error) bool {
 	return err == nil || errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable)
 }

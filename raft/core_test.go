@@ -73,7 +73,8 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// As in group 0, the state machine is on disk and ahead of the membership, which waits for a later update.
+// As in group 0, the state machine is on disk and ahead of the membership, which waits for a
+// later update.
 func TestRestoreFindsChangesTheStateMachineHolds(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1)
 	disk.entries[1] = change(2, 1, wire.ChangeAddLearner, 9)

@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestProofsOfDivergence: a message proves different histories only if no deposed leader could have sent it.
+// TestProofsOfDivergence: a message proves different histories only if no deposed leader could have
+// sent it.
 func TestProofsOfDivergence(t *testing.T) {
 	follower := func() *testCore {
 		cfg := Config{
@@ -38,8 +39,9 @@ func TestProofsOfDivergence(t *testing.T) {
 	}
 }
 
-// Of five nodes, 2 holds entries 2 and 3 of term 1. Node 1 wins term 2 without them and stalls. The other three commit them in
-// term 3, and 2 learns that from a pre-vote, which raises no term. No disk has lost anything.
+// Of five nodes, 2 holds entries 2 and 3 of term 1. Node 1 wins term 2 without them and stalls. The
+// other three commit them in term 3, and 2 learns that from a pre-vote, which raises no term. No
+// disk has lost anything.
 func TestDeposedLeaderHasNotDiverged(t *testing.T) {
 	cfg := Config{
 		HardState:  wire.HardState{Term: 1, Commit: 1},

@@ -1,11 +1,12 @@
-// Package raft is the consensus of one group on one node, as a pure function of what it is told: Step, Tick,
-// Propose, ReadIndex, Persisted, Applied go in; Ready comes out. It has no goroutine, clock, disk, network, log call or
-// global variable; even its randomness comes from a seed. The same calls in the same order give the same output, byte
-// for byte, so whole clusters run in a simulator (raft/rafttest) and every failure replays.
+// Package raft is the consensus of one group on one node, as a pure function of what it is told:
+// Step, Tick, Propose, ReadIndex, Persisted, Applied go in; Ready comes out. It has no goroutine,
+// clock, disk, network, log call or global variable; even its randomness comes from a seed. The
+// same calls in the same order give the same output, byte for byte, so whole clusters run in a
+// simulator (raft/rafttest) and every failure replays.
 //
-// It follows Ongaro's thesis (sections are cited where they apply) with pre-vote and check-quorum, leadership
-// transfer, read-index, learners, membership changes of one voter or by joint consensus, and flow control by probes
-// and windows. THESIS.md lists where it differs.
+// It follows Ongaro's thesis (sections are cited where they apply) with pre-vote and check-quorum,
+// leadership transfer, read-index, learners, membership changes of one voter or by joint consensus,
+// and flow control by probes and windows. THESIS.md lists where it differs.
 //
 // advanceCommit in commit.go decides that an entry is committed.
 //
@@ -28,12 +29,14 @@
 //		}
 //	}
 //
-// No call waits for a write. Several writes may be in flight; they become durable in order, and Persisted(t) covers all
-// up to t. The core holds back each message that depends on a write until that write is durable.
-// Messages may be lost, repeated, late and out of order. A caller that cannot send says so (Unreachable).
+// No call waits for a write. Several writes may be in flight; they become durable in order, and
+// Persisted(t) covers all up to t. The core holds back each message that depends on a write until
+// that write is durable. Messages may be lost, repeated, late and out of order. A caller that
+// cannot send says so (Unreachable).
 //
-// Step validates messages and refuses bad ones with a *MessageError. The caller and the disk are trusted: an illegal call
-// panics through assert, and a failed read of the log stops the core (Err).
+// Step validates messages and refuses bad ones with a *MessageError. The caller and the disk are
+// trusted: an illegal call panics through assert, and a failed read of the log stops the
+// core (Err).
 //
 // # Files
 //
@@ -64,7 +67,8 @@
 //
 // # Invariants
 //
-// Assertions cite these numbers. I19 is unused. Statements marked * concern several nodes and are checked by raft/rafttest.
+// Assertions cite these numbers. I19 is unused. Statements marked * concern several nodes and are
+// checked by raft/rafttest.
 //
 //	I1   A term has at most one leader*; a leader was elected in its term.
 //	I2   Term and vote are on disk before a vote is asked for or given. What waits for the disk waits for a write that

@@ -127,8 +127,8 @@ func TestVotesBeforeTheRequest(t *testing.T) {
 	b.sync().wantRole(Leader, 1, 1)
 }
 
-// A node that heard a leader within an election timeout answers neither votes nor pre-votes, and keeps its term; a
-// transfer overrides that.
+// A node that heard a leader within an election timeout answers neither votes nor pre-votes, and
+// keeps its term; a transfer overrides that.
 func TestLeaseOnVotes(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(b.core.cfg.ElectionTicks - 1)
@@ -154,7 +154,8 @@ func TestLeaseOnVotes(t *testing.T) {
 	b.wantRole(Follower, 3, 2) // a pre-vote changes nothing
 }
 
-// Pre-vote keeps a node that is cut off from raising terms; a refusal of a higher term raises its term.
+// Pre-vote keeps a node that is cut off from raising terms; a refusal of a higher term raises
+// its term.
 func TestPreVote(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(100)
@@ -262,7 +263,8 @@ func TestHungDisk(t *testing.T) {
 	b.wantRole(PreCandidate, 1, wire.NoNode)
 }
 
-// A learner does not campaign, and votes when it is asked: a node that asks may know that it was promoted.
+// A learner does not campaign, and votes when it is asked: a node that asks may know that it was
+// promoted.
 func TestLearnerVotesWhenAsked(t *testing.T) {
 	b := openTestCore(
 		t,
@@ -307,7 +309,8 @@ func TestElectionsSpreadTheCommitIndex(t *testing.T) {
 	b.wantCommit(3)
 }
 
-// A leader that says goodbye counts as gone at once: votes are given again, and the next election comes early.
+// A leader that says goodbye counts as gone at once: votes are given again, and the next election
+// comes early.
 func TestLeaderGone(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.core.LeaderGone(3)
@@ -323,7 +326,8 @@ func TestLeaderGone(t *testing.T) {
 	}
 }
 
-// A node whose term a peer has driven up to the maximum does not campaign, because the log store would refuse a higher term.
+// A node whose term a peer has driven up to the maximum does not campaign, because the log store
+// would refuse a higher term.
 func TestNoTermBeyondTheLast(t *testing.T) {
 	cfg := Config{
 		Membership: wire.Membership{Voters: []wire.NodeID{1}},
@@ -336,8 +340,9 @@ func TestNoTermBeyondTheLast(t *testing.T) {
 	}
 }
 
-// A cluster began with a single node. That node comes back empty after the cluster has moved on to others. Its log begins
-// with the membership in which it was the only voter, and it must not elect itself by that.
+// A cluster began with a single node. That node comes back empty after the cluster has moved on to
+// others. Its log begins with the membership in which it was the only voter, and it must not elect
+// itself by that.
 func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 	alone := wire.Membership{Voters: []wire.NodeID{1}}
 	b := openTestCore(t, Config{Membership: alone, Since: 5}, newMemoryLog())
@@ -345,7 +350,8 @@ func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 	b.core.Campaign()
 	b.drain().wantRole(Follower, 0, wire.NoNode)
 
-	// The log as the present leader has it: node 2 was added, node 1 removed and added again by the change at 5.
+	// The log as the present leader has it: node 2 was added, node 1 removed and added again by the
+	// change at 5.
 	changes := []wire.ChangeSet{
 		wire.OneChange(wire.ChangeAddLearner, 2),
 		wire.OneChange(wire.ChangePromote, 2),
@@ -374,7 +380,8 @@ func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 	b.drain().wantRole(PreCandidate, 3, wire.NoNode)
 }
 
-// A learner holds no election, but must notice too that its leader is cut off. Otherwise its reads would wait for ever.
+// A learner holds no election, but must notice too that its leader is cut off. Otherwise its reads
+// would wait for ever.
 func TestLearnerForgetsASilentLeader(t *testing.T) {
 	b := laggingFollower(t)
 	b.core.membership.Voters = []wire.NodeID{1, 3}

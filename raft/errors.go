@@ -13,11 +13,13 @@ var (
 	ErrMisdirected = errors.New("message for somebody else")
 	// ErrMalformed says that a message contradicts itself or what its sender was told.
 	ErrMalformed = errors.New("message malformed")
-	// ErrTwoLeaders says that a second node claims to lead the same term: election safety is broken, or the sender lies. It is an
-	// error and no assertion, because a peer must not be able to cause a panic.
+	// ErrTwoLeaders says that a second node claims to lead the same term: election safety is
+	// broken, or the sender lies. It is an error and no assertion, because a peer must not be able
+	// to cause a panic.
 	ErrTwoLeaders = errors.New("two leaders in one term")
-	// ErrDiverged comes with ErrTwoLeaders or ErrMalformed if the message proves that the group's replicas have different
-	// histories: some disk has lost what it acknowledged. The host takes the replica out of service.
+	// ErrDiverged comes with ErrTwoLeaders or ErrMalformed if the message proves that the group's
+	// replicas have different histories: some disk has lost what it acknowledged. The host takes
+	// the replica out of service.
 	ErrDiverged = errors.New("replicas have diverged")
 	// ErrInconsistent says that what was restored from disk contradicts itself; the group is to be
 	// quarantined.

@@ -5,8 +5,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// recordLeader records m's sender as the leader of the current term and resets the election timer. A candidate knows no
-// leader, so it becomes a follower here.
+// recordLeader records m's sender as the leader of the current term and resets the election timer.
+// A candidate knows no leader, so it becomes a follower here.
 func (c *Core) recordLeader(m *wire.Message) error {
 	if c.leader == wire.NoNode {
 		c.becomeFollower(c.term, m.From)
@@ -18,8 +18,9 @@ func (c *Core) recordLeader(m *wire.Message) error {
 	return nil
 }
 
-// handleAppend compares the leader's entries with our log and appends the new ones. It acknowledges only what was compared or is
-// committed: our log may go on with entries that the leader does not have (thesis section 3.5).
+// handleAppend compares the leader's entries with our log and appends the new ones. It acknowledges
+// only what was compared or is committed: our log may go on with entries that the leader does not
+// have (thesis section 3.5).
 func (c *Core) handleAppend(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err
@@ -60,8 +61,9 @@ func (c *Core) handleAppend(m wire.Message) error {
 	return nil
 }
 
-// skipCommitted cuts off the part of m that is committed here. The leader of a later term holds it too (thesis section 3.6.3),
-// unless a disk has lost data; comparing the last entry of that part finds out.
+// skipCommitted cuts off the part of m that is committed here. The leader of a later term holds it
+// too (thesis section 3.6.3), unless a disk has lost data; comparing the last entry of that part
+// finds out.
 func (c *Core) skipCommitted(m *wire.Message) error {
 	if m.Index > c.commit {
 		return nil
@@ -133,7 +135,8 @@ func (c *Core) truncate(i wire.Index) error {
 	return c.log.truncate(i)
 }
 
-// acknowledge tells the leader that our log equals its own up to i, as soon as that is durable (I8).
+// acknowledge tells the leader that our log equals its own up to i, as soon as that is
+// durable (I8).
 func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 	need := max(c.persist.hardStateToken(), c.log.tokenFor(i, c.persist.issued+1))
 	m := newMessage(leader, wire.MsgAppendReply)
@@ -141,8 +144,9 @@ func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 	c.sendAfter(m, need)
 }
 
-// rejectAppend tells the leader that our log lacks m's previous entry. The hint is our last entry whose term is not above that
-// entry's. The leader searches its log the same way, so each round trip skips whole terms (thesis section 3.5, end).
+// rejectAppend tells the leader that our log lacks m's previous entry. The hint is our last entry
+// whose term is not above that entry's. The leader searches its log the same way, so each round
+// trip skips whole terms (thesis section 3.5, end).
 func (c *Core) rejectAppend(m wire.Message) {
 	hint, term, err := c.log.lastNotAfter(c.commit, min(m.Index, c.log.last()), m.LogTerm)
 	if err != nil {
@@ -158,7 +162,8 @@ func (c *Core) rejectAppend(m wire.Message) {
 	c.send(reply)
 }
 
-// handleHeartbeat answers a heartbeat. It adopts the leader's commit index only as far as our log is known to match the leader's.
+// handleHeartbeat answers a heartbeat. It adopts the leader's commit index only as far as our log
+// is known to match the leader's.
 func (c *Core) handleHeartbeat(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err
@@ -174,11 +179,12 @@ func (c *Core) handleHeartbeat(m wire.Message) error {
 	return nil
 }
 
-// handleVote answers a vote request of the current term: one vote per term, for a log at least as up to date as ours (thesis
-// section 3.6.1). The reply is held until the vote is on disk.
+// handleVote answers a vote request of the current term: one vote per term, for a log at least as
+// up to date as ours (thesis section 3.6.1). The reply is held until the vote is on disk.
 //
-// Membership is not checked, so even a learner votes. Example: A and B commit the promotion of C, and A dies before C learns of it.
-// B now needs C's vote, and C can learn of its promotion only from a leader.
+// Membership is not checked, so even a learner votes. Example: A and B commit the promotion of C,
+// and A dies before C learns of it. B now needs C's vote, and C can learn of its promotion only
+// from a leader.
 func (c *Core) handleVote(m wire.Message) error {
 	c.learnCommit(&m)
 	canVote := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
@@ -200,8 +206,9 @@ func (c *Core) handleVote(m wire.Message) error {
 	return nil
 }
 
-// stepPreVote answers whether we would vote for m's sender (thesis section 9.6). It changes neither term nor vote, so the reply
-// does not wait for the disk. A node that hears a leader ignores requests for a higher term.
+// stepPreVote answers whether we would vote for m's sender (thesis section 9.6). It changes neither
+// term nor vote, so the reply does not wait for the disk. A node that hears a leader ignores
+// requests for a higher term.
 func (c *Core) stepPreVote(m wire.Message) error {
 	reply := newMessage(m.From, wire.MsgPreVoteReply)
 	if m.Term > c.term {

@@ -13,8 +13,9 @@ const testGroup wire.GroupID = 7
 
 var must = testenv.Must
 
-// testCore is one core that a test drives. It has a disk that writes on request, a machine that applies at
-// once, and lists of the core's output. Scenarios with several nodes are in testdata/*.txt.
+// testCore is one core that a test drives. It has a disk that writes on request, a machine that
+// applies at once, and lists of the core's output. Scenarios with several nodes are in
+// testdata/*.txt.
 type testCore struct {
 	t     testing.TB
 	cfg   Config

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hostile is a core whose peers send random messages, plausible or not, while its caller behaves correctly.
-// Nothing may panic, and the guarantees to the caller must hold.
+// hostile is a core whose peers send random messages, plausible or not, while its caller behaves
+// correctly. Nothing may panic, and the guarantees to the caller must hold.
 type hostile struct {
 	*testCore
 	r        *rand.Rand
@@ -243,7 +243,8 @@ func (h *hostile) check() {
 	}
 }
 
-// ownReads counts reads of this node that have no answer, those that wait for the next Ready included.
+// ownReads counts reads of this node that have no answer, those that wait for the next Ready
+// included.
 func (c *Core) ownReads() int {
 	n := len(c.reads.done)
 	for _, list := range [][]readRequest{c.reads.waiting, c.reads.started, c.reads.forwarded} {
@@ -256,8 +257,8 @@ func (c *Core) ownReads() int {
 	return n
 }
 
-// Peers may say anything in any order to a core in any role: no panic, typed errors only, every read answered
-// once.
+// Peers may say anything in any order to a core in any role: no panic, typed errors only, every
+// read answered once.
 func TestHostilePeers(t *testing.T) {
 	var roles [4]int
 	refused, installs, slept, runs := 0, 0, 0, 600
@@ -317,8 +318,9 @@ func FuzzStep(f *testing.F) {
 	})
 }
 
-// Peers go on sending to a node that cannot answer because its disk takes no writes, for hours if it is full. The answers that
-// wait for the disk are bounded, and those dropped beyond the bound are sent again later.
+// Peers go on sending to a node that cannot answer because its disk takes no writes, for hours if
+// it is full. The answers that wait for the disk are bounded, and those dropped beyond the bound
+// are sent again later.
 func TestHeldMessagesAreBounded(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3)
 	for n := range 10_000 {

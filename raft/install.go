@@ -15,11 +15,13 @@ var (
 	ErrSnapshotOld = errors.New("snapshot is not needed")
 	// ErrInstalling says that another snapshot is being installed.
 	ErrInstalling = errors.New("another snapshot is being installed")
-	// ErrNotAnnounced says that no leader has announced a snapshot up to that index since the core was created.
+	// ErrNotAnnounced says that no leader has announced a snapshot up to that index since the core
+	// was created.
 	ErrNotAnnounced = errors.New("snapshot was not announced")
 )
 
-// The host of a replica that receives a snapshot makes these calls (snapshotstream/DESIGN.md describes the whole install):
+// The host of a replica that receives a snapshot makes these calls (snapshotstream/DESIGN.md
+// describes the whole install):
 //
 //	Step(MsgSnapshot)   with the message that precedes the data; a reply (higher term, nothing lacking) is in the next Ready
 //	WantsSnapshot       to ask whether the data is worth receiving
@@ -28,7 +30,8 @@ var (
 //	Installed           the next Update moves log, commit index and membership; the leader is told once it is durable
 //	AbandonInstall      instead of Installed, if the machine is unchanged
 //
-// A crash in between leaves the log as it was. If a durable machine is then ahead of the log, the host uses MoveTo before New.
+// A crash in between leaves the log as it was. If a durable machine is then ahead of the log, the
+// host uses MoveTo before New.
 
 // install is a snapshot on its way into this replica.
 type install struct {
@@ -39,8 +42,8 @@ type install struct {
 	snap   *wire.Snapshot
 }
 
-// handleSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If our acknowledgements were lost
-// we may hold that entry already; the reply then saves the transfer.
+// handleSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If
+// our acknowledgements were lost we may hold that entry already; the reply then saves the transfer.
 func (c *Core) handleSnapshot(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err
@@ -66,11 +69,13 @@ func (c *Core) handleSnapshot(m wire.Message) error {
 	return nil
 }
 
-// AnnounceCommitted takes the place of Step for a MsgSnapshot whose sender need not lead. A snapshot holds only committed entries, so
-// a replica that has no leader can catch up with any other. The sender does not become its leader, and gets no reply.
+// AnnounceCommitted takes the place of Step for a MsgSnapshot whose sender need not lead. A
+// snapshot holds only committed entries, so a replica that has no leader can catch up with any
+// other. The sender does not become its leader, and gets no reply.
 //
-// m.Term must be the sender's current term, which the replica adopts if it is higher. The leader of an earlier term may lack the
-// snapshot's entries, and would take their acknowledgement for one of its own. Errors are those of Step.
+// m.Term must be the sender's current term, which the replica adopts if it is higher. The leader of
+// an earlier term may lack the snapshot's entries, and would take their acknowledgement for one of
+// its own. Errors are those of Step.
 func (c *Core) AnnounceCommitted(m wire.Message) error {
 	if c.err != nil {
 		return c.err
@@ -94,8 +99,8 @@ func (c *Core) AnnounceCommitted(m wire.Message) error {
 	return c.err
 }
 
-// commitIfInLog records that the entry of term t at i is committed, and reports whether our log holds it. If so, the log is correct up to i
-// and its later entries stay.
+// commitIfInLog records that the entry of term t at i is committed, and reports whether our log
+// holds it. If so, the log is correct up to i and its later entries stay.
 func (c *Core) commitIfInLog(i wire.Index, t wire.Term) (bool, error) {
 	inLog, err := c.log.matches(i, t)
 	if err != nil || !inLog {
@@ -106,14 +111,15 @@ func (c *Core) commitIfInLog(i wire.Index, t wire.Term) (bool, error) {
 	return true, nil
 }
 
-// WantsSnapshot reports whether a snapshot up to i that a leader has announced is still lacking here, and no other one
-// is being installed.
+// WantsSnapshot reports whether a snapshot up to i that a leader has announced is still lacking
+// here, and no other one is being installed.
 func (c *Core) WantsSnapshot(i wire.Index) bool {
 	return c.err == nil && c.role != Leader && !c.install.active && i > c.commit && i <= c.install.announced
 }
 
-// BeginInstall tells the core that the data of s is complete and durable, and that the machine is about to load it. Errors, all
-// without effect: ErrSnapshotOld, ErrInstalling, ErrNotAnnounced, ErrMalformed.
+// BeginInstall tells the core that the data of s is complete and durable, and that the machine is
+// about to load it. Errors, all without effect: ErrSnapshotOld, ErrInstalling, ErrNotAnnounced,
+// ErrMalformed.
 func (c *Core) BeginInstall(s wire.Snapshot) error {
 	if err := c.installable(&s); err != nil {
 		return fmt.Errorf("install snapshot %d of group %d: %w", s.Index, c.group, err)
@@ -154,8 +160,9 @@ func (c *Core) installable(s *wire.Snapshot) error {
 // AbandonInstall tells the core that the machine has not loaded the snapshot and is unchanged.
 func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, nil }
 
-// Installed tells the core that the machine holds the snapshot's state. If the log lacks the snapshot's last entry, the whole log
-// is discarded; otherwise it stays. Applied index and membership move in either case.
+// Installed tells the core that the machine holds the snapshot's state. If the log lacks the
+// snapshot's last entry, the whole log is discarded; otherwise it stays. Applied index and
+// membership move in either case.
 func (c *Core) Installed() {
 	assert.That(c.install.active, "I18: a snapshot is installed that was never begun")
 	s := *c.install.snap
@@ -189,7 +196,8 @@ func (c *Core) Installed() {
 	}
 }
 
-// resetLog empties the log, so that it starts after s, and drops the held acknowledgements of its entries.
+// resetLog empties the log, so that it starts after s, and drops the held acknowledgements of its
+// entries.
 func (c *Core) resetLog(s *wire.Snapshot) {
 	c.persist.drop((*wire.Message).IsAck)
 	c.apply.forgetFrom(1)
@@ -208,11 +216,13 @@ func (a *applyTracker) skipTo(i wire.Index) {
 	a.forgetThrough(i)
 }
 
-// MoveTo returns the update that moves a group's log to s. A host uses it at start if the machine has loaded s but the log has not
-// moved. term is that of the leader that announced s; hard is the stored hard state.
+// MoveTo returns the update that moves a group's log to s. A host uses it at start if the machine
+// has loaded s but the log has not moved. term is that of the leader that announced s; hard is the
+// stored hard state.
 //
-// Do not use it if the log holds the snapshot's last entry with the same term: later entries may have been acknowledged, and New
-// accepts such a log. A log with another term at that index must move, however long it is.
+// Do not use it if the log holds the snapshot's last entry with the same term: later entries may
+// have been acknowledged, and New accepts such a log. A log with another term at that index must
+// move, however long it is.
 func MoveTo(group wire.GroupID, hard wire.HardState, s wire.Snapshot, term wire.Term) wire.LogUpdate {
 	if term > hard.Term {
 		hard = wire.HardState{Term: term, Commit: hard.Commit}

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// laggingFollower returns follower 2 of term 4 under leader 1, with entries 1 to 3 of term 1, where 1 is committed and
-// applied, and 4 to 8 of term 2, which nobody else may have.
+// laggingFollower returns follower 2 of term 4 under leader 1, with entries 1 to 3 of term 1, where
+// 1 is committed and applied, and 4 to 8 of term 2, which nobody else may have.
 func laggingFollower(t *testing.T) *testCore {
 	t.Helper()
 	cfg := Config{
@@ -36,8 +36,8 @@ func (b *testCore) beginInstall(s wire.Snapshot) *testCore {
 	return b
 }
 
-// Log, commit index and membership move to the snapshot in one update; the conflicting suffix is discarded,
-// the leader is notified once that is durable, and the log continues after the snapshot.
+// Log, commit index and membership move to the snapshot in one update; the conflicting suffix is
+// discarded, the leader is notified once that is durable, and the log continues after the snapshot.
 func TestInstall(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).drain()
 	if len(b.out) != 0 || !b.core.WantsSnapshot(6) || b.core.WantsSnapshot(7) {
@@ -75,7 +75,8 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// A follower does not fetch an announced snapshot whose entries it already holds. It tells the leader how far their logs match.
+// A follower does not fetch an announced snapshot whose entries it already holds. It tells the
+// leader how far their logs match.
 func TestSnapshotNotNeeded(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(1, 1)).sync()
 	if m := b.sentOne(wire.MsgAppendReply, 1); m.Index != 1 {
@@ -112,8 +113,8 @@ func TestSnapshotNotNeeded(t *testing.T) {
 	}
 }
 
-// I18: while a snapshot is being installed nothing is handed out and nobody campaigns, not even by order; if the
-// install is abandoned, everything continues as before.
+// I18: while a snapshot is being installed nothing is handed out and nobody campaigns, not even by
+// order; if the install is abandoned, everything continues as before.
 func TestNothingHappensDuringInstall(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.append(1, 3, 1, 3).sync() // entries 2 and 3 are committed
@@ -147,8 +148,8 @@ func TestInstallEndsACandidacy(t *testing.T) {
 	b.wantRole(Follower, 4, wire.NoNode)
 }
 
-// A second snapshot waits until the first is installed, and may follow before that is durable; the earlier write
-// in flight then makes nothing durable.
+// A second snapshot waits until the first is installed, and may follow before that is durable; the
+// earlier write in flight then makes nothing durable.
 func TestSecondSnapshotDuringInstall(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3)).step(snapshotMsg(9, 4))
 	err := b.core.BeginInstall(snapshotAt(9, 4))
@@ -187,8 +188,8 @@ func TestTwoSnapshotsInOneTurn(t *testing.T) {
 	}
 }
 
-// The log may reach the snapshot's index by itself while the machine loads the data. The log then stays, and nothing is applied twice; the
-// suffix stays too.
+// The log may reach the snapshot's index by itself while the machine loads the data. The log then
+// stays, and nothing is applied twice; the suffix stays too.
 func TestLogGetsThereDuringInstall(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.append(1, 3, 1, 8, entry(4, 3), entry(5, 3), entry(6, 3), entry(7, 4), entry(8, 4)).sync()
@@ -207,7 +208,8 @@ func TestLogGetsThereDuringInstall(t *testing.T) {
 	}
 }
 
-// I8: an acknowledgement that waits for the disk is void when the log that it refers to is replaced.
+// I8: an acknowledgement that waits for the disk is void when the log that it refers to is
+// replaced.
 func TestHeldAcknowledgementIsVoidAfterInstall(t *testing.T) {
 	b := laggingFollower(t).append(1, 3, 1, 1, entry(4, 4)).drain()
 	old := b.token
@@ -225,7 +227,8 @@ func TestHeldAcknowledgementIsVoidAfterInstall(t *testing.T) {
 	}
 }
 
-// Below the snapshot nothing is known any more, whatever the reader still holds until the move is durable.
+// Below the snapshot nothing is known any more, whatever the reader still holds until the move is
+// durable.
 func TestLogBelowTheSnapshot(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.core.Installed()
@@ -249,7 +252,8 @@ func TestLogBelowTheSnapshot(t *testing.T) {
 	}
 }
 
-// A sender of a snapshot in an old term is told the current term. A snapshot of a higher term makes its receiver a follower.
+// A sender of a snapshot in an old term is told the current term. A snapshot of a higher term makes
+// its receiver a follower.
 func TestSnapshotTerms(t *testing.T) {
 	b := laggingFollower(t)
 	m := snapshotMsg(6, 3)
@@ -286,8 +290,8 @@ func TestSnapshotTerms(t *testing.T) {
 	}
 }
 
-// A crash between the machine's move and the log's: a host whose machine keeps its state moves the log before
-// it makes a core; without that the contradiction is seen.
+// A crash between the machine's move and the log's: a host whose machine keeps its state moves the
+// log before it makes a core; without that the contradiction is seen.
 func TestMoveToAfterACrash(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1, 2, 2)
 	s := snapshotAt(9, 3)
@@ -315,7 +319,8 @@ func TestMoveToAfterACrash(t *testing.T) {
 	}
 }
 
-// I20: a late MsgSleep may come between the announcement of a snapshot and its data. A node that installs a snapshot is awake.
+// I20: a late MsgSleep may come between the announcement of a snapshot and its data. A node that
+// installs a snapshot is awake.
 func TestInstallWakes(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).step(wire.Message{Type: wire.MsgSleep, From: 1, Commit: 1}).drain()
 	if !b.core.Asleep() {
@@ -327,8 +332,8 @@ func TestInstallWakes(t *testing.T) {
 	}
 }
 
-// A snapshot far beyond any log that a group can have leaves no indexes for the entries after it: the store refuses what
-// ends at the limit of numbers.
+// A snapshot far beyond any log that a group can have leaves no indexes for the entries after it:
+// the store refuses what ends at the limit of numbers.
 func TestSnapshotAtTheLimit(t *testing.T) {
 	for _, i := range []wire.Index{wire.MaxNumber, wire.MaxNumber - 1} {
 		b := laggingFollower(t)
@@ -338,7 +343,8 @@ func TestSnapshotAtTheLimit(t *testing.T) {
 	}
 }
 
-// I18: a snapshot that contradicts what is committed here stops the core, because some disk or machine is faulty.
+// I18: a snapshot that contradicts what is committed here stops the core, because some disk or
+// machine is faulty.
 func TestContradictingSnapshot(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.append(1, 3, 1, 8, entry(4, 4), entry(5, 4), entry(6, 4), entry(7, 4), entry(8, 4)).sync()
@@ -348,7 +354,8 @@ func TestContradictingSnapshot(t *testing.T) {
 	}
 }
 
-// A peer that does not lead can bring a replica without a leader up to what is committed. It becomes no leader by that.
+// A peer that does not lead can bring a replica without a leader up to what is committed. It
+// becomes no leader by that.
 func TestAnnounceCommitted(t *testing.T) {
 	from3 := func(b *testCore, i wire.Index, term wire.Term) *testCore {
 		m := wire.Message{Type: wire.MsgSnapshot, Group: b.core.group, From: 3, To: 2, Term: 5, Index: i, LogTerm: term}

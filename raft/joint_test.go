@@ -39,7 +39,8 @@ func replace(removed, promoted wire.NodeID) wire.ChangeSet {
 	}
 }
 
-// jointMembership is a joint configuration on its way from 1, 2, 3 to 1, 4, 5; 3 stays as a learner.
+// jointMembership is a joint configuration on its way from 1, 2, 3 to 1, 4, 5; 3 stays as a
+// learner.
 var jointMembership = wire.Membership{Index: 1, Voters: nodes{1, 4, 5}, Outgoing: nodes{1, 2, 3}, Demoted: nodes{3}}
 
 // openJoint makes core 1 of a group that is in jointMembership, with one entry in its log.
@@ -52,8 +53,8 @@ func openJoint(t testing.TB) *testCore {
 	)
 }
 
-// A set of several voters goes through a joint configuration, which the leader leaves without being asked, by an entry
-// that it appends when the joint configuration has taken effect.
+// A set of several voters goes through a joint configuration, which the leader leaves without being
+// asked, by an entry that it appends when the joint configuration has taken effect.
 func TestSeveralVotersAtOnce(t *testing.T) {
 	start := wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}
 	b := openTestCore(t, Config{Membership: start}, newMemoryLog()).leadAndCommit()
@@ -181,8 +182,8 @@ func TestJointReadsAndLeaseNeedBothHalves(t *testing.T) {
 	b.tick(1).wantRole(Follower, 2, wire.NoNode)
 }
 
-// A leader that finds itself in a joint configuration leaves it: not before an entry of its own term is committed, and
-// not while it hands leadership over.
+// A leader that finds itself in a joint configuration leaves it: not before an entry of its own
+// term is committed, and not while it hands leadership over.
 func TestNewLeaderLeaves(t *testing.T) {
 	b := openJoint(t).lead().drain()
 	if b.core.log.last() != 2 {
@@ -205,8 +206,8 @@ func TestNewLeaderLeaves(t *testing.T) {
 	b.wantMembership(wire.Membership{Index: 3, Voters: nodes{1, 4, 5}, Learners: nodes{3}})
 }
 
-// A leader that is not to stay keeps leading until the joint configuration is left, tells everybody, and steps down:
-// removed or demoted, it does not campaign any more.
+// A leader that is not to stay keeps leading until the joint configuration is left, tells
+// everybody, and steps down: removed or demoted, it does not campaign any more.
 func TestLeaderThatDoesNotStay(t *testing.T) {
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeDemote} {
 		b := openTestCore(
@@ -240,7 +241,8 @@ func TestLeaderThatDoesNotStay(t *testing.T) {
 	}
 }
 
-// A set that names another membership than the one in effect is refused with a typed error, whatever it contains.
+// A set that names another membership than the one in effect is refused with a typed error,
+// whatever it contains.
 func TestChangeForAnotherMembership(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
 	set := wire.OneChange(wire.ChangeAddLearner, 4)
@@ -260,8 +262,9 @@ func TestChangeForAnotherMembership(t *testing.T) {
 	must(t, b.proposeSet(set))
 }
 
-// A set that no correct leader proposes changes only the membership's index when it is applied, on every replica alike: a set
-// for another membership, one during a joint configuration, or the end of a joint configuration when there is none.
+// A set that no correct leader proposes changes only the membership's index when it is applied, on
+// every replica alike: a set for another membership, one during a joint configuration, or the end
+// of a joint configuration when there is none.
 func TestIllegalSetsAppliedChangeNothing(t *testing.T) {
 	stale := wire.OneChange(wire.ChangeAddLearner, 9)
 	stale.SetBase, stale.Base = true, 5
@@ -289,8 +292,9 @@ func TestIllegalSetsAppliedChangeNothing(t *testing.T) {
 	}
 }
 
-// A restart anywhere in the middle of an exchange ends where the others are: the membership on disk may be of any
-// earlier moment, the state machine as well, and nobody campaigns before it has caught up.
+// A restart anywhere in the middle of an exchange ends where the others are: the membership on disk
+// may be of any earlier moment, the state machine as well, and nobody campaigns before it has
+// caught up.
 func TestRestartInTheMiddleOfAnExchange(t *testing.T) {
 	enter, leave := replace(3, 4), wire.ChangeSet{}
 	start := wire.Membership{Voters: nodes{1, 2, 3}}
@@ -362,7 +366,8 @@ func TestSetsThatWouldStopTheGroup(t *testing.T) {
 	must(t, b.ackFrom(5).proposeSet(promote(4, 5)))
 }
 
-// One voter that is down does not keep members from being added, as long as the others are a majority.
+// One voter that is down does not keep members from being added, as long as the others are a
+// majority.
 func TestAddWithOneDown(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).lead().ackFrom(2)
 	for range 3 * b.core.cfg.ElectionTicks {
@@ -373,7 +378,8 @@ func TestAddWithOneDown(t *testing.T) {
 	b.wantMembership(wire.Membership{Index: 2, Voters: nodes{1, 2, 3, 4}})
 }
 
-// Without a majority a change changes nothing, however long it waits; a majority of only the incoming half is not enough either.
+// Without a majority a change changes nothing, however long it waits; a majority of only the
+// incoming half is not enough either.
 func TestNoChangeWithoutAMajority(t *testing.T) {
 	b := openTestCore(
 		t,
@@ -389,8 +395,8 @@ func TestNoChangeWithoutAMajority(t *testing.T) {
 	}
 }
 
-// While a joint configuration lasts, nodes of both halves are members: a higher term of one that leaves counts,
-// that of a non-member does not.
+// While a joint configuration lasts, nodes of both halves are members: a higher term of one that
+// leaves counts, that of a non-member does not.
 func TestBothHalvesAreMembers(t *testing.T) {
 	b := openJoint(t).lead()
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 9, Term: 7}).wantRole(Leader, 2, 1)

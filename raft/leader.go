@@ -18,7 +18,8 @@ const (
 type leadership struct {
 	// recentCommit is what SetRecent was last told in this term.
 	recentCommit wire.Index
-	// termStart is the index of the empty entry that began the term. All entries from there on are of this term.
+	// termStart is the index of the empty entry that began the term. All entries from there on are
+	// of this term.
 	termStart wire.Index
 	// followers are all other members, by rising node id.
 	followers []progress.Follower
@@ -28,7 +29,8 @@ type leadership struct {
 	uncommitted int
 	// sinceHeartbeat counts ticks.
 	sinceHeartbeat int32
-	// dirty is set if something may have to be sent. Ready checks it once, so many proposals share one append.
+	// dirty is set if something may have to be sent. Ready checks it once, so many proposals share
+	// one append.
 	dirty bool
 	// snapshots is the next Ready.NeedSnapshot.
 	snapshots []SnapshotNeed
@@ -71,8 +73,9 @@ func (l *leadership) releaseUncommitted(log *raftLog, from, to wire.Index) {
 	)
 }
 
-// becomeLeader makes the winner of an election leader and appends an empty entry. Once that is committed, so is everything before
-// it, and reads and membership changes may begin (thesis section 6.4).
+// becomeLeader makes the winner of an election leader and appends an empty entry. Once that is
+// committed, so is everything before it, and reads and membership changes may begin (thesis
+// section 6.4).
 func (c *Core) becomeLeader() {
 	assert.That(c.role == Candidate && c.vote == c.self && c.votes.ownVoteToken == 0, "I1: leader without an election")
 	c.setRole(Leader, c.self)
@@ -84,7 +87,8 @@ func (c *Core) becomeLeader() {
 	c.appendAsLeader(wire.EntryEmpty, nil)
 }
 
-// syncFollowers updates the followers to match the membership. Remaining members keep their progress.
+// syncFollowers updates the followers to match the membership. Remaining members keep their
+// progress.
 func (c *Core) syncFollowers() {
 	limits := progress.Limits{MaxMessages: c.cfg.MaxInflightMessages, MaxBytes: c.cfg.MaxInflightBytes}
 	c.lead.followers = slices.DeleteFunc(c.lead.followers, func(f progress.Follower) bool {
@@ -124,11 +128,12 @@ func (c *Core) appendAsLeader(kind wire.EntryKind, data []byte) wire.Index {
 	return e.Index
 }
 
-// Propose appends data to the leader's log and returns the entry's index and term. The proposal is committed if and only if
-// Ready.Committed later holds an entry of that term at that index. The caller must not modify data afterwards.
+// Propose appends data to the leader's log and returns the entry's index and term. The proposal is
+// committed if and only if Ready.Committed later holds an entry of that term at that index. The
+// caller must not modify data afterwards.
 //
-// A refusal is a *wire.Error and means that the proposal has no effect: CodeNotLeader with the leader to ask, CodeNoLeader,
-// CodeOverloaded, CodeTooLarge, CodeQuarantined.
+// A refusal is a *wire.Error and means that the proposal has no effect: CodeNotLeader with the
+// leader to ask, CodeNoLeader, CodeOverloaded, CodeTooLarge, CodeQuarantined.
 func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
@@ -143,8 +148,8 @@ func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 	return c.appendAsLeader(wire.EntryData, data), c.term, nil
 }
 
-// ProposeEmpty appends an empty entry. Once it is committed, the current commit index is on a majority's disks. Refusals are those
-// of Propose.
+// ProposeEmpty appends an empty entry. Once it is committed, the current commit index is on a
+// majority's disks. Refusals are those of Propose.
 func (c *Core) ProposeEmpty() (wire.Index, wire.Term, error) {
 	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
@@ -178,7 +183,8 @@ func (c *Core) notLeader() *wire.Error {
 	return &wire.Error{Code: wire.CodeNotLeader, Group: c.group, Leader: c.leader}
 }
 
-// handleSecondLeader handles a second node that claims to lead our term, which election safety rules out.
+// handleSecondLeader handles a second node that claims to lead our term, which election safety
+// rules out.
 func (c *Core) handleSecondLeader(m wire.Message) error {
 	return diverged(&m, ErrTwoLeaders, "this node leads it")
 }
@@ -188,7 +194,8 @@ func (c *Core) tickLeader() {
 	for i := range c.lead.followers {
 		c.lead.followers[i].Tick()
 	}
-	// A leader that hears no majority may have been replaced (thesis section 6.2). A leader whose disk hangs cannot serve.
+	// A leader that hears no majority may have been replaced (thesis section 6.2). A leader whose
+	// disk hangs cannot serve.
 	if !c.quorumActive() || c.diskHangs() {
 		c.becomeFollower(c.term, wire.NoNode)
 		return
@@ -216,7 +223,8 @@ func (c *Core) quorumActive() bool {
 	}) == 1
 }
 
-// sendHeartbeats sends each follower the latest read round and the commit index, capped at what it is known to hold.
+// sendHeartbeats sends each follower the latest read round and the commit index, capped at what it
+// is known to hold.
 func (c *Core) sendHeartbeats() {
 	c.lead.sinceHeartbeat = 0
 	for i := range c.lead.followers {
@@ -228,7 +236,8 @@ func (c *Core) sendHeartbeats() {
 	}
 }
 
-// handleHeartbeatReply handles a heartbeat reply, which may confirm reads, reveal lost appends or show a lagging commit index.
+// handleHeartbeatReply handles a heartbeat reply, which may confirm reads, reveal lost appends or
+// show a lagging commit index.
 func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil {

@@ -9,15 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// raftLog is a group's whole log: the part on disk, read through a LogReader, and a tail in memory. Its indexes are ordered:
+// raftLog is a group's whole log: the part on disk, read through a LogReader, and a tail in memory.
+// Its indexes are ordered:
 //
 //	tailOffset <= durable <= submitted <= last
 //
-// Entries after tailOffset are in memory. Entries up to durable are on disk. Entries up to submitted are on disk or being written, in
-// batches named by tokens. As an exception, durable is 0 until the move to an installed snapshot is on disk.
+// Entries after tailOffset are in memory. Entries up to durable are on disk. Entries up to
+// submitted are on disk or being written, in batches named by tokens. As an exception, durable is 0
+// until the move to an installed snapshot is on disk.
 //
-// No element of the tail's array is written twice, so messages and updates share slices of it without copying. After a truncation,
-// or to reclaim space, the tail moves to a new array.
+// No element of the tail's array is written twice, so messages and updates share slices of it
+// without copying. After a truncation, or to reclaim space, the tail moves to a new array.
 type raftLog struct {
 	reader         LogReader
 	tail           []wire.Entry
@@ -27,7 +29,8 @@ type raftLog struct {
 	releasedBytes  int // bytes of released entries that tail's array still keeps alive
 	arraySize      int // entries that the last array was made for
 
-	// snapshotIndex is the index of the last snapshot that replaced the log since New. The reader's entries up to it are obsolete.
+	// snapshotIndex is the index of the last snapshot that replaced the log since New. The reader's
+	// entries up to it are obsolete.
 	snapshotIndex wire.Index
 	resetPending  bool // the move to a snapshot is in no batch yet
 
@@ -36,7 +39,8 @@ type raftLog struct {
 	batches   []logBatch // on their way, by rising token
 }
 
-// logBatch is one write in flight. It makes the entries up to last durable; a truncation lowers last.
+// logBatch is one write in flight. It makes the entries up to last durable; a truncation
+// lowers last.
 type logBatch struct {
 	token Token
 	last  wire.Index
@@ -91,7 +95,8 @@ func (l *raftLog) term(i wire.Index) (wire.Term, error) {
 	return l.reader.Term(i)
 }
 
-// matches reports whether the log holds an entry of term t at i. Two logs that both do are equal up to i (thesis section 3.5).
+// matches reports whether the log holds an entry of term t at i. Two logs that both do are equal up
+// to i (thesis section 3.5).
 func (l *raftLog) matches(i wire.Index, t wire.Term) (bool, error) {
 	got, err := l.term(i)
 	if errors.Is(err, wire.ErrUnavailable) || errors.Is(err, wire.ErrCompacted) {
@@ -100,15 +105,15 @@ func (l *raftLog) matches(i wire.Index, t wire.Term) (bool, error) {
 	return err == nil && got == t, err
 }
 
-// upToDate reports whether a log that ends with an entry of term t at i holds at least what this one does
-// (thesis section 3.6.1).
+// upToDate reports whether a log that ends with an entry of term t at i holds at least what this
+// one does (thesis section 3.6.1).
 func (l *raftLog) upToDate(i wire.Index, t wire.Term) bool {
 	return t > l.lastTerm() || (t == l.lastTerm() && i >= l.last())
 }
 
-// lastNotAfter returns the highest index in [lo, hi] whose entry's term is at most t, and that entry's term; lo
-// if there is none. Terms never fall along a log, so it halves the range at each step: a follower far off costs
-// a few reads, not one per entry.
+// lastNotAfter returns the highest index in [lo, hi] whose entry's term is at most t, and that
+// entry's term; lo if there is none. Terms never fall along a log, so it halves the range at each
+// step: a follower far off costs a few reads, not one per entry.
 func (l *raftLog) lastNotAfter(lo, hi wire.Index, t wire.Term) (wire.Index, wire.Term, error) {
 	var failed error
 	n := sort.Search(int(hi-lo), func(k int) bool {
@@ -126,8 +131,9 @@ func (l *raftLog) lastNotAfter(lo, hi wire.Index, t wire.Term) (wire.Index, wire
 	return at, term, err
 }
 
-// slice returns entries from lo on, below hi: at least one, then as many as fit in maxBytes and lie together in
-// memory or on disk. What comes from disk is appended to dst; what comes from memory is not copied.
+// slice returns entries from lo on, below hi: at least one, then as many as fit in maxBytes and lie
+// together in memory or on disk. What comes from disk is appended to dst; what comes from memory is
+// not copied.
 func (l *raftLog) slice(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	assert.That(lo < hi && hi <= l.last()+1, "I4: slice outside the log")
 	if lo <= l.snapshotIndex {
@@ -175,8 +181,8 @@ func (l *raftLog) appendOne(e wire.Entry) {
 	l.bytes += e.Size()
 }
 
-// grow moves the tail to a new array, with capacity for n more entries. A busy log gets larger arrays, unless they
-// would keep much data alive.
+// grow moves the tail to a new array, with capacity for n more entries. A busy log gets larger
+// arrays, unless they would keep much data alive.
 func (l *raftLog) grow(n int) {
 	if l.releasedBytes+l.bytes > maxReleasedBytes {
 		l.arraySize /= 2
@@ -189,16 +195,17 @@ func (l *raftLog) grow(n int) {
 	l.tail, l.releasedBytes = array, 0
 }
 
-// shrink frees the array of an empty tail, once per tick. Even a small array keeps the data of released entries alive, and on a
-// follower the frames that carried them.
+// shrink frees the array of an empty tail, once per tick. Even a small array keeps the data of
+// released entries alive, and on a follower the frames that carried them.
 func (l *raftLog) shrink() {
 	if len(l.tail) == 0 {
 		l.tail, l.releasedBytes, l.arraySize = nil, 0, 0
 	}
 }
 
-// truncate removes the entries from i on. Batches in flight still write the old entries, so their tokens now count only below i.
-// Otherwise the end of an old write would mark a replacement at the same index as durable.
+// truncate removes the entries from i on. Batches in flight still write the old entries, so their
+// tokens now count only below i. Otherwise the end of an old write would mark a replacement at the
+// same index as durable.
 func (l *raftLog) truncate(i wire.Index) error {
 	assert.That(i > 0 && i <= l.last(), "I4: truncation outside the log")
 	keep := i - 1
@@ -226,7 +233,8 @@ func (l *raftLog) truncate(i wire.Index) error {
 	return nil
 }
 
-// reset empties the log, which then starts after the entry of term t at i. Batches in flight no longer count.
+// reset empties the log, which then starts after the entry of term t at i. Batches in flight no
+// longer count.
 func (l *raftLog) reset(i wire.Index, t wire.Term) {
 	assert.That(i > l.snapshotIndex, "I18: the log goes back to an earlier snapshot")
 	l.tail, l.bytes, l.releasedBytes = nil, 0, 0
@@ -267,7 +275,8 @@ func (l *raftLog) persisted(t Token) {
 	)
 }
 
-// tokenFor returns the token that makes the entry at i durable: 0 if it already is, next if it is in no batch yet.
+// tokenFor returns the token that makes the entry at i durable: 0 if it already is, next if it is
+// in no batch yet.
 func (l *raftLog) tokenFor(i wire.Index, next Token) Token {
 	if i <= l.durable {
 		return 0

@@ -107,8 +107,8 @@ func openTestLog(t testing.TB, m *memoryLog) *raftLog {
 	return &l
 }
 
-// The same index is written, overwritten and written again while writes are in flight; a token makes
-// only those entries durable that nothing has superseded since.
+// The same index is written, overwritten and written again while writes are in flight; a token
+// makes only those entries durable that nothing has superseded since.
 func TestPersistedAfterOverwrite(t *testing.T) {
 	disk := newMemoryLog(1, 1)
 	l := openTestLog(t, disk)
@@ -156,7 +156,8 @@ func TestTruncateIntoDurablePart(t *testing.T) {
 	}
 }
 
-// What was handed out in messages and updates stays what it was, whatever happens to the log: nobody copies it.
+// What was handed out in messages and updates stays what it was, whatever happens to the log:
+// nobody copies it.
 func TestHandedOutEntriesNeverChange(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 5))
 	disk := newMemoryLog()
@@ -269,8 +270,9 @@ func TestLogAgainstSlice(t *testing.T) {
 	}
 }
 
-// An idle group gives back what its log kept in memory: the array behind an empty tail must not keep the data of
-// entries that were handed out long ago, or 10,000 idle groups keep their last entries, and the frames they came in.
+// An idle group gives back what its log kept in memory: the array behind an empty tail must not
+// keep the data of entries that were handed out long ago, or 10,000 idle groups keep their last
+// entries, and the frames they came in.
 func TestIdleLogKeepsNoData(t *testing.T) {
 	l, err := openLog(newMemoryLog())
 	must(t, err)

@@ -33,7 +33,8 @@ type heldMessage struct {
 	m    wire.Message
 }
 
-// hardStateToken returns the token that makes the present term and vote durable; it may be durable already.
+// hardStateToken returns the token that makes the present term and vote durable; it may be durable
+// already.
 func (p *persistence) hardStateToken() Token {
 	if p.dirty {
 		return p.issued + 1
@@ -86,16 +87,17 @@ func (c *Core) hardState() wire.HardState {
 	return wire.HardState{Term: c.term, Vote: c.vote, Commit: c.commit}
 }
 
-// StoreCommit has the next Ready store the commit index, which otherwise is stored only along with another write. It does not end
-// a sleep.
+// StoreCommit has the next Ready store the commit index, which otherwise is stored only along with
+// another write. It does not end a sleep.
 func (c *Core) StoreCommit() { c.persist.commit = true }
 
-// diskHangs reports whether nothing became durable for an election timeout although something is in flight.
-// Such a node neither leads nor tries to.
+// diskHangs reports whether nothing became durable for an election timeout although something is in
+// flight. Such a node neither leads nor tries to.
 func (c *Core) diskHangs() bool { return c.persist.stalledTicks >= c.cfg.ElectionTicks }
 
-// takeUpdate hands out the next write under a new token. Entries always go with the current commit index, so a node that restarts
-// with a membership change in its log knows that the previous change is committed (change.go).
+// takeUpdate hands out the next write under a new token. Entries always go with the current commit
+// index, so a node that restarts with a membership change in its log knows that the previous change
+// is committed (change.go).
 func (c *Core) takeUpdate(rd *Ready) {
 	entries := c.log.unsaved()
 	if !c.persist.dirty && len(entries) == 0 && !c.log.resetPending && c.persist.compact == 0 && !c.persist.commit {
@@ -130,9 +132,9 @@ func (c *Core) takeUpdate(rd *Ready) {
 	c.log.issue(t)
 }
 
-// Persisted says that everything handed out under t and earlier tokens is durable and visible in the LogReader.
-// Messages that waited for it leave with the next Ready; a candidate's own vote counts from now on,
-// and so does a leader's own log.
+// Persisted says that everything handed out under t and earlier tokens is durable and visible in
+// the LogReader. Messages that waited for it leave with the next Ready; a candidate's own vote
+// counts from now on, and so does a leader's own log.
 func (c *Core) Persisted(t Token) {
 	assert.That(t <= c.persist.issued, "I15: a token is durable that was never handed out")
 	if c.err != nil || t <= c.persist.done {
@@ -171,8 +173,8 @@ func (c *Core) releaseHeld() {
 	c.persist.held = kept
 }
 
-// trimLog drops handed-out entries from memory, and all durable ones if the tail exceeds maxTailBytes. A leader keeps uncommitted
-// entries, because releaseUncommitted needs their sizes.
+// trimLog drops handed-out entries from memory, and all durable ones if the tail exceeds
+// maxTailBytes. A leader keeps uncommitted entries, because releaseUncommitted needs their sizes.
 func (c *Core) trimLog() {
 	upTo := c.apply.handedOut
 	if c.log.bytes > maxTailBytes {

@@ -8,25 +8,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reads are the linearizable reads that wait for a read index (thesis section 6.4). On a leader each passes through:
+// reads are the linearizable reads that wait for a read index (thesis section 6.4). On a leader
+// each passes through:
 //
 //	waiting -> (an entry of this term is committed, next Ready) -> started in a round -> a majority answers
 //
-// A round is a heartbeat to all followers under a number that this core never reuses. It confirms only reads that arrived before it
-// began. Later heartbeats repeat the latest number, so a lost message costs one heartbeat interval.
+// A round is a heartbeat to all followers under a number that this core never reuses. It confirms
+// only reads that arrived before it began. Later heartbeats repeat the latest number, so a lost
+// message costs one heartbeat interval.
 //
-// An answer to a round shows that its sender was still in the leader's term after the read began. A follower's request shows the same
-// for its own read, and for no other. So the asker counts as having answered, and if it and the leader are a quorum, as two of three
-// voters are, the read needs no round (docs/internals/adr/0049).
+// An answer to a round shows that its sender was still in the leader's term after the read began. A
+// follower's request shows the same for its own read, and for no other. So the asker counts as
+// having answered, and if it and the leader are a quorum, as two of three voters are, the read
+// needs no round (docs/internals/adr/0049).
 type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest
 	started []readRequest // by rising round
 	// forwarded are the reads that were sent to the leader by this follower.
 	forwarded []readRequest
-	// nonce numbers the forwarded reads. It starts at random, so that a reply from before a restart matches no new read.
+	// nonce numbers the forwarded reads. It starts at random, so that a reply from before a restart
+	// matches no new read.
 	nonce uint64
-	// leaderCommit is the highest read index that this follower has got from its present leader. It is committed.
+	// leaderCommit is the highest read index that this follower has got from its present leader. It
+	// is committed.
 	leaderCommit wire.Index
 	done         []Read
 }
@@ -43,9 +48,10 @@ type readRequest struct {
 
 func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + len(r.forwarded) }
 
-// ReadIndex asks for an index up to which everything acknowledged so far is applied. Exactly one Read with the
-// same context comes in Ready.Reads, with the index or with a *wire.Error: CodeNotLeader or CodeNoLeader (also
-// when no majority answered within an election timeout), CodeOverloaded.
+// ReadIndex asks for an index up to which everything acknowledged so far is applied. Exactly one
+// Read with the same context comes in Ready.Reads, with the index or with a *wire.Error:
+// CodeNotLeader or CodeNoLeader (also when no majority answered within an election timeout),
+// CodeOverloaded.
 func (c *Core) ReadIndex(context uint64) {
 	c.Wake()
 	req := readRequest{from: c.self, context: context, since: c.ticks}
@@ -107,19 +113,21 @@ func (c *Core) handleReadIndexReply(m wire.Message) error {
 	return nil
 }
 
-// commitReadIndex commits up to the latest read index, as far as our log is known to match the leader's. A read then does not wait for
-// a commit notice, which may be lost. It also runs after an append, because a read index can overtake its entries.
+// commitReadIndex commits up to the latest read index, as far as our log is known to match the
+// leader's. A read then does not wait for a commit notice, which may be lost. It also runs after an
+// append, because a read index can overtake its entries.
 func (c *Core) commitReadIndex() {
 	c.setCommit(max(c.commit, min(c.reads.leaderCommit, c.verified)))
 }
 
-// shouldStartReadRound reports whether a round should begin: reads wait, and an entry of this term is committed, so that
-// the commit index covers everything any earlier leader acknowledged.
+// shouldStartReadRound reports whether a round should begin: reads wait, and an entry of this term
+// is committed, so that the commit index covers everything any earlier leader acknowledged.
 func (c *Core) shouldStartReadRound() bool {
 	return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.termStart
 }
 
-// startReadRound gives the waiting reads their index. It answers those that have a quorum already, and begins one round for the rest.
+// startReadRound gives the waiting reads their index. It answers those that have a quorum already,
+// and begins one round for the rest.
 func (c *Core) startReadRound() {
 	if !c.shouldStartReadRound() {
 		return
@@ -143,8 +151,9 @@ func (c *Core) confirmReads() {
 	c.reads.started = slices.DeleteFunc(c.reads.started, c.confirmRead)
 }
 
-// confirmRead answers req if a quorum has been in this term since the read began, and reports whether it did. That holds for this
-// node, for the asker, and for the followers that have answered req's round.
+// confirmRead answers req if a quorum has been in this term since the read began, and reports
+// whether it did. That holds for this node, for the asker, and for the followers that have answered
+// req's round.
 func (c *Core) confirmRead(req readRequest) bool {
 	confirmed := c.quorumValue(req.round, func(f *progress.Follower) uint64 {
 		if req.counts && f.Node() == req.from {
@@ -160,9 +169,10 @@ func (c *Core) confirmRead(req readRequest) bool {
 	return true
 }
 
-// Spare reports whether a heartbeat is redundant: whether m, a message of the last Ready, asks for a read round that will probably be
-// confirmed without its receiver. A host may delay it, and drop it for the next. If a quicker follower stalls, the delayed answer comes
-// first, and the roles change.
+// Spare reports whether a heartbeat is redundant: whether m, a message of the last Ready, asks for
+// a read round that will probably be confirmed without its receiver. A host may delay it, and drop
+// it for the next. If a quicker follower stalls, the delayed answer comes first, and the
+// roles change.
 func (c *Core) Spare(m *wire.Message) bool {
 	if m.Type != wire.MsgHeartbeat {
 		return false
@@ -187,8 +197,8 @@ func (c *Core) finishRead(req readRequest, i wire.Index, err *wire.Error) {
 	c.reads.done = append(c.reads.done, read)
 }
 
-// refuseReads ends all reads with err; nil stands for what notLeader says. It happens at every change of role,
-// term or leader.
+// refuseReads ends all reads with err; nil stands for what notLeader says. It happens at every
+// change of role, term or leader.
 func (c *Core) refuseReads(err *wire.Error) {
 	r := &c.reads
 	if r.waitingCount() == 0 {
@@ -205,8 +215,8 @@ func (c *Core) refuseReads(err *wire.Error) {
 	}
 }
 
-// expireReads ends reads that nobody has answered for an election timeout: the request or the reply was lost,
-// or no majority is left.
+// expireReads ends reads that nobody has answered for an election timeout: the request or the reply
+// was lost, or no majority is left.
 func (c *Core) expireReads() {
 	r := &c.reads
 	if r.waitingCount() == 0 {

@@ -42,7 +42,8 @@ func TestReadWaitsForTheTerm(t *testing.T) {
 	b.ackRound(3, b.core.reads.round).wantRead(7, 3)
 }
 
-// A round confirms the reads that waited when it began and none that came later, whenever its answers arrive.
+// A round confirms the reads that waited when it began and none that came later, whenever its
+// answers arrive.
 func TestLateAnswersConfirmNoLaterRead(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3, 4, 5).leadAndCommit()
 	b.core.ReadIndex(1)
@@ -121,8 +122,8 @@ func TestSingleVoterReads(t *testing.T) {
 	}
 }
 
-// A leader that steps down refuses every read that waits, its own and its followers', whether the round
-// was confirmed a moment later or not.
+// A leader that steps down refuses every read that waits, its own and its followers', whether the
+// round was confirmed a moment later or not.
 func TestStepDownRefusesReads(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	b.core.ReadIndex(1)
@@ -289,7 +290,8 @@ func TestAskerCountsTowardsItsRead(t *testing.T) {
 	}
 }
 
-// Reads that share a round do not share their askers: each request may be older than the other read.
+// Reads that share a round do not share their askers: each request may be older than the
+// other read.
 func TestAskerCountsForNoOtherRead(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3, 4, 5).lead()
 	b.core.ReadIndex(1)
@@ -303,7 +305,8 @@ func TestAskerCountsForNoOtherRead(t *testing.T) {
 	}
 }
 
-// A read index commits only entries that were compared with the leader's, also if they come after it.
+// A read index commits only entries that were compared with the leader's, also if they come
+// after it.
 func TestReadIndexCommits(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1).append(2, 0, 0, 0, entry(1, 1), entry(2, 1)).sync().follow(3, 2)
 	b.core.ReadIndex(1)

@@ -27,31 +27,35 @@ type Read struct {
 	Context uint64
 	// Index is the read index: the read is linearizable once the state machine has applied it.
 	Index wire.Index
-	// Err is nil, or why no index can be given (*wire.Error: not leader, no leader). The read may be tried again.
+	// Err is nil, or why no index can be given (*wire.Error: not leader, no leader). The read may
+	// be tried again.
 	Err error
 }
 
-// Ready is everything a core wants done, filled by Core.Ready into buffers the caller owns and may reuse.
-// After the call the core regards Messages as sent, Entries and HardState as on their way to disk under
-// Token, and Committed as on its way to the state machine. Several tokens may be outstanding.
+// Ready is everything a core wants done, filled by Core.Ready into buffers the caller owns and may
+// reuse. After the call the core regards Messages as sent, Entries and HardState as on their way to
+// disk under Token, and Committed as on its way to the state machine. Several tokens may be
+// outstanding.
 type Ready struct {
-	// Messages may leave at once. Whatever asserts durability is held inside the core until Persisted.
+	// Messages may leave at once. Whatever asserts durability is held inside the core until
+	// Persisted.
 	Messages []wire.Message
 
 	// Token is not 0 when Update must reach the disk; Persisted(Token) follows when it has.
 	Token Token
-	// Update is what to persist; Group and the Set flags are filled in. Valid until Persisted(Token).
+	// Update is what to persist; Group and the Set flags are filled in. Valid until
+	// Persisted(Token).
 	Update wire.LogUpdate
 
-	// Committed are entries to apply, contiguous, all of them durable here. When the caller meets an
-	// EntryChange it calls Core.ApplyChange before it applies what follows.
+	// Committed are entries to apply, contiguous, all of them durable here. When the caller meets
+	// an EntryChange it calls Core.ApplyChange before it applies what follows.
 	Committed []wire.Entry
 
 	// Reads are read indexes confirmed or refused since the last call.
 	Reads []Read
 
-	// NeedSnapshot lists followers whose next entry is compacted away (snapshot.go). While no transfer is in progress, a responsive
-	// follower is listed again once per election timeout.
+	// NeedSnapshot lists followers whose next entry is compacted away (snapshot.go). While no
+	// transfer is in progress, a responsive follower is listed again once per election timeout.
 	NeedSnapshot []SnapshotNeed
 	// Promotable are learners that have caught up: match within a small distance of the last
 	// index, heard of within an election timeout.
@@ -76,8 +80,8 @@ func (c *Core) HasReady() bool {
 		c.lead.dirty || len(c.lead.snapshots) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
 }
 
-// Ready fills rd with the core's pending work, reusing rd's slices. The core never modifies Update.Entries or the entries of
-// messages afterwards. Committed is the caller's own copy.
+// Ready fills rd with the core's pending work, reusing rd's slices. The core never modifies
+// Update.Entries or the entries of messages afterwards. Committed is the caller's own copy.
 func (c *Core) Ready(rd *Ready) {
 	clear(rd.Messages)
 	*rd = Ready{
@@ -107,7 +111,8 @@ func (c *Core) Ready(rd *Ready) {
 
 func (c *Core) soft() softState { return softState{role: c.role, term: c.term, leader: c.leader} }
 
-// takeFollowerNeeds hands out the followers that need a snapshot and the learners that may be promoted.
+// takeFollowerNeeds hands out the followers that need a snapshot and the learners that may be
+// promoted.
 func (c *Core) takeFollowerNeeds(rd *Ready) {
 	rd.NeedSnapshot = append(rd.NeedSnapshot, c.lead.snapshots...)
 	c.lead.snapshots = c.lead.snapshots[:0]

@@ -11,9 +11,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// exploredCluster is a small cluster of real cores in which one node loses its disk, is removed, added again and rebuilt. It serves an
-// exhaustive exploration (rebuilt_explore_test.go), the counterpart of docs/internals/model/anew.pml. A step is a whole exchange of messages
-// between two nodes, or the beginning of one. All other nodes are paused meanwhile, and messages to them are lost.
+// exploredCluster is a small cluster of real cores in which one node loses its disk, is removed,
+// added again and rebuilt. It serves an exhaustive exploration (rebuilt_explore_test.go), the
+// counterpart of docs/internals/model/anew.pml. A step is a whole exchange of messages between two
+// nodes, or the beginning of one. All other nodes are paused meanwhile, and messages to them
+// are lost.
 type exploredCluster struct {
 	t     testing.TB
 	nodes map[wire.NodeID]*testCore
@@ -23,13 +25,15 @@ type exploredCluster struct {
 	diskLost bool
 	since    wire.Index
 
-	// committed is what was committed anywhere, as it was applied first; leaders records who was elected in each term.
+	// committed is what was committed anywhere, as it was applied first; leaders records who was
+	// elected in each term.
 	committed []wire.Entry
 	leaders   map[wire.Term]wire.NodeID
 	violation string
 
 	losses, cuts, restarts int
-	// campaigned says that node 2 has campaigned. Node 3 takes no part before that, because the two are symmetric.
+	// campaigned says that node 2 has campaigned. Node 3 takes no part before that, because the two
+	// are symmetric.
 	campaigned bool
 }
 
@@ -58,7 +62,8 @@ func (w *exploredCluster) open(n wire.NodeID, disk *memoryLog, cfg Config) {
 	w.settle(n)
 }
 
-// settle takes the output of n, makes its writes durable, and checks it against what the other nodes have done.
+// settle takes the output of n, makes its writes durable, and checks it against what the other
+// nodes have done.
 func (w *exploredCluster) settle(n wire.NodeID) {
 	b := w.nodes[n]
 	b.sync()
@@ -99,8 +104,9 @@ func (w *exploredCluster) settle(n wire.NodeID) {
 // alive reports whether node n is there.
 func (w *exploredCluster) alive(n wire.NodeID) bool { return n != rebuiltNode || !w.diskLost }
 
-// exchange carries messages between two nodes, the late ones first, until they stop sending or maxMessages have arrived. Of those
-// that are left then, the ones between the two are late, the others lost.
+// exchange carries messages between two nodes, the late ones first, until they stop sending or
+// maxMessages have arrived. Of those that are left then, the ones between the two are late, the
+// others lost.
 func (w *exploredCluster) exchange(a, b wire.NodeID, maxMessages int) {
 	for {
 		var m wire.Message
@@ -174,8 +180,8 @@ func (b *testCore) clone() *testCore {
 	return &n
 }
 
-// unshare gives the slices in v arrays of their own. Entries are never written twice, and neither are bytes: they only lose
-// their spare capacity.
+// unshare gives the slices in v arrays of their own. Entries are never written twice, and neither
+// are bytes: they only lose their spare capacity.
 func unshare(v reflect.Value) {
 	v = reflect.NewAt(v.Type(), unsafe.Pointer(v.UnsafeAddr())).Elem()
 	switch v.Kind() {

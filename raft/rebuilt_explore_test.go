@@ -20,7 +20,8 @@ type exploreBounds struct {
 	steps   int
 	terms   wire.Term
 	entries wire.Index
-	// cuts is how many exchanges of messages may be cut short, restarts how many nodes may restart from their disks.
+	// cuts is how many exchanges of messages may be cut short, restarts how many nodes may restart
+	// from their disks.
 	cuts, restarts int
 }
 
@@ -30,8 +31,8 @@ type exploreStep struct {
 	do   func(*exploredCluster) bool
 }
 
-// possibleSteps returns the steps that may be taken in w. What a leader appends is always sent to some follower at once, because it
-// has no effect before that.
+// possibleSteps returns the steps that may be taken in w. What a leader appends is always sent to
+// some follower at once, because it has no effect before that.
 func (bounds *exploreBounds) possibleSteps(w *exploredCluster) (list []exploreStep) {
 	add := func(do func(*exploredCluster) bool, format string, args ...any) {
 		list = append(list, exploreStep{func() string { return fmt.Sprintf(format, args...) }, do})
@@ -203,8 +204,8 @@ func (w *exploredCluster) propose(a wire.NodeID) bool {
 	return err == nil
 }
 
-// change has a propose a change. Node rebuiltNode is added only after its disk is gone (catalog, Group.Left). The time of that loss
-// does not matter, because a paused node loses nothing.
+// change has a propose a change. Node rebuiltNode is added only after its disk is gone (catalog,
+// Group.Left). The time of that loss does not matter, because a paused node loses nothing.
 func (w *exploredCluster) change(a wire.NodeID, kind wire.ChangeKind, n wire.NodeID) bool {
 	if kind == wire.ChangeAddLearner && (a == n || !w.loseDisk() && !w.diskLost) {
 		return false
@@ -274,7 +275,8 @@ func (a *exploreOrigin) path() string {
 	return strings.Join(steps, "\n  ")
 }
 
-// explore visits every state within the bounds that is reachable from start, breadth first, until an invariant is violated.
+// explore visits every state within the bounds that is reachable from start, breadth first, until
+// an invariant is violated.
 func (bounds *exploreBounds) explore(start *exploredCluster) (states int, violation string) {
 	type visit struct {
 		w    *exploredCluster
@@ -308,7 +310,8 @@ func (bounds *exploreBounds) explore(start *exploredCluster) (states int, violat
 	return len(seen), ""
 }
 
-// exploreStarts returns states in which node 3 was paused while node 2 removed 3 and 1, and added 1 again.
+// exploreStarts returns states in which node 3 was paused while node 2 removed 3 and 1, and added
+// 1 again.
 func exploreStarts(t *testing.T) map[string]*exploredCluster {
 	starts := map[string]*exploredCluster{}
 	for name, maxMessages := range map[string]int{
@@ -331,8 +334,8 @@ func exploreStarts(t *testing.T) map[string]*exploredCluster {
 	return starts
 }
 
-// Whatever happens within the bounds, no two nodes commit different entries, no term has two leaders, and no stale read is
-// confirmed.
+// Whatever happens within the bounds, no two nodes commit different entries, no term has two
+// leaders, and no stale read is confirmed.
 func TestEveryStateOfARebuiltReplica(t *testing.T) {
 	steps := func(n int) int {
 		if testenv.Quick() {

@@ -18,7 +18,8 @@ func openRebuilt(t *testing.T, disk *memoryLog, hard wire.HardState) *testCore {
 	)
 }
 
-// exchange carries messages between two cores, and loses those to anybody else, until they stop sending.
+// exchange carries messages between two cores, and loses those to anybody else, until they stop
+// sending.
 func exchange(t *testing.T, a, b *testCore) {
 	t.Helper()
 	for range 100 {
@@ -41,9 +42,10 @@ func exchange(t *testing.T, a, b *testCore) {
 	t.Fatal("still talking after 100 rounds")
 }
 
-// A leader is paused while its group replaces its members one by one. When it resumes, one of its old members has been removed and
-// added again with an empty replica. By the old leader's membership, the two of them are a majority. It must not confirm a read,
-// commit an entry or be elected again with that majority.
+// A leader is paused while its group replaces its members one by one. When it resumes, one of its
+// old members has been removed and added again with an empty replica. By the old leader's
+// membership, the two of them are a majority. It must not confirm a read, commit an entry or be
+// elected again with that majority.
 func TestOldLeaderIsNotHelpedByARebuiltReplica(t *testing.T) {
 	for name, makeLeader := range map[string]func(*testCore) *testCore{
 		"who has committed":         (*testCore).leadAndCommit,
@@ -106,8 +108,9 @@ func TestOldLeaderIsNotHelpedByARebuiltReplica(t *testing.T) {
 	}
 }
 
-// The rebuilt replica follows and votes for a node that shows that it knows the change which added the replica, so that the
-// replica can catch up. Once the replica knows that change itself, it behaves like any other.
+// The rebuilt replica follows and votes for a node that shows that it knows the change which added
+// the replica, so that the replica can catch up. Once the replica knows that change itself, it
+// behaves like any other.
 func TestRebuiltReplicaHelpsNodesThatKnowOfIt(t *testing.T) {
 	b := openRebuilt(t, newMemoryLog(), wire.HardState{})
 	heartbeat := func(context uint64, want uint64) {

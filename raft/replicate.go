@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replicate sends every follower what it lacks, as far as its window allows. It runs once per Ready: all
-// proposals of a turn travel in one append, and nothing is sent twice.
+// replicate sends every follower what it lacks, as far as its window allows. It runs once per
+// Ready: all proposals of a turn travel in one append, and nothing is sent twice.
 func (c *Core) replicate() {
 	if !c.lead.dirty {
 		return
@@ -47,8 +47,9 @@ func (c *Core) replicateTo(f *progress.Follower) {
 	}
 }
 
-// sendAppend sends f the entries after Next, at most maxBytes of them but one in any case. It reports
-// whether it did; if not, the follower needs a snapshot or has no space in its window for the next entry.
+// sendAppend sends f the entries after Next, at most maxBytes of them but one in any case. It
+// reports whether it did; if not, the follower needs a snapshot or has no space in its window for
+// the next entry.
 func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
@@ -83,8 +84,8 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	return true
 }
 
-// sendEmpty sends f an append without entries, at the probed index or after the last entry sent. It carries the commit index, and
-// the reply shows whether f's log matches up to there.
+// sendEmpty sends f an append without entries, at the probed index or after the last entry sent. It
+// carries the commit index, and the reply shows whether f's log matches up to there.
 func (c *Core) sendEmpty(f *progress.Follower) {
 	c.sendEmptyAs(f, newMessage(f.Node(), wire.MsgAppend))
 }
@@ -102,7 +103,8 @@ func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	f.Sent(prev, 0, min(c.commit, prev))
 }
 
-// handleLogReadError handles a failed read of the log: f needs a snapshot if the entry is compacted, otherwise the core stops.
+// handleLogReadError handles a failed read of the log: f needs a snapshot if the entry is
+// compacted, otherwise the core stops.
 func (c *Core) handleLogReadError(f *progress.Follower, err error) {
 	if !errors.Is(err, wire.ErrCompacted) {
 		c.fail(err)
@@ -119,8 +121,9 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 		return nil // a removed replica's reply says nothing about its replacement
 	}
 	if !m.Refused() && m.Index > c.log.last() {
-		// A follower acknowledges all that it knows to be committed, and a pre-vote can tell it of commits by a later leader
-		// without raising its term. We may lack those entries, unless we have committed in our own term.
+		// A follower acknowledges all that it knows to be committed, and a pre-vote can tell it of
+		// commits by a later leader without raising its term. We may lack those entries, unless we
+		// have committed in our own term.
 		const what = "acknowledges what was never sent"
 		if c.commit < c.lead.termStart {
 			return refuse(&m, ErrMalformed, what)
@@ -147,8 +150,8 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 	return nil
 }
 
-// nextProbe chooses the next probe after a refusal: our last entry whose index and term are not above the follower's hint. It
-// never goes below the follower's match index.
+// nextProbe chooses the next probe after a refusal: our last entry whose index and term are not
+// above the follower's hint. It never goes below the follower's match index.
 func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	if m.Index == 0 {
 		return refuse(m, ErrMalformed, "refuses the beginning of the log")
@@ -172,7 +175,8 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	return nil
 }
 
-// caughtUp reports whether f is a responsive learner that holds nearly the whole log, including an entry of this term.
+// caughtUp reports whether f is a responsive learner that holds nearly the whole log, including an
+// entry of this term.
 func (c *Core) caughtUp(f *progress.Follower) bool {
 	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.termStart &&
 		c.isNearlyCaughtUp(f) && f.Quiet() < c.cfg.ElectionTicks
@@ -183,8 +187,8 @@ func (c *Core) isNearlyCaughtUp(f *progress.Follower) bool {
 	return f.Match()+promotableDistance >= c.log.last() || c.lead.recentCommit != 0 && f.Match() >= c.lead.recentCommit
 }
 
-// Unreachable says that messages to peer could not be sent. A leader then sends it no more than heartbeats
-// until it is heard again, and starts over with a probe.
+// Unreachable says that messages to peer could not be sent. A leader then sends it no more than
+// heartbeats until it is heard again, and starts over with a probe.
 func (c *Core) Unreachable(peer wire.NodeID) {
 	// a sleeping leader has nothing in flight
 	if f := c.lead.follower(peer); f != nil && !c.asleep {

@@ -79,8 +79,8 @@ func TestConflictTruncates(t *testing.T) {
 	}
 }
 
-// An append that was overtaken by a longer one says nothing of what follows it: only a conflict takes entries away, and
-// these may be acknowledged already (thesis section 3.5).
+// An append that was overtaken by a longer one says nothing of what follows it: only a conflict
+// takes entries away, and these may be acknowledged already (thesis section 3.5).
 func TestLateAppendTakesNothingAway(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 0, entry(1, 1), entry(2, 1), entry(3, 1)).sync()
@@ -91,8 +91,8 @@ func TestLateAppendTakesNothingAway(t *testing.T) {
 	}
 }
 
-// Hostile leader: it overwrites what it sent in the same term, while that is on its way to the disk. The held
-// acknowledgement of it is dropped.
+// Hostile leader: it overwrites what it sent in the same term, while that is on its way to the
+// disk. The held acknowledgement of it is dropped.
 func TestAcknowledgementOfWhatIsGoneIsDropped(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 2)
 	b.append(2, 0, 0, 0, entry(1, 1), entry(2, 1), entry(3, 1)).drain()
@@ -148,8 +148,8 @@ func TestNothingIsSentTwice(t *testing.T) {
 	}
 }
 
-// A leader's appends leave before its own write is durable; followers alone may commit, and the entry is
-// applied here when it is on disk here.
+// A leader's appends leave before its own write is durable; followers alone may commit, and the
+// entry is applied here when it is on disk here.
 func TestLeaderWithASlowDisk(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i := b.propose("x")
@@ -297,8 +297,8 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// A follower that needs what is compacted away is named for a snapshot, sent nothing, named again each
-// election timeout, and continues from where the snapshot put it.
+// A follower that needs what is compacted away is named for a snapshot, sent nothing, named again
+// each election timeout, and continues from where the snapshot put it.
 func TestNeedSnapshot(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for range 20 {
@@ -398,7 +398,8 @@ func TestUncommittedIsBounded(t *testing.T) {
 	wantCode(t, err, wire.CodeTooLarge)
 }
 
-// An entry of an earlier term is committed only together with one of the present term (thesis figure 3.7).
+// An entry of an earlier term is committed only together with one of the present term (thesis
+// figure 3.7).
 func TestEarlierTermsAreNotCommittedByCounting(t *testing.T) {
 	b := openTestCore(
 		t,

@@ -8,13 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A rescue gives a leader to a group that has lost its majority for good. For one term, one replica uses another quorum: all
-// survivors, voters and learners alike. They elect it, it commits ordinary changes of the membership that remove the other voters, and
-// then it goes back to majorities. The other replicas follow the usual rules, and no disk knows of the rescue.
+// A rescue gives a leader to a group that has lost its majority for good. For one term, one replica
+// uses another quorum: all survivors, voters and learners alike. They elect it, it commits ordinary
+// changes of the membership that remove the other voters, and then it goes back to majorities. The
+// other replicas follow the usual rules, and no disk knows of the rescue.
 //
-// That quorum overlaps every majority that has a survivor in it. So all invariants hold among the survivors: the winner has every
-// entry that one of them has applied, and of two rescues only one wins a term. Entries that no survivor holds are lost, even if they
-// were committed. The nodes that hold those must never be heard again, which the caller ensures (docs/internals/adr/0032).
+// That quorum overlaps every majority that has a survivor in it. So all invariants hold among the
+// survivors: the winner has every entry that one of them has applied, and of two rescues only one
+// wins a term. Entries that no survivor holds are lost, even if they were committed. The nodes that
+// hold those must never be heard again, which the caller ensures (docs/internals/adr/0032).
 
 // rescue is the state of the candidate or leader of a rescue. Any other role ends it.
 type rescue struct {
@@ -22,11 +24,13 @@ type rescue struct {
 	first     []byte
 }
 
-// Rescue has this replica campaign once, with all survivors as its quorum. They must include this node, and each must durably
-// refuse every other node of the group. If it wins, its term begins with an entry that has first as its data.
+// Rescue has this replica campaign once, with all survivors as its quorum. They must include this
+// node, and each must durably refuse every other node of the group. If it wins, its term begins
+// with an entry that has first as its data.
 //
-// It does nothing if this replica hears a leader or is in the same rescue already, or while it cannot be sure of its log and its
-// membership. Repeat the call until the survivors are a majority. The caller must not modify the arguments afterwards.
+// It does nothing if this replica hears a leader or is in the same rescue already, or while it
+// cannot be sure of its log and its membership. Repeat the call until the survivors are a majority.
+// The caller must not modify the arguments afterwards.
 func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	c.Wake()
 	switch {
@@ -53,14 +57,16 @@ func (c *Core) mayRescue() bool {
 	return !(c.diskHangs() || c.unappliedChange() || c.install.active)
 }
 
-// installsBeyond reports whether a snapshot that is being installed here has entries that the candidate of m lacks. In an ordinary
-// election a majority would refuse that candidate. In a rescue this replica may be the only one that knows.
+// installsBeyond reports whether a snapshot that is being installed here has entries that the
+// candidate of m lacks. In an ordinary election a majority would refuse that candidate. In a rescue
+// this replica may be the only one that knows.
 func (c *Core) installsBeyond(m *wire.Message) bool {
 	s := c.install.snap
 	return s != nil && (m.LogTerm < s.Term || m.Index < s.Index)
 }
 
-// decideRescue is decideElection for a rescue. One refusal loses the election, because that survivor may have a longer log.
+// decideRescue is decideElection for a rescue. One refusal loses the election, because that
+// survivor may have a longer log.
 func (c *Core) decideRescue() {
 	won := true
 	for i := range c.rescue.survivors {
@@ -78,7 +84,8 @@ func (c *Core) decideRescue() {
 	}
 }
 
-// survivorsValue is quorumValue for a rescue. A survivor that is no member gets no entries, and is in no majority either.
+// survivorsValue is quorumValue for a rescue. A survivor that is no member gets no entries, and is
+// in no majority either.
 func (c *Core) survivorsValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	for _, n := range c.rescue.survivors {
 		if f := c.lead.follower(n); f != nil {
@@ -91,7 +98,8 @@ func (c *Core) survivorsValue(own uint64, valueOf func(*progress.Follower) uint6
 // duringRescue is why a leader keeps its members and its leadership for now.
 const duringRescue = "the group is being recovered: try again"
 
-// tickRescue gives up an election that takes too long, and has the leader of a rescue take its next step.
+// tickRescue gives up an election that takes too long, and has the leader of a rescue take its
+// next step.
 func (c *Core) tickRescue() {
 	switch {
 	case c.rescue == nil:
@@ -109,7 +117,8 @@ func (c *Core) tickRescue() {
 	}
 }
 
-// rescueChanges returns what is left to do until only survivors vote: this node, and rescueVoters in all if there are so many.
+// rescueChanges returns what is left to do until only survivors vote: this node, and rescueVoters
+// in all if there are so many.
 func (c *Core) rescueChanges() (set wire.ChangeSet) {
 	add := func(kind wire.ChangeKind, n wire.NodeID) {
 		if len(set.Changes) < wire.MaxChanges {

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// rescuer is learner 4 of the voters 1 to 3, which campaigns with the survivors 3 to 5. Its log has two entries.
+// rescuer is learner 4 of the voters 1 to 3, which campaigns with the survivors 3 to 5. Its log has
+// two entries.
 func rescuer(t *testing.T) *testCore {
 	t.Helper()
 	m := wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}

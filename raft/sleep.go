@@ -5,16 +5,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An idle group can sleep: its replicas neither tick nor send. Instead of election timeouts, the host watches whole nodes and calls
-// PeerLost. This file has the rules of one replica; multiraft/sleep.go has the host's part and describes the whole mechanism.
+// An idle group can sleep: its replicas neither tick nor send. Instead of election timeouts, the
+// host watches whole nodes and calls PeerLost. This file has the rules of one replica;
+// multiraft/sleep.go has the host's part and describes the whole mechanism.
 //
-// The leader may sleep once every member, learners included, has the whole log on disk and has reported it as committed in this
-// term. It sends MsgSleep and sleeps. A follower with the same term and commit index sleeps silently, even if its log goes on with
-// entries of a dead term; any other follower replies. A message, proposal, read or change wakes the replica that gets it. A
+// The leader may sleep once every member, learners included, has the whole log on disk and has
+// reported it as committed in this term. It sends MsgSleep and sleeps. A follower with the same
+// term and commit index sleeps silently, even if its log goes on with entries of a dead term; any
+// other follower replies. A message, proposal, read or change wakes the replica that gets it. A
 // follower woken by a third node tells the leader, which avoids an election.
 //
-// Safety does not depend on all replicas sleeping. If MsgSleep is lost, that follower's pre-vote wakes the others. If it arrives
-// late, the next heartbeat wakes the follower again.
+// Safety does not depend on all replicas sleeping. If MsgSleep is lost, that follower's pre-vote
+// wakes the others. If it arrives late, the next heartbeat wakes the follower again.
 
 // Presence is what the host knows about a follower when its leader wants to sleep.
 type Presence uint8
@@ -24,16 +26,19 @@ const (
 	Doubtful Presence = iota
 	// Present says that the hosts of leader and follower watch each other.
 	Present
-	// Absent says that the follower's node is gone, and that the host will wake the leader when it is back.
+	// Absent says that the follower's node is gone, and that the host will wake the leader when it
+	// is back.
 	Absent
 )
 
 func allPresent(wire.NodeID, int) Presence { return Present }
 
-// CanSleep reports whether this node leads a group that may sleep now. The host decides how long a group must be idle first.
+// CanSleep reports whether this node leads a group that may sleep now. The host decides how long a
+// group must be idle first.
 func (c *Core) CanSleep() bool { return c.canSleep(allPresent) }
 
-// canSleep holds if this leader has nothing left to do, and nothing left to tell any follower that it can reach.
+// canSleep holds if this leader has nothing left to do, and nothing left to tell any follower that
+// it can reach.
 func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
 	return c.isAwakeLeader() && c.allCommitted() && c.allDurable() && c.allHandedOut() && c.nothingInProgress() &&
 		c.followersCaughtUp(presence) && c.quorumActive()
@@ -41,23 +46,27 @@ func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
 
 func (c *Core) isAwakeLeader() bool { return c.err == nil && c.role == Leader && !c.asleep }
 
-// allCommitted reports whether the leader's whole log is committed, including the entry that began its term.
+// allCommitted reports whether the leader's whole log is committed, including the entry that began
+// its term.
 func (c *Core) allCommitted() bool {
 	return c.commit >= c.lead.termStart && c.commit == c.log.last()
 }
 
-// allDurable reports whether no write is in flight, and no term, vote or compaction waits to be written.
+// allDurable reports whether no write is in flight, and no term, vote or compaction waits to be
+// written.
 func (c *Core) allDurable() bool {
 	p := &c.persist
 	return p.done == p.issued && !p.dirty && p.compact == 0
 }
 
-// allHandedOut reports whether the host has been given every committed entry and every message, and no append is due.
+// allHandedOut reports whether the host has been given every committed entry and every message, and
+// no append is due.
 func (c *Core) allHandedOut() bool {
 	return c.apply.handedOut == c.commit && len(c.out) == 0 && !c.lead.dirty
 }
 
-// nothingInProgress reports whether no membership change, read or leadership transfer is unfinished.
+// nothingInProgress reports whether no membership change, read or leadership transfer is
+// unfinished.
 func (c *Core) nothingInProgress() bool {
 	return len(c.apply.changes) == 0 &&
 		c.reads.waitingCount() == 0 &&
@@ -65,8 +74,9 @@ func (c *Core) nothingInProgress() bool {
 		!c.membership.Joint()
 }
 
-// followersCaughtUp reports whether every follower is present, has answered lately, holds the whole log and knows that it is
-// committed. An absent follower is left out once it has been silent for an election timeout, unless it is being sent a snapshot.
+// followersCaughtUp reports whether every follower is present, has answered lately, holds the whole
+// log and knows that it is committed. An absent follower is left out once it has been silent for an
+// election timeout, unless it is being sent a snapshot.
 func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool {
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
@@ -90,12 +100,13 @@ func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool 
 // isInactive reports whether f was not heard for an election timeout.
 func (c *Core) isInactive(f *progress.Follower) bool { return f.Quiet() >= c.cfg.ElectionTicks }
 
-// Sleep puts the group to sleep if it may, and reports whether it does. From then on the core need not be ticked, and a
-// tick only frees its buffers.
+// Sleep puts the group to sleep if it may, and reports whether it does. From then on the core need
+// not be ticked, and a tick only frees its buffers.
 func (c *Core) Sleep() bool { return c.SleepAmong(allPresent) }
 
-// SleepAmong is Sleep for a host that knows which nodes are gone. presence gets each follower and the ticks since it was heard.
-// The group sleeps without an absent minority that has been silent for an election timeout.
+// SleepAmong is Sleep for a host that knows which nodes are gone. presence gets each follower and
+// the ticks since it was heard. The group sleeps without an absent minority that has been silent
+// for an election timeout.
 func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool {
 	if !c.canSleep(presence) {
 		return false
@@ -117,12 +128,13 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 // Asleep reports whether the core sleeps.
 func (c *Core) Asleep() bool { return c.asleep }
 
-// Wake ends the sleep of this replica alone and sends nothing. That is enough for a leader, whose next heartbeats wake its
-// followers. It is also enough for a follower that has just heard from its leader or is about to ask it something. Any other
-// follower needs Rouse, or it would get no heartbeats and then campaign.
+// Wake ends the sleep of this replica alone and sends nothing. That is enough for a leader, whose
+// next heartbeats wake its followers. It is also enough for a follower that has just heard from its
+// leader or is about to ask it something. Any other follower needs Rouse, or it would get no
+// heartbeats and then campaign.
 //
-// The core's clock goes on from here: a leader's followers, and a follower's leader, are regarded as heard just now, except
-// followers that are absent or lost.
+// The core's clock goes on from here: a leader's followers, and a follower's leader, are regarded
+// as heard just now, except followers that are absent or lost.
 func (c *Core) Wake() {
 	if !c.asleep {
 		return
@@ -136,8 +148,9 @@ func (c *Core) Wake() {
 	c.lead.sinceHeartbeat = int32(c.cfg.HeartbeatTicks) // the next tick wakes the followers
 }
 
-// Rouse wakes the whole group from any of its replicas. On a leader it is the same as Wake. A follower also sends its leader a
-// message that wakes it, even if the follower itself was awake already.
+// Rouse wakes the whole group from any of its replicas. On a leader it is the same as Wake. A
+// follower also sends its leader a message that wakes it, even if the follower itself was awake
+// already.
 func (c *Core) Rouse() {
 	c.Wake()
 	if c.err == nil && c.role == Follower && c.leader != wire.NoNode {
@@ -145,7 +158,8 @@ func (c *Core) Rouse() {
 	}
 }
 
-// MissesLeader reports whether this follower has missed several heartbeats, while there is still time to avoid an election.
+// MissesLeader reports whether this follower has missed several heartbeats, while there is still
+// time to avoid an election.
 func (c *Core) MissesLeader() bool {
 	overdue := max(c.cfg.ElectionTicks/3, 2*c.cfg.HeartbeatTicks)
 	return c.role == Follower &&
@@ -173,8 +187,8 @@ func freeIfEmpty[T any](s *[]T) {
 	}
 }
 
-// wakeFor ends the core's sleep because of m, unless m is one more MsgSleep of this term. If the message is not from the leader,
-// the leader is woken too.
+// wakeFor ends the core's sleep because of m, unless m is one more MsgSleep of this term. If the
+// message is not from the leader, the leader is woken too.
 func (c *Core) wakeFor(m *wire.Message) {
 	if !c.asleep || m.Type == wire.MsgSleep && m.Term == c.term {
 		return
@@ -185,8 +199,9 @@ func (c *Core) wakeFor(m *wire.Message) {
 	}
 }
 
-// wakingReply returns the message with which a follower wakes its leader: a heartbeat reply with our commit index. Hint 1 tells
-// it from a late answer to a real heartbeat, which the host may drop.
+// wakingReply returns the message with which a follower wakes its leader: a heartbeat reply with
+// our commit index. Hint 1 tells it from a late answer to a real heartbeat, which the host
+// may drop.
 func (c *Core) wakingReply() wire.Message {
 	m := newMessage(c.leader, wire.MsgHeartbeatReply)
 	m.Index, m.Hint = c.commit, 1
@@ -194,9 +209,9 @@ func (c *Core) wakingReply() wire.Message {
 	return m
 }
 
-// PeerLost tells the core that node n has restarted, or has been silent in all groups for an election timeout.
-// The followers of n, awake or asleep, elect at once (succession.go).
-// A sleeping leader wakes if it has no majority left, and steps down at its next tick.
+// PeerLost tells the core that node n has restarted, or has been silent in all groups for an
+// election timeout. The followers of n, awake or asleep, elect at once (succession.go). A sleeping
+// leader wakes if it has no majority left, and steps down at its next tick.
 func (c *Core) PeerLost(n wire.NodeID) {
 	if c.expedite(n) {
 		// one timeout has passed already, so the next try follows soon after the expedited election
@@ -210,8 +225,8 @@ func (c *Core) PeerLost(n wire.NodeID) {
 	}
 }
 
-// handleSleep falls asleep if we have the leader's commit index and nothing pending, and the leader does not wrongly consider us
-// unfit. Otherwise it wakes the leader.
+// handleSleep falls asleep if we have the leader's commit index and nothing pending, and the leader
+// does not wrongly consider us unfit. Otherwise it wakes the leader.
 func (c *Core) handleSleep(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err

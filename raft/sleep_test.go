@@ -104,8 +104,8 @@ func TestWhatWakes(t *testing.T) {
 	}
 }
 
-// A follower falls asleep only if it has the leader's term and commit index and nothing of its own in progress; else it answers.
-// Woken by somebody else it tells the leader.
+// A follower falls asleep only if it has the leader's term and commit index and nothing of its own
+// in progress; else it answers. Woken by somebody else it tells the leader.
 func TestFollowerSleeps(t *testing.T) {
 	sleep := func(commit wire.Index) wire.Message {
 		return wire.Message{Type: wire.MsgSleep, From: 2, Term: 5, Commit: commit}
@@ -164,8 +164,8 @@ func TestSleepWithoutAMinority(t *testing.T) {
 	b.tick(1).wantRole(Follower, 1, wire.NoNode)
 }
 
-// A follower that learned the commit index only from a heartbeat is told it again by an append. That must not come after
-// MsgSleep, or it would end the sleep.
+// A follower that learned the commit index only from a heartbeat is told it again by an append.
+// That must not come after MsgSleep, or it would end the sleep.
 func TestNothingIsSentAfterSleep(t *testing.T) {
 	b := idleLeader(t)
 	b.propose("x")

@@ -14,21 +14,23 @@ var (
 	ErrNoSnapshotNeeded = errors.New("follower needs no snapshot")
 	// ErrSnapshotUnderWay says that a snapshot is already being sent to the follower.
 	ErrSnapshotUnderWay = errors.New("snapshot under way")
-	// ErrSnapshotUseless says that the snapshot ends before the log begins, or does not match the log.
+	// ErrSnapshotUseless says that the snapshot ends before the log begins, or does not match
+	// the log.
 	ErrSnapshotUseless = errors.New("snapshot does not reach the log")
 )
 
-// A follower whose next entry is compacted away is in state progress.Snapshot. The host owns the data and carries it, in one
-// transfer per follower at a time:
+// A follower whose next entry is compacted away is in state progress.Snapshot. The host owns the
+// data and carries it, in one transfer per follower at a time:
 //
 //	Ready.NeedSnapshot  names the follower; the host picks or makes a snapshot
 //	SendSnapshot        returns the message that precedes the data; the receiver gives it to Step (install.go)
 //	ReportSnapshot      tells the core of progress, completion or failure
 //	AwaitsSnapshot      tells the host whether to go on
 //
-// Only the follower ends the state, by an acknowledgement or by the commit index in a heartbeat reply. So a lost, late or wrong
-// report costs time but no data. Probing after SnapshotSent would not help: a follower that is still installing would refuse the
-// probe and be sent the same snapshot again.
+// Only the follower ends the state, by an acknowledgement or by the commit index in a heartbeat
+// reply. So a lost, late or wrong report costs time but no data. Probing after SnapshotSent would
+// not help: a follower that is still installing would refuse the probe and be sent the same
+// snapshot again.
 
 // SnapshotNeed is a follower that needs a snapshot, in Ready.NeedSnapshot.
 type SnapshotNeed struct {
@@ -48,14 +50,14 @@ const (
 	SnapshotProgress SnapshotReport = iota + 1
 	// SnapshotSent: the receiver holds all of it, and has yet to install and acknowledge it.
 	SnapshotSent
-	// SnapshotFailed: the transfer has ended and will not be continued. The follower is named again within an election
-	// timeout, unless it is silent.
+	// SnapshotFailed: the transfer has ended and will not be continued. The follower is named again
+	// within an election timeout, unless it is silent.
 	SnapshotFailed
 )
 
-// SendSnapshot says that s is sent to a follower now, and returns the message that goes with the data. Errors, all
-// without effect: ErrNoSnapshotNeeded, ErrSnapshotUnderWay, ErrSnapshotUseless; the *wire.Error of a node that does
-// not lead.
+// SendSnapshot says that s is sent to a follower now, and returns the message that goes with the
+// data. Errors, all without effect: ErrNoSnapshotNeeded, ErrSnapshotUnderWay, ErrSnapshotUseless;
+// the *wire.Error of a node that does not lead.
 func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error) {
 	if c.err != nil || c.role != Leader {
 		return wire.Message{}, fmt.Errorf("send snapshot %d to node %d: %w", s.Index, n, c.notLeader())
@@ -86,7 +88,8 @@ func (c *Core) sendable(n wire.NodeID, s *wire.Snapshot) error {
 	return nil
 }
 
-// ReportSnapshot records the state of the transfer to n that began in term. It is ignored unless AwaitsSnapshot is true.
+// ReportSnapshot records the state of the transfer to n that began in term. It is ignored unless
+// AwaitsSnapshot is true.
 func (c *Core) ReportSnapshot(n wire.NodeID, term wire.Term, r SnapshotReport) {
 	if !c.AwaitsSnapshot(n, term) {
 		return
@@ -99,9 +102,10 @@ func (c *Core) ReportSnapshot(n wire.NodeID, term wire.Term, r SnapshotReport) {
 	}
 }
 
-// AwaitsSnapshot reports whether the transfer to n that began in term is still useful. It is false once this node no longer leads
-// that term, or n has caught up, left the group, or stopped responding after a failed transfer. The host then releases the stream and
-// the log kept for it. Until then it may resume a failed transfer.
+// AwaitsSnapshot reports whether the transfer to n that began in term is still useful. It is false
+// once this node no longer leads that term, or n has caught up, left the group, or stopped
+// responding after a failed transfer. The host then releases the stream and the log kept for it.
+// Until then it may resume a failed transfer.
 func (c *Core) AwaitsSnapshot(n wire.NodeID, term wire.Term) bool {
 	if c.err != nil || c.role != Leader || term != c.term {
 		return false
@@ -123,7 +127,8 @@ func (c *Core) needSnapshot(n wire.NodeID) {
 	c.lead.snapshots = append(c.lead.snapshots, need)
 }
 
-// repeatSnapshotNeeds lists again the responsive followers that need a snapshot and have no transfer in progress.
+// repeatSnapshotNeeds lists again the responsive followers that need a snapshot and have no
+// transfer in progress.
 func (c *Core) repeatSnapshotNeeds() {
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
@@ -133,14 +138,15 @@ func (c *Core) repeatSnapshotNeeds() {
 	}
 }
 
-// isSendingSnapshot reports whether a transfer to f is in progress. After snapshotTimeout without a report it is false, so that a new
-// transfer may start. The old one is awaited until then, because the follower may just be slow.
+// isSendingSnapshot reports whether a transfer to f is in progress. After snapshotTimeout without a
+// report it is false, so that a new transfer may start. The old one is awaited until then, because
+// the follower may just be slow.
 func (c *Core) isSendingSnapshot(f *progress.Follower) bool {
 	return f.Sending() != 0 && f.Silent() < snapshotTimeout*c.cfg.ElectionTicks
 }
 
-// leaveSnapshot: a follower that needed a snapshot holds our log up to i. If we still have what comes after
-// that, the snapshot has arrived, or is not needed any more.
+// leaveSnapshot: a follower that needed a snapshot holds our log up to i. If we still have what
+// comes after that, the snapshot has arrived, or is not needed any more.
 func (c *Core) leaveSnapshot(f *progress.Follower, i wire.Index) {
 	if i+1 >= c.log.first() {
 		f.Restored(i)

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// leaderWithLaggingFollower is a leader of 1, 2, 3 whose log begins after 15, with a follower 3 that holds entry 1 only, and the
-// snapshot it needs.
+// leaderWithLaggingFollower is a leader of 1, 2, 3 whose log begins after 15, with a follower 3
+// that holds entry 1 only, and the snapshot it needs.
 func leaderWithLaggingFollower(t *testing.T) (*testCore, wire.Snapshot) {
 	t.Helper()
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
@@ -48,8 +48,8 @@ func (b *testCore) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
 	return m
 }
 
-// One transfer at a time for a follower. While it makes progress, the follower is not named again. After a
-// failure, or without any report, it is.
+// One transfer at a time for a follower. While it makes progress, the follower is not named again.
+// After a failure, or without any report, it is.
 func TestOneSnapshotAtATime(t *testing.T) {
 	b, s := leaderWithLaggingFollower(t)
 	m := b.mustSend(3, s)
@@ -123,8 +123,8 @@ func TestNoSnapshotForTheSilent(t *testing.T) {
 	}
 }
 
-// Only the follower's acknowledgement, which is durable, ends the need for a snapshot. Replication continues from
-// there, wherever the commit index is by then.
+// Only the follower's acknowledgement, which is durable, ends the need for a snapshot. Replication
+// continues from there, wherever the commit index is by then.
 func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 	b, s := leaderWithLaggingFollower(t)
 	b.mustSend(3, s)
@@ -196,8 +196,8 @@ func TestSendSnapshotRefusals(t *testing.T) {
 	b.mustSend(3, s)
 }
 
-// A leader keeps the entries that responsive followers lack, within its host's limit. No replica discards what it has
-// not applied, and a compaction is one update.
+// A leader keeps the entries that responsive followers lack, within its host's limit. No replica
+// discards what it has not applied, and a compaction is one update.
 func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 	b := openTestCore(
 		t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(),
@@ -240,8 +240,8 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 	}()
 }
 
-// The entry of a membership change is not compacted before the resulting membership is on disk. That also holds if the core got
-// the membership from its host, which had it from a snapshot.
+// The entry of a membership change is not compacted before the resulting membership is on disk.
+// That also holds if the core got the membership from its host, which had it from a snapshot.
 func TestCompactionCarriesTheMembership(t *testing.T) {
 	b := openTestCore(
 		t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(),

@@ -15,8 +15,8 @@ type Status struct {
 	Vote wire.NodeID
 	// Leader is NoNode when unknown.
 	Leader wire.NodeID
-	// Commit is the highest index known to be committed, Handed the highest handed out in Ready.Committed, Applied
-	// the highest that came back through Applied.
+	// Commit is the highest index known to be committed, Handed the highest handed out in
+	// Ready.Committed, Applied the highest that came back through Applied.
 	Commit  wire.Index
 	Handed  wire.Index
 	Applied wire.Index
@@ -31,7 +31,8 @@ type Status struct {
 	Asleep bool
 	// WaitingReads counts reads without an answer.
 	WaitingReads int
-	// Followers is what a leader knows of every other member, by rising node id; nil for other roles.
+	// Followers is what a leader knows of every other member, by rising node id; nil for
+	// other roles.
 	Followers []FollowerStatus
 	// Err is why the core has stopped, nil while it works (see Core.Err).
 	Err error
@@ -42,7 +43,8 @@ type FollowerStatus struct {
 	Node    wire.NodeID
 	Learner bool
 	State   progress.State
-	// Match is the highest index known to be durable there and equal to ours, Next the next one to send.
+	// Match is the highest index known to be durable there and equal to ours, Next the next one
+	// to send.
 	Match wire.Index
 	Next  wire.Index
 	// Snapshot is the index of the snapshot that is in progress to it, 0 for none.
@@ -52,7 +54,8 @@ type FollowerStatus struct {
 	InflightBytes    int
 	// QuietTicks is how long ago it was heard, in ticks.
 	QuietTicks int
-	// Life is the node's incarnation in the group: how often the node was removed from the group in this term.
+	// Life is the node's incarnation in the group: how often the node was removed from the group in
+	// this term.
 	Life uint64
 	// Unfit says that it declined the leadership when it was last heard (see SetUnfit).
 	Unfit bool

@@ -8,8 +8,8 @@ import (
 // handler deals with a message of the core's own term.
 type handler func(*Core, wire.Message) error
 
-// handlers maps role and message type to a handler. A nil entry ignores the message, which is late or mistaken. Pre-votes are
-// handled before terms are compared (stepPreVote).
+// handlers maps role and message type to a handler. A nil entry ignores the message, which is late
+// or mistaken. Pre-votes are handled before terms are compared (stepPreVote).
 var handlers = [...][wire.MsgSleep + 1]handler{
 	Follower: {
 		wire.MsgVote:           (*Core).handleVote,
@@ -51,9 +51,9 @@ var handlers = [...][wire.MsgSleep + 1]handler{
 	},
 }
 
-// Step processes a message from a peer. Late and useless messages are ignored, and no message causes a panic. A *MessageError means
-// that the message was refused: it is misdirected, malformed, or proves that replicas have diverged. Any other error means that the
-// core has stopped (Err).
+// Step processes a message from a peer. Late and useless messages are ignored, and no message
+// causes a panic. A *MessageError means that the message was refused: it is misdirected, malformed,
+// or proves that replicas have diverged. Any other error means that the core has stopped (Err).
 func (c *Core) Step(m wire.Message) error {
 	if c.err != nil {
 		return c.err
@@ -90,7 +90,8 @@ func (c *Core) dispatch(m wire.Message) error {
 	return nil
 }
 
-// validateMessage validates m without looking at the log. An admitted message has no numbers that could overflow and no gaps in its entries.
+// validateMessage validates m without looking at the log. An admitted message has no numbers that
+// could overflow and no gaps in its entries.
 func (c *Core) validateMessage(m *wire.Message) error {
 	switch {
 	case m.Group != c.group || m.To != c.self:
@@ -154,9 +155,10 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 	return nil
 }
 
-// stepLowerTerm handles a message of a lower term. Replies are ignored. A request is answered with our term, so that an old leader
-// steps down and a stale candidate catches up. The answer is a heartbeat reply, because the sender may be leader or candidate of
-// our term by the time it arrives, and would misread a refused append or vote.
+// stepLowerTerm handles a message of a lower term. Replies are ignored. A request is answered with
+// our term, so that an old leader steps down and a stale candidate catches up. The answer is a
+// heartbeat reply, because the sender may be leader or candidate of our term by the time it
+// arrives, and would misread a refused append or vote.
 func (c *Core) stepLowerTerm(m wire.Message) error {
 	assert.That(m.Term < c.term, "I16: not a lower term")
 	switch m.Type {
@@ -170,7 +172,8 @@ func (c *Core) stepLowerTerm(m wire.Message) error {
 	return nil
 }
 
-// leaderAlive reports whether this node leads, or has heard its leader within the shortest election timeout.
+// leaderAlive reports whether this node leads, or has heard its leader within the shortest election
+// timeout.
 func (c *Core) leaderAlive() bool {
 	return c.role == Leader || (c.leader != wire.NoNode && c.elapsed < c.cfg.ElectionTicks)
 }

@@ -6,8 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A notice of a higher term must mean nothing else to its receiver, who may lead that very term when it
-// arrives: a node votes for 1 in term 2 and then tells 1 of term 2 in answer to an append of term 1.
+// A notice of a higher term must mean nothing else to its receiver, who may lead that very term
+// when it arrives: a node votes for 1 in term 2 and then tells 1 of term 2 in answer to an append
+// of term 1.
 func TestNoticeOfAHigherTermMeansNothingElse(t *testing.T) {
 	voter := openTestCore(
 		t,

@@ -8,25 +8,31 @@ import (
 	"flotilla/raft/wire"
 )
 
-// When the host learns that the leader's process has died (LeaderDied), or that its node has been silent for an election timeout
-// (PeerLost), the followers need not wait for their random timeouts. They expedite the election: each asks for pre-votes as soon as it
-// is told. A follower that still hears the leader ignores that as always, so a host that is mistaken costs the group nothing but a
+// When the host learns that the leader's process has died (LeaderDied), or that its node has been
+// silent for an election timeout (PeerLost), the followers need not wait for their random timeouts.
+// They expedite the election: each asks for pre-votes as soon as it is told. A follower that still
+// hears the leader ignores that as always, so a host that is mistaken costs the group nothing but a
 // round of messages.
 //
-// No random timeout keeps these candidates apart, so they give way to each other by rank: the better log first, then a draw that
-// all make alike. Of two that ask each other, the lower grants and stops asking. The higher does not grant and asks again, because
-// its first request may have come before the other was told. With five voters, two can still get their pre-votes from the others
-// before they hear of each other. If they then split the vote, they start again at their next tick.
+// No random timeout keeps these candidates apart, so they give way to each other by rank: the
+// better log first, then a draw that all make alike. Of two that ask each other, the lower grants
+// and stops asking. The higher does not grant and asks again, because its first request may have
+// come before the other was told. With five voters, two can still get their pre-votes from the
+// others before they hear of each other. If they then split the vote, they start again at their
+// next tick.
 //
-// The expedited election ends with the next leader, or after half an election timeout. So a replica that ranks first and cannot
-// win holds up no election that the timeouts would have brought. Safety depends on none of this.
+// The expedited election ends with the next leader, or after half an election timeout. So a replica
+// that ranks first and cannot win holds up no election that the timeouts would have brought. Safety
+// depends on none of this.
 
-// LeaderDied tells the core that the process of peer seems to have died. If peer was the leader, this node grants votes again and
-// asks for pre-votes at once. If the leader is heard from after all, it is followed again.
+// LeaderDied tells the core that the process of peer seems to have died. If peer was the leader,
+// this node grants votes again and asks for pre-votes at once. If the leader is heard from after
+// all, it is followed again.
 func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 
-// expedite begins an expedited election if peer is the leader, and reports whether it has restarted the election timer. A replica whose
-// own timeout came first has forgotten its leader. It takes part after the loss of any voter, because it may be the only one that can win.
+// expedite begins an expedited election if peer is the leader, and reports whether it has restarted
+// the election timer. A replica whose own timeout came first has forgotten its leader. It takes
+// part after the loss of any voter, because it may be the only one that can win.
 func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	switch {
 	case c.err != nil, c.role == Leader, c.rescue != nil, peer == wire.NoNode:
@@ -49,8 +55,9 @@ func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	return true
 }
 
-// tickExpedited repeats the requests of a candidate in an expedited election. They are easily lost just now: thousands of groups
-// may send theirs at once, and the election in group 0 makes frames stale.
+// tickExpedited repeats the requests of a candidate in an expedited election. They are easily lost
+// just now: thousands of groups may send theirs at once, and the election in group 0 makes
+// frames stale.
 func (c *Core) tickExpedited() {
 	if c.expediteTicks == 0 {
 		return
@@ -70,8 +77,9 @@ func (c *Core) tickExpedited() {
 	}
 }
 
-// voteIsSplit reports whether this candidate was refused, and lacks the answer of only one voter, which is presumably the lost leader.
-// Then no rival has a majority either, or this one would have lost.
+// voteIsSplit reports whether this candidate was refused, and lacks the answer of only one voter,
+// which is presumably the lost leader. Then no rival has a majority either, or this one would
+// have lost.
 func (c *Core) voteIsSplit() bool {
 	if c.role != Candidate || c.rescue != nil {
 		return false
@@ -96,8 +104,9 @@ func (c *Core) resendVoteRequest(n wire.NodeID) {
 	c.sendAfter(m, 0)
 }
 
-// outranks decides between this replica and the sender of the pre-vote m, if both ask for the same term and this one's
-// election is expedited. It reports whether this one goes first, in which case m gets no reply.
+// outranks decides between this replica and the sender of the pre-vote m, if both ask for the same
+// term and this one's election is expedited. It reports whether this one goes first, in which case
+// m gets no reply.
 func (c *Core) outranks(m *wire.Message) (first bool) {
 	if c.expediteTicks == 0 || c.role != PreCandidate || m.Term != c.term+1 || !c.membership.IsVoter(m.From) {
 		return false
@@ -117,7 +126,8 @@ func (c *Core) outranks(m *wire.Message) (first bool) {
 	return false
 }
 
-// tieBreaker is the pseudo-random rank of node n in this group and term. It spreads the groups of a dead node over the others.
+// tieBreaker is the pseudo-random rank of node n in this group and term. It spreads the groups of a
+// dead node over the others.
 func (c *Core) tieBreaker(n wire.NodeID) uint64 {
 	return rand.NewPCG(uint64(c.group)*0x9e3779b97f4a7c15+uint64(c.term), uint64(n)).Uint64()
 }

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// survivors returns nodes 2 and 3, which follow node 1 in term. Node ahead, if any, has one entry more.
+// survivors returns nodes 2 and 3, which follow node 1 in term. Node ahead, if any, has one
+// entry more.
 func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]*testCore {
 	all := map[wire.NodeID]*testCore{}
 	for _, n := range []wire.NodeID{2, 3} {
@@ -22,7 +23,8 @@ func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]
 	return all
 }
 
-// exchangeAll delivers messages in rounds, so that they cross, until there are none. No tick passes.
+// exchangeAll delivers messages in rounds, so that they cross, until there are none. No
+// tick passes.
 func exchangeAll(all map[wire.NodeID]*testCore) {
 	for {
 		pending := append(all[2].sync().out, all[3].sync().out...)
@@ -39,7 +41,8 @@ func exchangeAll(all map[wire.NodeID]*testCore) {
 	}
 }
 
-// The survivors elect a leader in one term and without a tick, no matter which learns of the death first, or which has the longer log.
+// The survivors elect a leader in one term and without a tick, no matter which learns of the death
+// first, or which has the longer log.
 func TestSuccessionNeedsNoTick(t *testing.T) {
 	won := map[wire.NodeID]int{}
 	for term := wire.Term(1); term <= 10; term++ {
@@ -90,7 +93,8 @@ func TestExpeditedRequestsAreRepeated(t *testing.T) {
 	b.clear().tick(1).sentOne(wire.MsgVote, 3)
 }
 
-// A replica that ranks first may be unable to win. It must not stand in the way of a node that campaigns by its timeout.
+// A replica that ranks first may be unable to win. It must not stand in the way of a node that
+// campaigns by its timeout.
 func TestExpeditedElectionEnds(t *testing.T) {
 	for term := wire.Term(1); term <= 10; term++ {
 		b := survivors(t, term, 0)[2]
@@ -117,7 +121,8 @@ func TestUnfitSurvivorOnlyVotes(t *testing.T) {
 	}
 }
 
-// Those who were told may be too few to elect. Giving way must then not move a replica's turn to campaign.
+// Those who were told may be too few to elect. Giving way must then not move a replica's turn to
+// campaign.
 func TestGivingWayKeepsTheTimer(t *testing.T) {
 	b := survivors(t, 1, 0)[2]
 	b.core.LeaderDied(1)
@@ -128,7 +133,8 @@ func TestGivingWayKeepsTheTimer(t *testing.T) {
 	}
 }
 
-// A follower of a lost node asks at once, whether it slept or not. If that fails, it asks again within an election timeout.
+// A follower of a lost node asks at once, whether it slept or not. If that fails, it asks again
+// within an election timeout.
 func TestPeerLost(t *testing.T) {
 	for _, asleep := range []bool{false, true} {
 		b := survivors(t, 1, 0)[2]
@@ -153,7 +159,8 @@ func TestPeerLost(t *testing.T) {
 	}
 }
 
-// The only survivor that can win may have timed out just before the report, while the other still ignored it.
+// The only survivor that can win may have timed out just before the report, while the other still
+// ignored it.
 func TestSurvivorWhoseTimeoutCameFirst(t *testing.T) {
 	all := survivors(t, 1, 2)
 	all[2].core.Campaign()

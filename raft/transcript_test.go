@@ -12,8 +12,8 @@ import (
 	"flotilla/raft/rafttest/script"
 )
 
-// TestTranscripts replays the situations of testdata/*.txt. To write one, give the commands with "----"
-// below each and run the test with -rewrite; then read every line of what came out.
+// TestTranscripts replays the situations of testdata/*.txt. To write one, give the commands with
+// "----" below each and run the test with -rewrite; then read every line of what came out.
 //
 //	go test ./raft -run TestTranscripts -rewrite
 func TestTranscripts(t *testing.T) {
@@ -42,7 +42,8 @@ func TestTranscripts(t *testing.T) {
 
 var namedTranscript = regexp.MustCompile(`\]\(([a-z0-9_]+\.txt)\)`)
 
-// TestMapOfTranscripts: every transcript that testdata/README.md names is there, and each of its rows names one.
+// TestMapOfTranscripts: every transcript that testdata/README.md names is there, and each of its
+// rows names one.
 func TestMapOfTranscripts(t *testing.T) {
 	raw, err := os.ReadFile("testdata/README.md")
 	if err != nil {

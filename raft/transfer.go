@@ -14,12 +14,13 @@ type transfer struct {
 	timeoutNowSent bool
 }
 
-// TransferTo hands leadership to a voter, which is told to campaign as soon as it holds the whole log. Meanwhile proposals are
-// refused with CodeNoLeader. The transfer is given up after an election timeout, or if the voter declines or becomes unreachable. A
-// transfer to the leader itself succeeds at once.
+// TransferTo hands leadership to a voter, which is told to campaign as soon as it holds the whole
+// log. Meanwhile proposals are refused with CodeNoLeader. The transfer is given up after an
+// election timeout, or if the voter declines or becomes unreachable. A transfer to the leader
+// itself succeeds at once.
 //
-// Refusals are those of Propose, CodeBadRequest if to is not a voter, and CodeUnreachable if it needs a snapshot or was not heard
-// within an election timeout.
+// Refusals are those of Propose, CodeBadRequest if to is not a voter, and CodeUnreachable if it
+// needs a snapshot or was not heard within an election timeout.
 func (c *Core) TransferTo(to wire.NodeID) error {
 	if c.err == nil && c.role == Leader && to == c.self {
 		return nil
@@ -59,11 +60,13 @@ func (c *Core) continueTransfer(f *progress.Follower) {
 	c.send(timeoutNow)
 }
 
-// HandingOver reports whether the leadership is changing hands by plan, as far as this replica knows: it is the leader and has
-// begun a transfer, or it takes part in the election that was ordered. Each of the two lasts an election timeout at most.
+// HandingOver reports whether the leadership is changing hands by plan, as far as this replica
+// knows: it is the leader and has begun a transfer, or it takes part in the election that was
+// ordered. Each of the two lasts an election timeout at most.
 func (c *Core) HandingOver() bool { return c.lead.transfer.to != wire.NoNode || c.transferElection }
 
-// AbortTransfer gives up a leadership transfer, and proposals are accepted again. A voter already told to campaign may still win.
+// AbortTransfer gives up a leadership transfer, and proposals are accepted again. A voter already
+// told to campaign may still win.
 func (c *Core) AbortTransfer() { c.lead.transfer = transfer{} }
 
 // abortTransferTo gives up the leadership transfer if its target is n.
@@ -85,7 +88,8 @@ func (c *Core) tickTransfer() {
 	}
 }
 
-// handleTimeoutNow obeys the leader's order to campaign. A node that may not campaign, or should not, declines.
+// handleTimeoutNow obeys the leader's order to campaign. A node that may not campaign, or should
+// not, declines.
 func (c *Core) handleTimeoutNow(m wire.Message) error {
 	if m.From != c.leader {
 		return nil

@@ -83,7 +83,8 @@ func TestTimeoutNow(t *testing.T) {
 	}
 }
 
-// A transfer is given up, and proposals are accepted again, as soon as it is known that it cannot succeed, or when the host says so.
+// A transfer is given up, and proposals are accepted again, as soon as it is known that it cannot
+// succeed, or when the host says so.
 func TestTransferIsAborted(t *testing.T) {
 	for name, abort := range map[string]func(b *testCore){
 		"by the host":        func(b *testCore) { b.core.AbortTransfer() },

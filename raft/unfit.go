@@ -2,23 +2,27 @@ package raft
 
 import "flotilla/raft/wire"
 
-// A host may know that its replica would be a poor leader, for example because its state machine hangs. It then calls SetUnfit.
-// An unfit replica votes and replicates as any other, and only avoids the leadership:
+// A host may know that its replica would be a poor leader, for example because its state machine
+// hangs. It then calls SetUnfit. An unfit replica votes and replicates as any other, and only
+// avoids the leadership:
 //
-//   - Its heartbeat replies have DeclinesLeadership set, so its leader knows (FollowerStatus.Unfit) and gives up a transfer to it.
+//   - Its heartbeat replies have DeclinesLeadership set, so its leader knows (FollowerStatus.Unfit)
+//     and gives up a transfer to it.
 //   - It declines an order to campaign, unless the leader that gives the order is unfit too.
-//   - It campaigns one election timeout later than others. It does campaign, because its log may be the only one that can win.
+//   - It campaigns one election timeout later than others. It does campaign, because its log may be
+//     the only one that can win.
 //
-// A sleeping group sends no heartbeats, and its leader must still learn when a follower is fit again. So a follower that becomes
-// fit in its sleep wakes the group, and a fit one does not obey a MsgSleep which says that the leader considers it unfit.
+// A sleeping group sends no heartbeats, and its leader must still learn when a follower is fit
+// again. So a follower that becomes fit in its sleep wakes the group, and a fit one does not obey a
+// MsgSleep which says that the leader considers it unfit.
 //
 // Safety depends on none of this.
 
 // byUnfitLeader is MsgTimeoutNow's Context when its sender is unfit.
 const byUnfitLeader = 1
 
-// SetUnfit says whether this replica should avoid the leadership. A leader stays one until the host calls TransferTo.
-// The host must keep calling it for an unfit replica that sleeps.
+// SetUnfit says whether this replica should avoid the leadership. A leader stays one until the host
+// calls TransferTo. The host must keep calling it for an unfit replica that sleeps.
 func (c *Core) SetUnfit(unfit bool) {
 	recovered := c.unfit && !unfit
 	c.unfit = unfit
@@ -27,8 +31,8 @@ func (c *Core) SetUnfit(unfit bool) {
 	}
 }
 
-// UnfitFollowers returns the followers of a leader that declined the leadership when they were last heard. Unlike Status, it
-// allocates only if there are any.
+// UnfitFollowers returns the followers of a leader that declined the leadership when they were last
+// heard. Unlike Status, it allocates only if there are any.
 func (c *Core) UnfitFollowers() (nodes []wire.NodeID) {
 	if c.role != Leader {
 		return nil
@@ -41,7 +45,8 @@ func (c *Core) UnfitFollowers() (nodes []wire.NodeID) {
 	return nodes
 }
 
-// campaignDelay returns the ticks that this replica leaves to fitter ones after its election timeout.
+// campaignDelay returns the ticks that this replica leaves to fitter ones after its election
+// timeout.
 func (c *Core) campaignDelay() int {
 	if c.unfit && !c.soleVoter() {
 		return c.cfg.ElectionTicks

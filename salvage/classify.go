@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// classify says whether h has every acknowledged write. Such a write is in the logs of a majority, and any two majorities overlap.
+// classify says whether h has every acknowledged write. Such a write is in the logs of a majority,
+// and any two majorities overlap.
 func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog.Topology) (Group, error) {
 	possible, err := h.memberships(ctx, g)
 	if err != nil {
@@ -41,7 +42,8 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 
 	slices.Sort(out.Absent)
 	out.Absent = slices.Compact(out.Absent)
-	// An older copy lacks writes. If it was started, it may also have helped to overwrite them in the other logs.
+	// An older copy lacks writes. If it was started, it may also have helped to overwrite them in
+	// the other logs.
 	reverted := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.reverted })
 	switch {
 	case h.diskState != nil && len(h.diskState.loss.Notes) > 0:
@@ -60,8 +62,8 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	return out, nil
 }
 
-// hasVoter reports whether a log holds all that voter id has acknowledged. The log on a replaced disk does not, nor
-// does a replica that was rebuilt and has not caught up.
+// hasVoter reports whether a log holds all that voter id has acknowledged. The log on a replaced
+// disk does not, nor does a replica that was rebuilt and has not caught up.
 func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
 	node, _ := nodes.Find(id)
 	return !slices.Contains(g.Lost, id) && slices.ContainsFunc(h.replicas, func(r *replica) bool {
@@ -70,7 +72,8 @@ func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topo
 	})
 }
 
-// memberships returns the last membership known to be committed, then those that later entries make. Any may have been in effect.
+// memberships returns the last membership known to be committed, then those that later entries
+// make. Any may have been in effect.
 func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Membership, error) {
 	last := g.Members
 	if h.snapshot != nil && h.snapshot.Header.Membership.Index > last.Index {

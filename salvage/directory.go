@@ -70,7 +70,8 @@ func (j *job) open(ctx context.Context) error {
 	return nil
 }
 
-// dropDiverged leaves out the states of the replicas in d that were found to differ from their group. Their logs are still used.
+// dropDiverged leaves out the states of the replicas in d that were found to differ from their
+// group. Their logs are still used.
 func (j *job) dropDiverged(d *directory) error {
 	groups, err := hashcheck.MarkedIn(d.path, func(id wire.GroupID) wire.Index {
 		g, _ := d.view.FindGroup(id)
@@ -134,7 +135,8 @@ func (d *directory) replica(g wire.GroupID) *replica {
 		return nil
 	}
 	r := &replica{GroupState: state, dir: d, commit: max(state.HardState.Commit, state.First-1)}
-	// If the catalog came from a snapshot, a crash may have left the log with other entries at that index.
+	// If the catalog came from a snapshot, a crash may have left the log with other entries at
+	// that index.
 	installed := slices.ContainsFunc(d.snapshots[g], func(s snapshot) bool {
 		return s.Header.Index == d.view.Applied
 	})

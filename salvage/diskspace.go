@@ -10,8 +10,9 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// A disk with ampleTimes the input and ampleBytes more needs no dry run. A keyspace's file can have a key seven times, a restore
-// has most of that twice, and the spool and the archive have it once each.
+// A disk with ampleTimes the input and ampleBytes more needs no dry run. A keyspace's file can have
+// a key seven times, a restore has most of that twice, and the spool and the archive have it
+// once each.
 const (
 	ampleTimes = 16
 	ampleBytes = 1 << 20
@@ -36,8 +37,9 @@ func (h *history) baseBytes() int64 {
 	return 0
 }
 
-// checkSpace refuses a save that does not fit. One entry of a log can remove most of a state, so an estimate would refuse some that
-// do. It therefore decides only the clear cases, and leaves the others to a dry run.
+// checkSpace refuses a save that does not fit. One entry of a log can remove most of a state, so an
+// estimate would refuse some that do. It therefore decides only the clear cases, and leaves the
+// others to a dry run.
 func (j *job) checkSpace(ctx context.Context) error {
 	if j.cfg.FreeSpace == nil {
 		return nil
@@ -77,8 +79,8 @@ func (j *job) checkSpace(ctx context.Context) error {
 	return err
 }
 
-// measureSpace rebuilds each group, and returns the most that write will have in dir at once: the archive so far, the spool and the
-// machine's files. free is the space before any of those.
+// measureSpace rebuilds each group, and returns the most that write will have in dir at once: the
+// archive so far, the spool and the machine's files. free is the space before any of those.
 func (j *job) measureSpace(ctx context.Context, dir string, free int64) (need int64, _ error) {
 	var archived int64
 	for _, h := range j.histories {

@@ -12,21 +12,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Kept is the on-disk state that a Durable machine has left in a data directory. It holds only committed entries, as a snapshot does.
+// Kept is the on-disk state that a Durable machine has left in a data directory. It holds only
+// committed entries, as a snapshot does.
 type Kept struct {
 	Path  string
 	Group flotilla.GroupID
-	// Index is the last entry that the state includes. Term is that entry's, or 0 if it is not known.
+	// Index is the last entry that the state includes. Term is that entry's, or 0 if it is
+	// not known.
 	Index flotilla.Index
 	Term  flotilla.Term
-	// Doubtful says that the machine had quarantined the state as possibly damaged. It is used only if nothing else leads as far.
+	// Doubtful says that the machine had quarantined the state as possibly damaged. It is used only
+	// if nothing else leads as far.
 	Doubtful bool
 	// Err, if not nil, says why the state cannot be used.
 	Err error
-	// Write writes the state as Frozen.WriteTo would, and fails if it is damaged. It may be called several times.
+	// Write writes the state as Frozen.WriteTo would, and fails if it is damaged. It may be called
+	// several times.
 	Write func(io.Writer) error
-	// Rescue, if not nil, repairs a state whose Write fails. It takes what is damaged from the group's states at the paths others. It writes
-	// a state even if parts are missing, and says which. It may be called several times.
+	// Rescue, if not nil, repairs a state whose Write fails. It takes what is damaged from the
+	// group's states at the paths others. It writes a state even if parts are missing, and says
+	// which. It may be called several times.
 	Rescue func(w io.Writer, others []string) (Loss, error)
 }
 
@@ -66,8 +71,9 @@ func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.Clu
 	return err
 }
 
-// startAtDiskState makes the newest intact state of a machine the base, if it is ahead of the committed entries in h. It reports whether it
-// has done so. It considers either the Doubtful states or the others.
+// startAtDiskState makes the newest intact state of a machine the base, if it is ahead of the
+// committed entries in h. It reports whether it has done so. It considers either the Doubtful
+// states or the others.
 func (j *job) startAtDiskState(ctx context.Context, h *history, suspect bool) bool {
 	all := j.diskStates[h.group]
 	slices.SortStableFunc(all, func(a, b diskState) int { return cmp.Compare(b.Index, a.Index) })
@@ -90,8 +96,8 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, suspect bool) bo
 	return false
 }
 
-// leadsFurther reports whether k is a better base than that of h. A log that goes as far serves better than a state whose term is
-// unknown, because no log would continue that.
+// leadsFurther reports whether k is a better base than that of h. A log that goes as far serves
+// better than a state whose term is unknown, because no log would continue that.
 func (j *job) leadsFurther(h *history, k *diskState) bool {
 	tail := h.bestTail()
 	return k.Index > h.index && (k.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < k.Index)

@@ -92,7 +92,8 @@ func TestSaveUsesTheFileOfAMachine(t *testing.T) {
 	}
 }
 
-// Node 1 led in term 1, and has a long tail that was never committed. The others have shortened their logs without a snapshot file.
+// Node 1 led in term 1, and has a long tail that was never committed. The others have shortened
+// their logs without a snapshot file.
 func TestFileOfAMachineBeatsAStaleTail(t *testing.T) {
 	stale := dirSpec{node: 1, log: "1a 1x 1y 1z", commit: 1}
 	intact := dirSpec{node: 2, log: "1a 2b 2c 2d", commit: 4, compacted: 2}

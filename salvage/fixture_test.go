@@ -45,7 +45,8 @@ var check = testenv.Must
 // dirSpec describes a directory of a cluster of three nodes with one data group.
 type dirSpec struct {
 	node wire.NodeID
-	// log has a word for each entry of group 1: a digit for the term, then the command. The command "+" adds voter 4.
+	// log has a word for each entry of group 1: a digit for the term, then the command. The command
+	// "+" adds voter 4.
 	log               string
 	commit, compacted wire.Index
 	// snapshot is a state of term 1 with one letter for each entry.

@@ -16,12 +16,14 @@ import (
 // batchBytes bounds the entries that are in memory at once.
 const batchBytes = 1 << 20
 
-// history is the path to a group's latest state: a base, then ranges of log entries that may lie in different directories.
+// history is the path to a group's latest state: a base, then ranges of log entries that may lie in
+// different directories.
 type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
 
-	// The base is view if set (group 0 only), else diskState or snapshot if set, else the empty state.
+	// The base is view if set (group 0 only), else diskState or snapshot if set, else the
+	// empty state.
 	view      *catalog.View
 	diskState *diskState
 	snapshot  *snapshot
@@ -123,7 +125,8 @@ func (j *job) followTail(h *history) {
 	}
 }
 
-// startAtSnapshot makes the newest readable snapshot the base. Any node's will do, since snapshots hold committed entries only.
+// startAtSnapshot makes the newest readable snapshot the base. Any node's will do, since snapshots
+// hold committed entries only.
 func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 	var all []snapshot
 	for _, d := range j.dirs {
@@ -162,7 +165,8 @@ func (j *job) startAtCatalog(h *history) {
 			return
 		}
 	}
-	// A catalog does not store its entry's term. Without the term no log can be shown to continue it.
+	// A catalog does not store its entry's term. Without the term no log can be shown to
+	// continue it.
 	h.term, h.cut = 0, true
 }
 
@@ -182,7 +186,8 @@ func (h *history) checkAgreement() error {
 	return nil
 }
 
-// extents says how far the snapshot and each log go, so that an operator can choose between histories.
+// extents says how far the snapshot and each log go, so that an operator can choose between
+// histories.
 func (h *history) extents() string {
 	var all []string
 	if h.snapshot != nil {

@@ -15,7 +15,8 @@ const (
 	readBackoff  = 100 * time.Millisecond
 )
 
-// retryRead calls read again if the disk fails it. Unlike a wrong checksum, that says nothing about the stored bytes.
+// retryRead calls read again if the disk fails it. Unlike a wrong checksum, that says nothing about
+// the stored bytes.
 func retryRead(ctx context.Context, read func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := read()

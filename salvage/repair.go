@@ -10,7 +10,8 @@ import (
 	"flotilla"
 )
 
-// maxLostShare is how much of a state may be missing for it to be preferred to an older one that is whole.
+// maxLostShare is how much of a state may be missing for it to be preferred to an older one that
+// is whole.
 const maxLostShare = 0.5
 
 // Loss is what Kept.Rescue has found in no directory. It is zero if the state is whole.
@@ -56,8 +57,8 @@ func (j *job) repair(ctx context.Context, k diskState) (_ diskState, err error) 
 	return k, err
 }
 
-// startAtRepaired is startAtDiskState for the states that are damaged. It takes the newest that the others make whole. It keeps the newest
-// that they do not for startAtPartial.
+// startAtRepaired is startAtDiskState for the states that are damaged. It takes the newest that the
+// others make whole. It keeps the newest that they do not for startAtPartial.
 func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 	for _, k := range j.diskStates[h.group] {
 		if k.Rescue == nil || !j.leadsFurther(h, &k) {

@@ -10,7 +10,8 @@ import (
 	"flotilla/salvage"
 )
 
-// repairable is a damaged file. Each question mark in its state stands for a part that no other file has.
+// repairable is a damaged file. Each question mark in its state stands for a part that no other
+// file has.
 func repairable(state string) salvage.Kept {
 	k := diskState(state, 1, errors.New("a wrong bit"))
 	k.Rescue = func(w io.Writer, _ []string) (loss salvage.Loss, err error) {

@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// findReverted marks the directories that would be found reverted if they were all started and met each other.
+// findReverted marks the directories that would be found reverted if they were all started and met
+// each other.
 func (j *job) findReverted(context.Context) error {
 	records := make([]starts.Record, len(j.dirs))
 	for i, d := range j.dirs {

@@ -1,9 +1,11 @@
-// Package salvage makes an archive from the data directories that are left of a cluster. flotilla.Restore takes the archive.
+// Package salvage makes an archive from the data directories that are left of a cluster.
+// flotilla.Restore takes the archive.
 //
-// It needs no majority and no network, and never writes to the directories. For each group it replays the newest readable
-// snapshot and the best logs into a new state machine. If it cannot show that every acknowledged write is there, it writes
-// nothing until the caller accepts the loss. A machine that has run without Freeze and Restore can be given them for
-// this, since its whole log is there. internal/recovery/clusterrestore/machines.go shows what keyspaces need.
+// It needs no majority and no network, and never writes to the directories. For each group it
+// replays the newest readable snapshot and the best logs into a new state machine. If it cannot
+// show that every acknowledged write is there, it writes nothing until the caller accepts the loss.
+// A machine that has run without Freeze and Restore can be given them for this, since its whole log
+// is there. internal/recovery/clusterrestore/machines.go shows what keyspaces need.
 //
 //	report, err := salvage.Save(ctx, salvage.Config{Dirs: []string{"data-1"}, Archive: "rescue.snap", NewMachine: newMachine})
 package salvage
@@ -28,20 +30,23 @@ type Config struct {
 	// Archive is the file to write. If it exists, Replace must be set.
 	Archive string
 	Replace bool
-	// NewMachine makes an empty Snapshotter for a data group; kind is "" for the default kind. A Durable machine must keep its
-	// files in a scratch place, never in a node's. Save uses one machine at a time and closes none.
+	// NewMachine makes an empty Snapshotter for a data group; kind is "" for the default kind. A
+	// Durable machine must keep its files in a scratch place, never in a node's. Save uses one
+	// machine at a time and closes none.
 	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
-	// Kept, if set, lists the states that Durable machines have left in a directory of the cluster. One is used if it is ahead of
-	// what the snapshots and logs give, as when those are damaged. Large keyspaces need it, because they have no snapshot files.
-	// It must not write to dir.
+	// Kept, if set, lists the states that Durable machines have left in a directory of the cluster.
+	// One is used if it is ahead of what the snapshots and logs give, as when those are damaged.
+	// Large keyspaces need it, because they have no snapshot files. It must not write to dir.
 	Kept func(dir string, cluster wire.ClusterID) ([]Kept, error)
-	// FreeSpace, if set, returns the free bytes in the archive's directory. Save then refuses an archive that does not fit before it
-	// begins to write it. It expects the scratch files of keyspaces on that disk too, and may call NewMachine twice for a group.
+	// FreeSpace, if set, returns the free bytes in the archive's directory. Save then refuses an
+	// archive that does not fit before it begins to write it. It expects the scratch files of
+	// keyspaces on that disk too, and may call NewMachine twice for a group.
 	FreeSpace func(dir string) (int64, error)
-	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are Missing.
+	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are
+	// Missing.
 	AcceptLoss, AcceptEmpty bool
-	// CommittedOnly leaves out the entries that no directory knows to be committed. Acknowledged writes can be among them,
-	// because a node stores its commit index late.
+	// CommittedOnly leaves out the entries that no directory knows to be committed. Acknowledged
+	// writes can be among them, because a node stores its commit index late.
 	CommittedOnly bool
 	// Version is the program's, for the archive's manifest. May be empty.
 	Version string
@@ -55,7 +60,8 @@ var (
 	ErrLoss = errors.New("acknowledged writes may be missing")
 	// ErrEmpty asks for more directories or Config.AcceptEmpty.
 	ErrEmpty = errors.New("some groups have no usable replica")
-	// ErrMismatch says that the directories are of different clusters, or disagree on a committed entry.
+	// ErrMismatch says that the directories are of different clusters, or disagree on a
+	// committed entry.
 	ErrMismatch = errors.New("the directories do not belong together")
 )
 
@@ -64,11 +70,13 @@ type Verdict string
 
 // The values of Verdict, best first.
 const (
-	// Complete has every acknowledged write: the logs of a majority of the voters were read, and none is known to be an older copy.
+	// Complete has every acknowledged write: the logs of a majority of the voters were read, and
+	// none is known to be an older copy.
 	Complete Verdict = "complete"
 	// Uncertain may lack writes after Group.Committed.
 	Uncertain Verdict = "uncertain"
-	// Incomplete lacks the committed entries after Group.Index up to Group.Committed, and may lack later ones. Or it is Group.Damaged.
+	// Incomplete lacks the committed entries after Group.Index up to Group.Committed, and may lack
+	// later ones. Or it is Group.Damaged.
 	Incomplete Verdict = "incomplete"
 	// Missing has no usable replica. The group is saved empty.
 	Missing Verdict = "missing"
@@ -78,20 +86,24 @@ const (
 type Group struct {
 	ID      flotilla.GroupID `json:"id"`
 	Verdict Verdict          `json:"verdict"`
-	// Index is the last entry in the saved state. Committed is the last entry known to be committed.
+	// Index is the last entry in the saved state. Committed is the last entry known to be
+	// committed.
 	Index     flotilla.Index `json:"index"`
 	Committed flotilla.Index `json:"committed"`
-	// From is the directory that supplied the entry at Index. Written is the modification time of the log or snapshot there.
-	// Nothing later is in the state. If the replica lagged, earlier writes are missing too.
+	// From is the directory that supplied the entry at Index. Written is the modification time of
+	// the log or snapshot there. Nothing later is in the state. If the replica lagged, earlier
+	// writes are missing too.
 	From    string    `json:"from"`
 	Written time.Time `json:"written,omitzero"`
-	// Voters are the group's last known voters. Absent are the voters for which no intact log was given.
+	// Voters are the group's last known voters. Absent are the voters for which no intact log
+	// was given.
 	Voters []flotilla.NodeID `json:"voters"`
 	Absent []flotilla.NodeID `json:"absent"`
 	// Keyspace is the group's name, if it is a keyspace.
 	Keyspace string `json:"keyspace,omitempty"`
-	// Damaged says that parts of the state were intact in no directory. LostKeys are the keys that it lacked for that reason, before
-	// the last entries of the log were applied to it. Report.Notes has the rest.
+	// Damaged says that parts of the state were intact in no directory. LostKeys are the keys that
+	// it lacked for that reason, before the last entries of the log were applied to it.
+	// Report.Notes has the rest.
 	Damaged  bool     `json:"damaged,omitempty"`
 	LostKeys [][]byte `json:"lost_keys,omitempty"`
 }
@@ -103,9 +115,11 @@ type Report struct {
 	Nodes []flotilla.NodeID
 	// Groups is sorted by id and begins with group 0, the catalog.
 	Groups []Group
-	// Notes name what was left out, and the damage that Save has met. It does not read the states that it does not need.
+	// Notes name what was left out, and the damage that Save has met. It does not read the states
+	// that it does not need.
 	Notes []string
-	// Unreadable says that a disk has failed a read several times. That may be transient, and another Save may then lose less.
+	// Unreadable says that a disk has failed a read several times. That may be transient, and
+	// another Save may then lose less.
 	Unreadable bool
 	// Bytes and Sum are the archive's length and checksum; zero if none was written.
 	Bytes uint64
@@ -116,8 +130,9 @@ func (r *Report) has(v Verdict) bool {
 	return slices.ContainsFunc(r.Groups, func(g Group) bool { return g.Verdict == v })
 }
 
-// Save writes the archive, whole or not at all. With ErrLoss and ErrEmpty, which may come joined, the Report lists all groups.
-// Other errors: ErrMismatch, *flotilla.ConfigError, catalog.ErrInUse for a running node, fs.ErrExist, the machines', the disks'.
+// Save writes the archive, whole or not at all. With ErrLoss and ErrEmpty, which may come joined,
+// the Report lists all groups. Other errors: ErrMismatch, *flotilla.ConfigError, catalog.ErrInUse
+// for a running node, fs.ErrExist, the machines', the disks'.
 func Save(ctx context.Context, cfg Config) (Report, error) {
 	if len(cfg.Dirs) == 0 || cfg.Archive == "" || cfg.NewMachine == nil {
 		return Report{}, &flotilla.ConfigError{Text: "salvage needs Dirs, Archive and NewMachine"}

@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Open is Save for flotilla's own restore, which compares the groups with other sources and needs no archive. Of cfg it uses Dirs,
-// NewMachine and Kept.
+// Open is Save for flotilla's own restore, which compares the groups with other sources and needs
+// no archive. Of cfg it uses Dirs, NewMachine and Kept.
 func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 	j := &job{cfg: cfg, terse: true}
 	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.traceGroups} {

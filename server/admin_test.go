@@ -16,7 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestAdministrationOverQUIC: each method of the client sends the operation that its name says, and returns the node's answer.
+// TestAdministrationOverQUIC: each method of the client sends the operation that its name says, and
+// returns the node's answer.
 func TestAdministrationOverQUIC(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)
@@ -57,8 +58,8 @@ func TestAdministrationOverQUIC(t *testing.T) {
 	}
 }
 
-// TestAdministrationRefused: a refusal reaches the administrator with its reason, and at once; a node that is behind in epochs is asked
-// until it has caught up.
+// TestAdministrationRefused: a refusal reaches the administrator with its reason, and at once; a
+// node that is behind in epochs is asked until it has caught up.
 func TestAdministrationRefused(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)

@@ -7,8 +7,9 @@ import (
 	"flotilla/client/protocol"
 )
 
-// enter admits a native connection; leave must follow unless it is refused. At the limit, c takes the place of the idlest
-// connection, which the caller closes. That client connects again with its next request.
+// enter admits a native connection; leave must follow unless it is refused. At the limit, c takes
+// the place of the idlest connection, which the caller closes. That client connects again with its
+// next request.
 func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closeReason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -31,7 +31,8 @@ func revocationText(t *task) string {
 	return strings.TrimSpace(r.String() + " " + r.Note)
 }
 
-// restoredText names the source of a copy. That of a restore is known only to the client, which reads the backup itself.
+// restoredText names the source of a copy. That of a restore is known only to the client, which
+// reads the backup itself.
 func restoredText(t *task) string {
 	switch r, _ := protocol.ParseRestoring(t.payload); {
 	case r.From != "" && r.Revision != 0:
@@ -44,7 +45,8 @@ func restoredText(t *task) string {
 	return "as a new keyspace"
 }
 
-// backupText says where a backup is to go. It leaves out what precedes an @, which may be a password in a refused URL.
+// backupText says where a backup is to go. It leaves out what precedes an @, which may be a
+// password in a refused URL.
 func backupText(t *task) string {
 	var b catalog.Backup
 	if json.Unmarshal(t.payload, &b) != nil || b.IsZero() {
@@ -72,7 +74,8 @@ func distrustedText(t *task) string {
 	return cmp.Or(strings.Join(fingerprints, " "), "all")
 }
 
-// auditedAs returns the Name and the Audit of a request. op is its row, or nil if it is not an administrative operation.
+// auditedAs returns the Name and the Audit of a request. op is its row, or nil if it is not an
+// administrative operation.
 func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
 	switch {
 	case op != nil:
@@ -83,7 +86,8 @@ func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
 	return ops.Op{Name: "kv", Audit: ops.Quiet}
 }
 
-// audit logs a task that has ended with reply or err. Every request of the native protocol that is carried out passes here.
+// audit logs a task that has ended with reply or err. Every request of the native protocol that is
+// carried out passes here.
 func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	s := t.conn.server
 	if s.cfg.Audit == nil {
@@ -144,8 +148,8 @@ func (c *clientConn) caller() audit.Caller {
 	return audit.CallerOf("native", c.qc.RemoteAddr().String(), c.leaf, true)
 }
 
-// auditRefusal logs that the client lacks a right. The keyspace that it has named is left out, or a client could make up names to
-// escape the limit on its lines.
+// auditRefusal logs that the client lacks a right. The keyspace that it has named is left out, or a
+// client could make up names to escape the limit on its lines.
 func (c *clientConn) auditRefusal(action string, why *wire.Error) {
 	if log := c.server.cfg.Audit; log != nil {
 		log.Write(audit.Event{
@@ -159,7 +163,8 @@ func (c *clientConn) auditRefusal(action string, why *wire.Error) {
 	}
 }
 
-// auditHTTP logs the refusal of an HTTP request. Its query and headers are left out, because they may hold a token.
+// auditHTTP logs the refusal of an HTTP request. Its query and headers are left out, because they
+// may hold a token.
 func (s *Server) auditHTTP(r *http.Request, why string) {
 	if s.cfg.Audit != nil {
 		s.cfg.Audit.Write(audit.Event{

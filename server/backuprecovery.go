@@ -7,7 +7,8 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// reviewBackup puts a failure to read the backup into its reply, because another try would meet the same bucket.
+// reviewBackup puts a failure to read the backup into its reply, because another try would meet the
+// same bucket.
 func reviewBackup(ctx context.Context, t *task, q ops.KeyspaceRequest) (review ops.BackupReview, err error) {
 	if backup := t.conn.server.cfg.Backup; backup != nil {
 		review, err = backup.Review(ctx, q.Keyspace)

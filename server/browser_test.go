@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// browser drives one tab of Chromium by the DevTools protocol: JSON messages on two pipes, each ended by a zero byte.
+// browser drives one tab of Chromium by the DevTools protocol: JSON messages on two pipes, each
+// ended by a zero byte.
 type browser struct {
 	t        *testing.T
 	commands *os.File
@@ -23,7 +24,8 @@ type browser struct {
 
 type params = map[string]any
 
-// openBrowser starts a browser that reaches nothing but 127.0.0.1. It has no sandbox, which needs rights that containers lack.
+// openBrowser starts a browser that reaches nothing but 127.0.0.1. It has no sandbox, which needs
+// rights that containers lack.
 func openBrowser(t *testing.T, program string) *browser {
 	theirIn, commands, err := os.Pipe()
 	orFatal(t, err)

@@ -9,10 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// command binds c to do. If do fails for lack of a leader, it is called again, so it must have had no effect then. Its refusals should
-// be *wire.Error, flotilla.ErrNoKeyspace or flotilla.ErrKeyspaceExists. Any other error of a change counts as an unknown outcome.
+// command binds c to do. If do fails for lack of a leader, it is called again, so it must have had
+// no effect then. Its refusals should be *wire.Error, flotilla.ErrNoKeyspace or
+// flotilla.ErrKeyspaceExists. Any other error of a change counts as an unknown outcome.
 //
-// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must return no secret.
+// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must
+// return no secret.
 func command[Request, Reply any](
 	c ops.Command[Request, Reply],
 	do func(context.Context, *task, Request) (Reply, error),
@@ -61,7 +63,8 @@ func command[Request, Reply any](
 	return h
 }
 
-// tryCommand calls do until its group has a leader. A command that is ops.Untimed is called once, and waits for leaders by itself.
+// tryCommand calls do until its group has a leader. A command that is ops.Untimed is called once,
+// and waits for leaders by itself.
 func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byte, error) {
 	if t.op.Has(ops.Untimed) {
 		return do()

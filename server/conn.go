@@ -17,8 +17,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// clientConn is one native connection. The goroutine of ServeClientConn decodes requests and hands them to the pool; a second
-// goroutine writes replies.
+// clientConn is one native connection. The goroutine of ServeClientConn decodes requests and hands
+// them to the pool; a second goroutine writes replies.
 type clientConn struct {
 	server *Server
 	qc     *quic.Conn
@@ -112,8 +112,8 @@ func (c *clientConn) close(why *closeReason) {
 	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text)
 }
 
-// serve runs the connection to its end. It returns a *closing or what ended the connection. The goroutines that it adds to
-// helpers end when the connection and its Writer are closed.
+// serve runs the connection to its end. It returns a *closing or what ended the connection. The
+// goroutines that it adds to helpers end when the connection and its Writer are closed.
 func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 	stream, frames, err := c.exchangeHellos()
 	if err != nil {
@@ -204,7 +204,8 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 	}
 }
 
-// dispatch hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
+// dispatch hands one request to the pool, or refuses it with a typed reply. An error ends the
+// connection.
 func (c *clientConn) dispatch(q *protocol.Request) error {
 	s := c.server
 	// comes before the rights, because a newer node may allow it to this client
@@ -220,7 +221,8 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 		return c.refuse(q.ID, refusal)
 	}
 	if err := s.answering(); err != nil && !servedWhenNotReady(q) {
-		// A node that waits for a leader still reports its status: operators need it most when there is no quorum.
+		// A node that waits for a leader still reports its status: operators need it most when
+		// there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)
 		}

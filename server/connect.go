@@ -35,7 +35,8 @@ var noSuchKeyspace = protocol.Problem{
 	Hint:    "/v1/status lists them",
 }
 
-// instructions asks this node's etcd port. If it has none, the first node that answers describes its own.
+// instructions asks this node's etcd port. If it has none, the first node that answers describes
+// its own.
 func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.Instructions, error) {
 	host := s.host.(node).host // only Open gives a server keyspaces
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)

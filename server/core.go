@@ -77,7 +77,8 @@ func (s *Server) scan(
 	return page, queryError(g, err)
 }
 
-// commandError returns err as a *wire.Error. An untyped error becomes an unknown outcome, because the command may have been applied.
+// commandError returns err as a *wire.Error. An untyped error becomes an unknown outcome, because
+// the command may have been applied.
 func commandError(g wire.GroupID, err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
@@ -90,8 +91,8 @@ func commandError(g wire.GroupID, err error) *wire.Error {
 	}
 }
 
-// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an untyped error becomes a timeout or an internal
-// error.
+// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an
+// untyped error becomes a timeout or an internal error.
 func queryError(g wire.GroupID, err error) *wire.Error {
 	switch e, typed := errors.AsType[*wire.Error](err); {
 	case typed, err == nil:
@@ -143,8 +144,8 @@ func checkValue(n int) *wire.Error {
 // groupOf returns the group of a key.
 func (s *Server) groupOf(key []byte) wire.GroupID { return s.host.GroupOf(wire.ShardOf(key)) }
 
-// storesKeys reports whether keys are routed to group g. Other groups may run another kind of machine, which a key-value command
-// could take out of service on all nodes.
+// storesKeys reports whether keys are routed to group g. Other groups may run another kind of
+// machine, which a key-value command could take out of service on all nodes.
 func (s *Server) storesKeys(g wire.GroupID) bool {
 	for shard := range wire.Shard(wire.Shards) {
 		if s.host.GroupOf(shard) == g {

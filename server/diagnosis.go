@@ -10,8 +10,9 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// keyspaceNode is what the commands of this file need of package server/keyspaces, which a program without keyspaces must not compile.
-// Its Node describes the methods. They block, and are called concurrently.
+// keyspaceNode is what the commands of this file need of package server/keyspaces, which a program
+// without keyspaces must not compile. Its Node describes the methods. They block, and are called
+// concurrently.
 type keyspaceNode interface {
 	Diagnose(context.Context, diagnose.Query) ops.Diagnosis
 	CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error)
@@ -50,8 +51,8 @@ func compactText(q ops.CompactRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprint("revision ", q.Revision)
 }
 
-// httpDiagnosis serves the diagnosis without keys to all who may see the status. With the parameter "keys" it is a request to the
-// browser of keys, which checks the caller's rights in the keyspace.
+// httpDiagnosis serves the diagnosis without keys to all who may see the status. With the parameter
+// "keys" it is a request to the browser of keys, which checks the caller's rights in the keyspace.
 func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("keys") && s.cfg.Browse != nil {
 		r.SetPathValue("what", "diagnosis")

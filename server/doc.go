@@ -1,8 +1,10 @@
-// Package server serves a node's clients. It speaks the native protocol on QUIC connections that the transport hands over, and
-// HTTP for the key-value API, health, metrics, status and a live page.
+// Package server serves a node's clients. It speaks the native protocol on QUIC connections that
+// the transport hands over, and HTTP for the key-value API, health, metrics, status and a
+// live page.
 //
-// Requests are checked, bounded and timed here, so a misbehaving client harms only itself. Its memory is bounded whatever it sends and however
-// slowly it reads. No data is served until Host.Serving allows it. Every refusal is typed, and Close waits for all goroutines.
+// Requests are checked, bounded and timed here, so a misbehaving client harms only itself. Its
+// memory is bounded whatever it sends and however slowly it reads. No data is served until
+// Host.Serving allows it. Every refusal is typed, and Close waits for all goroutines.
 //
 // Open starts a node together with its Server. The node's state machines may be your own:
 //
@@ -71,8 +73,9 @@
 //
 // # Adding an administrative command
 //
-// Given a method of the host that does the work, a command is a row, a handler and a subcommand. Neither the protocol nor the client
-// changes. First, declare the row and its records in internal/admin/ops/table.go:
+// Given a method of the host that does the work, a command is a row, a handler and a subcommand.
+// Neither the protocol nor the client changes. First, declare the row and its records in
+// internal/admin/ops/table.go:
 //
 //	var Trim = NewCommand[TrimRequest, TrimReply](Op{
 //		Name: "keyspace trim", Action: "trim keyspace", Level: level.Numbered, Rights: Admins, Retry: Idempotent, Audit: LogChange,
@@ -84,10 +87,12 @@
 //
 //	type TrimReply struct{ FreedBytes int64 }
 //
-// Level is the level that the cluster must already have. A command that writes nothing new, or that raises the level, has level.Base.
-// Package internal/format/record says which fields a record may have, and ops.None is the empty record.
+// Level is the level that the cluster must already have. A command that writes nothing new, or that
+// raises the level, has level.Base. Package internal/format/record says which fields a record may
+// have, and ops.None is the empty record.
 //
-// Second, write the handler, and bind it in handlers.go. The last argument tells the audit log what the request names, and may be nil:
+// Second, write the handler, and bind it in handlers.go. The last argument tells the audit log what
+// the request names, and may be nil:
 //
 //	command(ops.Trim, trim, func(q ops.TrimRequest) (keyspace, target string) { return q.Keyspace, "" }),
 //
@@ -100,10 +105,12 @@
 //
 //	reply, err := ops.Trim.Call(ctx, c, ops.TrimRequest{Keyspace: name})
 //
-// List the command in docs/reference/interfaces.md, and its records in docs/internals/format.md. The checks of rights and level, the
-// retries and the audit log follow from the row. A test fails for a row that lacks one of these, or a handler. The client looks for a node
-// that knows the command, and otherwise says that the nodes are too old.
+// List the command in docs/reference/interfaces.md, and its records in docs/internals/format.md.
+// The checks of rights and level, the retries and the audit log follow from the row. A test fails
+// for a row that lacks one of these, or a handler. The client looks for a node that knows the
+// command, and otherwise says that the nodes are too old.
 //
-// A new method of the host goes into catalog/steward/admin.go. A new kind of change to the catalog needs a Change in catalog/command.go.
-// A new HTTP route is forbidden to restricted certificates until rights.go lists it.
+// A new method of the host goes into catalog/steward/admin.go. A new kind of change to the catalog
+// needs a Change in catalog/command.go. A new HTTP route is forbidden to restricted certificates
+// until rights.go lists it.
 package server

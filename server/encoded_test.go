@@ -9,8 +9,8 @@ import (
 	"flotilla/kv"
 )
 
-// The server checks a decoded write but copies the client's bytes into the log. So the machine must read the same write from
-// the bytes of every request that decodes, however it was encoded.
+// The server checks a decoded write but copies the client's bytes into the log. So the machine must
+// read the same write from the bytes of every request that decodes, however it was encoded.
 func TestMachineReadsEveryAcceptedWrite(t *testing.T) {
 	ops := map[protocol.Kind]kv.Op{protocol.KindPut: kv.OpPut, protocol.KindDelete: kv.OpDelete}
 	accepted := 0

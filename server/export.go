@@ -14,9 +14,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// export streams the group's snapshot as fast as the client reads, so that each side holds only a few chunks. A connection may run one
-// export at a time, and the node limits.exports. The last chunk is returned instead of sent, so the slots are free when the client gets it
-// and asks for the next snapshot.
+// export streams the group's snapshot as fast as the client reads, so that each side holds only a
+// few chunks. A connection may run one export at a time, and the node limits.exports. The last
+// chunk is returned instead of sent, so the slots are free when the client gets it and asks for the
+// next snapshot.
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
@@ -54,7 +55,8 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
 }
 
-// startChunks returns the writer of t's chunks. It sends keep-alives until stop, which also ends its context.
+// startChunks returns the writer of t's chunks. It sends keep-alives until stop, which also ends
+// its context.
 func (t *task) startChunks() (out *chunkWriter, stop func()) {
 	ctx, cancel := context.WithCancel(t.conn.ctx)
 	out = &chunkWriter{ctx: ctx, c: t.conn, id: t.id}
@@ -66,7 +68,8 @@ func (t *task) startChunks() (out *chunkWriter, stop func()) {
 	}
 }
 
-// chunkWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes; keepAlive runs beside it.
+// chunkWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes;
+// keepAlive runs beside it.
 type chunkWriter struct {
 	ctx context.Context // of the one export
 	c   *clientConn
@@ -116,8 +119,8 @@ func (p *chunkWriter) push() error {
 	return err
 }
 
-// keepAlive sends an empty chunk in each interval without data. This keeps the client waiting while the snapshot is being made or
-// the disk is busy.
+// keepAlive sends an empty chunk in each interval without data. This keeps the client waiting while
+// the snapshot is being made or the disk is busy.
 func (p *chunkWriter) keepAlive() {
 	for syncutil.Sleep(p.ctx, p.c.server.limits.exportKeepAlive) == nil {
 		if !p.sent.Swap(false) && p.awaitBufferSpace() == nil {

@@ -72,7 +72,8 @@ func fetchExport(ctx context.Context, cl *client.Client, g wire.GroupID) (state 
 	return state, err
 }
 
-// TestExport: a client gets a group's whole state, whichever node leads the group, from the empty one to many chunks.
+// TestExport: a client gets a group's whole state, whichever node leads the group, from the empty
+// one to many chunks.
 func TestExport(t *testing.T) {
 	c := newCluster(t, newBackend(4), 3, defaultLimits())
 	files, states := map[wire.GroupID][]byte{}, map[wire.GroupID][]byte{}
@@ -91,8 +92,8 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// TestExportBreaksOff: an export starts again if it fails midway, arrives damaged, is cut off or is refused temporarily. An error of the
-// consumer and a persistent failure are returned.
+// TestExportBreaksOff: an export starts again if it fails midway, arrives damaged, is cut off or is
+// refused temporarily. An error of the consumer and a persistent failure are returned.
 func TestExportBreaksOff(t *testing.T) {
 	c := newCluster(t, newBackend(1), 3, defaultLimits())
 	file, state := snapshotOf(t, 1, 3<<20)
@@ -163,8 +164,8 @@ func TestExportBreaksOff(t *testing.T) {
 	}
 }
 
-// TestExportWaitsForItsReader: the host writes no further ahead of the client than a few chunks and QUIC's buffers. A client that reads
-// nothing is disconnected, which frees its slot.
+// TestExportWaitsForItsReader: the host writes no further ahead of the client than a few chunks and
+// QUIC's buffers. A client that reads nothing is disconnected, which frees its slot.
 func TestExportWaitsForItsReader(t *testing.T) {
 	l := defaultLimits()
 	l.exports, l.writeTimeout = 1, 500*time.Millisecond
@@ -215,7 +216,8 @@ func TestExportWaitsForItsReader(t *testing.T) {
 	}
 }
 
-// TestExportSendsKeepAlives: while a snapshot is being made, the client gets keep-alives. If it leaves, the work is cancelled.
+// TestExportSendsKeepAlives: while a snapshot is being made, the client gets keep-alives. If it
+// leaves, the work is cancelled.
 func TestExportSendsKeepAlives(t *testing.T) {
 	l := defaultLimits()
 	l.exportKeepAlive = time.Millisecond
@@ -275,8 +277,8 @@ func catalogOf(t testing.TB, n int) []byte {
 	return b.Bytes()
 }
 
-// TestSave: a cluster is saved to one file although every snapshot is interrupted once. The reported progress adds up, and an error in
-// writing the file is returned unchanged.
+// TestSave: a cluster is saved to one file although every snapshot is interrupted once. The
+// reported progress adds up, and an error in writing the file is returned unchanged.
 func TestSave(t *testing.T) {
 	c := newCluster(t, newBackend(4), 3, defaultLimits())
 	files, states := map[wire.GroupID][]byte{}, map[wire.GroupID][]byte{}
@@ -333,7 +335,8 @@ func TestSave(t *testing.T) {
 	}
 }
 
-// Many groups are saved over few connections. One is too large to be fetched ahead, and one breaks off once.
+// Many groups are saved over few connections. One is too large to be fetched ahead, and one breaks
+// off once.
 func TestSaveOfManyGroups(t *testing.T) {
 	const groups, large, broken = 300, 100, 280
 	c := newCluster(t, newBackend(groups), 1, defaultLimits())

@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestSilentLeaderIsLeft: if a leader is silent (killed, stopped, cut off) or cannot answer, the client moves to the next one as soon as
-// another node knows it. It does not wait for QUIC's timeout, and each write is still applied once.
+// TestSilentLeaderIsLeft: if a leader is silent (killed, stopped, cut off) or cannot answer, the
+// client moves to the next one as soon as another node knows it. It does not wait for QUIC's
+// timeout, and each write is still applied once.
 func TestSilentLeaderIsLeft(t *testing.T) {
 	for name, silent := range map[string]bool{"silent": true, "hanging": false} {
 		t.Run(name, func(t *testing.T) {
@@ -25,7 +26,8 @@ func TestSilentLeaderIsLeft(t *testing.T) {
 	}
 }
 
-// failOver loses a leader, names another after 400 ms, and returns how long the writes in progress took.
+// failOver loses a leader, names another after 400 ms, and returns how long the writes in
+// progress took.
 func failOver(t *testing.T, silent bool) time.Duration {
 	b := newBackend(1)
 	b.strict = true

@@ -28,8 +28,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// backend is what the nodes of a fake cluster share: groups applied straight to kv machines, as if consensus took no
-// time. fault decides what goes wrong with a command.
+// backend is what the nodes of a fake cluster share: groups applied straight to kv machines, as if
+// consensus took no time. fault decides what goes wrong with a command.
 type backend struct {
 	mu struct {
 		sync.Mutex
@@ -43,7 +43,8 @@ type backend struct {
 		empty    map[wire.NodeID]bool // nodes that have no replica
 	}
 	fault func(node wire.NodeID, g wire.GroupID) fault
-	// proposals and queries count calls of Propose and Query; strict makes followers refuse, with a hint.
+	// proposals and queries count calls of Propose and Query; strict makes followers refuse, with
+	// a hint.
 	proposals, queries atomic.Int64
 	strict             bool
 }

@@ -64,7 +64,8 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	return &st
 }
 
-// httpStatus is the answer to /v1/status: a status, and what a reader needs because the parameters have cut its lists short.
+// httpStatus is the answer to /v1/status: a status, and what a reader needs because the parameters
+// have cut its lists short.
 type httpStatus struct {
 	protocol.Status
 	// Overview is nil without ?causes.
@@ -91,7 +92,8 @@ func groupNamesIn(st *protocol.Status) (names map[wire.GroupID]string) {
 	return names
 }
 
-// chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change. matches is 0 without ?name.
+// chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change. matches
+// is 0 without ?name.
 func chooseKeyspaces(
 	list []protocol.KeyspaceStatus,
 	query url.Values,
@@ -135,7 +137,8 @@ func chooseKeyspaces(
 	return list[:min(len(list), int(limit))], matches, nil
 }
 
-// narrowToKeyspace returns st with only the keyspace of this name and its group, or with none. The keyspace has its history.
+// narrowToKeyspace returns st with only the keyspace of this name and its group, or with none. The
+// keyspace has its history.
 func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name string) protocol.Status {
 	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool {
 		return k.Name == name
@@ -159,7 +162,8 @@ func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name 
 	return st
 }
 
-// withSuspensions returns a copy of list in which a suspended keyspace with a leader has that state.
+// withSuspensions returns a copy of list in which a suspended keyspace with a leader has
+// that state.
 func (s *Server) withSuspensions(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus {
 	list, view := slices.Clone(list), s.view()
 	for i := range list {
@@ -170,7 +174,8 @@ func (s *Server) withSuspensions(list []protocol.KeyspaceStatus) []protocol.Keys
 	return list
 }
 
-// showKeyspace answers protocol.KeyspaceShow. It needs no quorum, because it is wanted most when something is wrong.
+// showKeyspace answers protocol.KeyspaceShow. It needs no quorum, because it is wanted most when
+// something is wrong.
 func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name string) (protocol.Reply, *wire.Error) {
 	st := s.narrowToKeyspace(ctx, *s.survey(), name)
 	if len(st.Keyspaces) == 0 {
@@ -185,7 +190,8 @@ func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name str
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: &st}, nil
 }
 
-// keyspaceCollector turns Config.Keyspaces into metrics. A cluster without keyspaces has none of them.
+// keyspaceCollector turns Config.Keyspaces into metrics. A cluster without keyspaces has none
+// of them.
 type keyspaceCollector struct {
 	figures  func() []protocol.KeyspaceStatus
 	findings func() []protocol.Finding // may be nil
@@ -271,7 +277,8 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectUsage sends what this node's clients have asked of one keyspace. A limit has a series from its first refusal on.
+// collectUsage sends what this node's clients have asked of one keyspace. A limit has a series from
+// its first refusal on.
 func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 	counter := func(name, help, label, value string, n int64) {
 		d := prometheus.NewDesc("flotilla_keyspace_"+name, help, []string{"keyspace", label}, nil)

@@ -46,7 +46,8 @@ func (l keyspaceHost) report() *protocol.Status {
 	return st
 }
 
-// withKeyspaces serves team-0 to team-(n-1), each busier than the last. The first is full, and the second nearly.
+// withKeyspaces serves team-0 to team-(n-1), each busier than the last. The first is full, and the
+// second nearly.
 func withKeyspaces(t *testing.T, n int64) *Server {
 	l := keyspaceHost{Host: &fakeHost{id: 1, b: newBackend(1)}}
 	for i := range n {

@@ -29,7 +29,8 @@ func TestStatusHasTheFindingsOfItsConfig(t *testing.T) {
 	orFatal(t, s.Close(context.Background()))
 }
 
-// The largest keyspace is refused while gigabytes are still free, so no alert on free space can replace this.
+// The largest keyspace is refused while gigabytes are still free, so no alert on free space can
+// replace this.
 func TestRefusedGrowthHasAMetric(t *testing.T) {
 	for want, code := range []string{"etcd_host", "growth_refused"} {
 		registry := prometheus.NewRegistry()

@@ -57,7 +57,8 @@ func (n node) Query(ctx context.Context, g wire.GroupID, request []byte, c proto
 		return nil, err
 	}
 	if c == protocol.Stale {
-		// A stale read promises an answer from any replica in service, so one that replays without a leader gives it too.
+		// A stale read promises an answer from any replica in service, so one that replays without
+		// a leader gives it too.
 		answer, err := n.host.Group(g).QuerySerializable(ctx, request)
 		if wire.CodeOf(err) != wire.CodeNoLeader {
 			return answer, err
@@ -186,7 +187,8 @@ func transferStatus(x *flotilla.Transfer, now time.Time) protocol.TransferStatus
 	}
 }
 
-// Routes implements Cluster. It names the leaders of group 0 and of the groups with keys. Clients find others by hints.
+// Routes implements Cluster. It names the leaders of group 0 and of the groups with keys. Clients
+// find others by hints.
 func (n node) Routes() *protocol.Routes {
 	view := n.host.View()
 	r := &protocol.Routes{Version: routesVersion(view), Shards: view.Routing.Shards}
@@ -205,7 +207,8 @@ func (n node) Routes() *protocol.Routes {
 	return r
 }
 
-// routesVersion is the sum of two versions that only rise along group 0's log. It lets a client ignore the routes of a lagging node.
+// routesVersion is the sum of two versions that only rise along group 0's log. It lets a client
+// ignore the routes of a lagging node.
 func routesVersion(v *catalog.View) uint64 {
 	return v.Routing.Version + v.Topology.Version
 }

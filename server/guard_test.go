@@ -29,8 +29,8 @@ func status(t *testing.T, c *http.Client, url, host string) int {
 	return resp.StatusCode
 }
 
-// Without a token, only local host names are accepted. A web page whose name was made to point at loopback (DNS rebinding) has the server's
-// own origin, and only its Host header reveals it.
+// Without a token, only local host names are accepted. A web page whose name was made to point at
+// loopback (DNS rebinding) has the server's own origin, and only its Host header reveals it.
 func TestForeignNamesAreRefused(t *testing.T) {
 	w := newHTTPNode(t, Config{LocalNames: true})
 	for host, want := range map[string]int{

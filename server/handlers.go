@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// handlers binds each row of package ops to the code that carries it out. A new operation is bound with command.
+// handlers binds each row of package ops to the code that carries it out. A new operation is bound
+// with command.
 var handlers = byRow(
 	onNode(ops.AddNode, addNode).withAuditTarget(adminText),
 	onNode(ops.RemoveNode, removeNode(flotilla.Gently)),
@@ -107,7 +108,8 @@ var handlers = byRow(
 	command(ops.SetIssuers, setIssuers, issuersText),
 )
 
-// showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an upgrade may be what has cost it.
+// showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an
+// upgrade may be what has cost it.
 func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
 	defer cancel()

@@ -25,9 +25,10 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 	writeText(w, http.StatusOK, "ok\n")
 }
 
-// readyz reports whether the node should get traffic: it serves, is not stopping, and passes every check.
-// With ?whole the cluster must also have all its nodes and replicas, which is what a rolling restart waits for. ?whole=others is for a node
-// that is about to stop, and leaves out its own checks and replicas.
+// readyz reports whether the node should get traffic: it serves, is not stopping, and passes every
+// check. With ?whole the cluster must also have all its nodes and replicas, which is what a rolling
+// restart waits for. ?whole=others is for a node that is about to stop, and leaves out its own
+// checks and replicas.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	serving := s.serving() // first: a node knows which votes it lacks only once it serves
 	health := s.host.Health()
@@ -83,7 +84,8 @@ type wholeChecks struct {
 	next time.Time // guarded by surveys.mu
 }
 
-// checkWhole returns nil if a survey that begins after the call finds no node or replica missing. With others, the local replicas do not count.
+// checkWhole returns nil if a survey that begins after the call finds no node or replica missing.
+// With others, the local replicas do not count.
 func (s *Server) checkWhole(others bool) error {
 	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
@@ -134,7 +136,8 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	return nil
 }
 
-// voterDown reports whether a node that is down still votes in a group. One whose replicas were all replaced does not count as missing.
+// voterDown reports whether a node that is down still votes in a group. One whose replicas were all
+// replaced does not count as missing.
 func voterDown(st *protocol.Status) bool {
 	for _, n := range st.Nodes {
 		if !n.Reached &&

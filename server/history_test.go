@@ -15,8 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestHistoriesAreLinearizable: while a third of all commands fail in every possible way, the callers of many clients see each key behave
-// like one register, revisions included.
+// TestHistoriesAreLinearizable: while a third of all commands fail in every possible way, the
+// callers of many clients see each key behave like one register, revisions included.
 func TestHistoriesAreLinearizable(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {

@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Groups gives a Server access to the replicated groups. Its methods are called concurrently and may block until ctx ends.
-// Errors should be *wire.Error. Any other error counts as an unknown outcome for a command, and as internal for a query.
+// Groups gives a Server access to the replicated groups. Its methods are called concurrently and
+// may block until ctx ends. Errors should be *wire.Error. Any other error counts as an unknown
+// outcome for a command, and as internal for a query.
 type Groups interface {
 	// GroupOf returns the group that a shard is routed to. It does not block.
 	GroupOf(shard wire.Shard) wire.GroupID
@@ -34,15 +35,17 @@ type Cluster interface {
 
 // Administration carries out administrative operations. It may block until ctx ends.
 type Administration interface {
-	// Administer carries out a and returns the Group and Text of the reply. Errors are *wire.Error or *epoch.BehindError.
-	// It must refuse an operation that it does not know: a client may be newer than the node.
+	// Administer carries out a and returns the Group and Text of the reply. Errors are *wire.Error
+	// or *epoch.BehindError. It must refuse an operation that it does not know: a client may be
+	// newer than the node.
 	Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error)
 }
 
 // Exports gives a Server snapshots of whole groups.
 type Exports interface {
-	// Export writes the state of group g, with everything that was acknowledged before the call, as a snapshot to w: package
-	// snapshotstream has the format. It may block until ctx ends. Errors are *wire.Error, or w's.
+	// Export writes the state of group g, with everything that was acknowledged before the call, as
+	// a snapshot to w: package snapshotstream has the format. It may block until ctx ends. Errors
+	// are *wire.Error, or w's.
 	Export(ctx context.Context, g wire.GroupID, w io.Writer) error
 }
 

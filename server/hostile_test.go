@@ -51,8 +51,9 @@ func (c *fakeCluster) connect(t *testing.T, n *fakeNode) (*quic.Conn, error) {
 	)
 }
 
-// connectRejected connects to a node that takes no more connections and returns the reason it gives. The handshake ends first
-// here, so the refusal may come while dialling, while opening a stream, or later.
+// connectRejected connects to a node that takes no more connections and returns the reason it
+// gives. The handshake ends first here, so the refusal may come while dialling, while opening a
+// stream, or later.
 func (c *fakeCluster) connectRejected(t *testing.T, n *fakeNode) protocol.CloseCode {
 	t.Helper()
 	qc, err := c.connect(t, n)
@@ -104,7 +105,8 @@ func (r *rawConn) awaitCloseCode(t *testing.T) protocol.CloseCode {
 
 var anyVersion = protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionMax}
 
-// TestHostileClientsAreCutOff: each way to break the protocol ends that connection with a typed reason, and nobody else notices.
+// TestHostileClientsAreCutOff: each way to break the protocol ends that connection with a typed
+// reason, and nobody else notices.
 func TestHostileClientsAreCutOff(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)
@@ -188,7 +190,8 @@ func openAll(r *rawConn) {
 	}
 }
 
-// TestSlowReaderIsCutOff: a client that does not read its replies is refused, then cut off, and meanwhile others are served.
+// TestSlowReaderIsCutOff: a client that does not read its replies is refused, then cut off, and
+// meanwhile others are served.
 func TestSlowReaderIsCutOff(t *testing.T) {
 	l := defaultLimits()
 	l.writeTimeout = 500 * time.Millisecond
@@ -215,8 +218,8 @@ func TestSlowReaderIsCutOff(t *testing.T) {
 	}
 }
 
-// TestSlowReaderCostsNoReads: with enough unread replies a read is refused before the group is asked, so that a client
-// that reads nothing does not keep others waiting for its values.
+// TestSlowReaderCostsNoReads: with enough unread replies a read is refused before the group is
+// asked, so that a client that reads nothing does not keep others waiting for its values.
 func TestSlowReaderCostsNoReads(t *testing.T) {
 	l := defaultLimits()
 	l.replyBytes = 4 << 20
@@ -246,7 +249,8 @@ func TestSlowReaderCostsNoReads(t *testing.T) {
 	}
 }
 
-// TestTooMuchAtOnceIsRefused: requests over the bound of a connection or of the node get a typed refusal, the others are served.
+// TestTooMuchAtOnceIsRefused: requests over the bound of a connection or of the node get a typed
+// refusal, the others are served.
 func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	b := newBackend(1)
 	held := make(chan struct{})
@@ -325,8 +329,8 @@ func TestCloseWhileBusy(t *testing.T) {
 	}
 }
 
-// FuzzRequests: no frame makes the server panic, and none that it takes becomes a command which the machine cannot
-// read, as that would quarantine the group everywhere.
+// FuzzRequests: no frame makes the server panic, and none that it takes becomes a command which the
+// machine cannot read, as that would quarantine the group everywhere.
 func FuzzRequests(f *testing.F) {
 	for _, q := range []protocol.Request{
 		{Kind: protocol.KindPut, ID: 1, Group: 1, Session: 1, Sequence: 1, Acked: 1, Key: []byte("k"), Value: []byte("v"), Require: protocol.AtRevision(3)},

@@ -27,8 +27,9 @@ const browsePrefix = "/v1/keyspaces/"
 // manualPrefix is where the paths of Config.Manual begin.
 const manualPrefix = "/docs/"
 
-// Handler returns the HTTP handler for the key-value API, status, health, metrics and live page. The http.Server must limit headers, times and
-// connections. Mount it on a mux of your own: imported packages add unguarded routes, such as /debug/vars, to http.DefaultServeMux.
+// Handler returns the HTTP handler for the key-value API, status, health, metrics and live page.
+// The http.Server must limit headers, times and connections. Mount it on a mux of your own:
+// imported packages add unguarded routes, such as /debug/vars, to http.DefaultServeMux.
 func (s *Server) Handler() http.Handler { return s.handler }
 
 // routes puts the handlers together.
@@ -108,7 +109,8 @@ func (s *Server) withErrors(serve func(http.ResponseWriter, *http.Request) *wire
 	}
 }
 
-// unrouted answers the requests for which mux has no route. It distinguishes an unknown path from a wrong method.
+// unrouted answers the requests for which mux has no route. It distinguishes an unknown path from a
+// wrong method.
 func unrouted(mux *http.ServeMux) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_, pattern := mux.Handler(&http.Request{Method: http.MethodGet, Host: r.Host, URL: r.URL})
@@ -136,7 +138,8 @@ func otherMethod(w http.ResponseWriter, r *http.Request, allowed string) {
 	}
 }
 
-// isPublic reports whether r needs no authorization. Terse health checks, the static page and the manual reveal nothing.
+// isPublic reports whether r needs no authorization. Terse health checks, the static page and the
+// manual reveal nothing.
 func isPublic(r *http.Request) bool {
 	switch r.URL.Path {
 	case "/", "/livez":
@@ -147,8 +150,9 @@ func isPublic(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.EscapedPath(), manualPrefix)
 }
 
-// authorize requires the bearer token of this hash, a client certificate or a local Host header, as configured.
-// A restricted certificate restricts its holder in every case. If authorize returns false, it has answered with a refusal.
+// authorize requires the bearer token of this hash, a client certificate or a local Host header, as
+// configured. A restricted certificate restricts its holder in every case. If authorize returns
+// false, it has answered with a refusal.
 func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256.Size]byte) bool {
 	if err := cmp.Or(s.permitCertificate(r), permitHTTP(r)); err != nil {
 		s.auditHTTP(r, err.Detail)
@@ -183,7 +187,8 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256
 	return true
 }
 
-// bearer reports whether r carries the token of this hash. Hashes make the comparison constant in time whatever the lengths are.
+// bearer reports whether r carries the token of this hash. Hashes make the comparison constant in
+// time whatever the lengths are.
 func bearer(r *http.Request, want [sha256.Size]byte) bool {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	got := sha256.Sum256([]byte(strings.TrimLeft(token, " ")))
@@ -208,7 +213,8 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	_ = e.Encode(v)           // a client that is gone is the only error
 }
 
-// writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for a write that may have happened.
+// writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for
+// a write that may have happened.
 func writeProblem(w http.ResponseWriter, code int, p protocol.Problem) {
 	if p.Class == protocol.ClassUnavailable {
 		w.Header().Set("Retry-After", "1")

@@ -139,7 +139,8 @@ func TestHTTPKeys(t *testing.T) {
 	}
 }
 
-// TestHTTPAnswersAreInformative: a binary key comes back unchanged, and a mistake in a request names no group and has a next step.
+// TestHTTPAnswersAreInformative: a binary key comes back unchanged, and a mistake in a request
+// names no group and has a next step.
 func TestHTTPAnswersAreInformative(t *testing.T) {
 	w := newHTTPNode(t, Config{})
 	_, body, _ := w.do(t, "PUT", "/v1/kv/%ff%fe", "x")
@@ -158,7 +159,8 @@ func TestHTTPAnswersAreInformative(t *testing.T) {
 	}
 }
 
-// TestHTTPErrors: each kind of failure has its status; only a write that may have been applied reports an unknown outcome.
+// TestHTTPErrors: each kind of failure has its status; only a write that may have been applied
+// reports an unknown outcome.
 func TestHTTPErrors(t *testing.T) {
 	w := newHTTPNode(t, Config{})
 	w.server.limits.leaderWait = 50 * time.Millisecond
@@ -284,7 +286,8 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 	}
 }
 
-// TestTokenGuardsEveryPath: without the token nothing but health and the empty page is shown, whatever the path looks like.
+// TestTokenGuardsEveryPath: without the token nothing but health and the empty page is shown,
+// whatever the path looks like.
 func TestTokenGuardsEveryPath(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	w := newHTTPNode(t, Config{
@@ -352,7 +355,8 @@ func TestOtherSitesCannotWrite(t *testing.T) {
 	}
 }
 
-// FuzzKeyInPath: any key, escaped into a path, names the same key on the other side, and no path panics.
+// FuzzKeyInPath: any key, escaped into a path, names the same key on the other side, and no
+// path panics.
 func FuzzKeyInPath(f *testing.F) {
 	f.Add([]byte("a/../b//c"), "/v1/kv/%")
 	f.Add([]byte{0, 0xff, '%', '?', '#'}, "/v1/kv/%2?expect_revision=;")

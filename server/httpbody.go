@@ -43,8 +43,8 @@ func (s *bodyReservation) release() {
 	}
 }
 
-// readValue reads a request's body. Beyond smallBody it first waits for memory for all the rest, so that half-read bodies never wait
-// for each other.
+// readValue reads a request's body. Beyond smallBody it first waits for memory for all the rest, so
+// that half-read bodies never wait for each other.
 func (s *Server) readValue(r *http.Request, memory *bodyReservation) ([]byte, *wire.Error) {
 	size := r.ContentLength
 	if size < 0 || size > maxBody { // MaxBytesReader ends it there

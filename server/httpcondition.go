@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// entityTag matches the first element of a list of tags. A revision without quotes passes too, because shells remove them.
+// entityTag matches the first element of a list of tags. A revision without quotes passes too,
+// because shells remove them.
 var entityTag = regexp.MustCompile(`^(\*|(?:W/)?"[^"]*"|[1-9][0-9]*)[ \t]*(?:,|$)`)
 
 // tags is the value of If-Match or If-None-Match. A key's entity tag is its revision.
@@ -22,7 +23,8 @@ type tags struct {
 	revisions  []kv.Revision
 }
 
-// parseTags reads one header. Weak tags count only if weak is set. Tags that are not revisions match nothing.
+// parseTags reads one header. Weak tags count only if weak is set. Tags that are not revisions
+// match nothing.
 func parseTags(h http.Header, name string, weak bool) (tags, *wire.Error) {
 	t := tags{given: len(h[name]) > 0}
 	rest := strings.Trim(strings.Join(h[name], ","), ", \t")
@@ -61,8 +63,9 @@ func parseConditions(h http.Header) (c conditions, err *wire.Error) {
 // mismatch reports whether If-Match fails for a key at revision r.
 func (c conditions) mismatch(r kv.Revision) bool { return c.ifMatch.given && !c.ifMatch.match(r) }
 
-// proposeIf applies cmd if both c and cmd's own precondition hold at that moment. The state machine can require only one exact
-// revision. So proposeIf requires one that satisfies c, and tries again if the key has moved on to another that does.
+// proposeIf applies cmd if both c and cmd's own precondition hold at that moment. The state machine
+// can require only one exact revision. So proposeIf requires one that satisfies c, and tries again
+// if the key has moved on to another that does.
 func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, c conditions) (kv.Result, *wire.Error) {
 	if !c.ifMatch.given && !c.ifNoneMatch.given {
 		return s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
@@ -97,8 +100,9 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 	return kv.Result{Status: kv.StatusConflict, Revision: at}, nil
 }
 
-// refuseHeaders answers a write whose headers ask for something that is not done here, and reports whether it did.
-// Range and If-Unmodified-Since pass: RFC 9110 says to ignore them for writes and for resources without a date.
+// refuseHeaders answers a write whose headers ask for something that is not done here, and reports
+// whether it did. Range and If-Unmodified-Since pass: RFC 9110 says to ignore them for writes and
+// for resources without a date.
 func (s *Server) refuseHeaders(w http.ResponseWriter, r *http.Request) bool {
 	h := r.Header
 	switch coding := strings.Join(h["Content-Encoding"], ","); {

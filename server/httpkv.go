@@ -54,7 +54,8 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	return serve(w, r, q)
 }
 
-// requestContext returns the context for the work on r. It ends after httpTimeout, or with the server.
+// requestContext returns the context for the work on r. It ends after httpTimeout, or with
+// the server.
 func (s *Server) requestContext(r *http.Request) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpTimeout)
 	stop := context.AfterFunc(s.ctx, cancel)
@@ -193,8 +194,8 @@ type httpWritten struct {
 	Epoch       uint64       `json:"epoch"`
 }
 
-// httpWrite writes without a session. If the outcome is unknown, the caller must read the key to find out.
-// Its timeout starts after the body is read; the http.Server limits the reading.
+// httpWrite writes without a session. If the outcome is unknown, the caller must read the key to
+// find out. Its timeout starts after the body is read; the http.Server limits the reading.
 func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest) (err *wire.Error) {
 	c := kv.Command{Op: kv.OpDelete, Key: q.key}
 	if q.query.Has("expect_revision") {

@@ -99,7 +99,8 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	}
 
 	m := &keyMerger{limit: scan.Limit, keys: []listedKey{}}
-	// Keys are spread by hash, so a group seldom holds more of a page than this. If one does, the page ends early.
+	// Keys are spread by hash, so a group seldom holds more of a page than this. If one does, the
+	// page ends early.
 	scan.Limit = min(scan.Limit, 2*scan.Limit/len(groups)+8)
 	query := kv.AppendScan(nil, scan)
 	asking, ctx := errgroup.WithContext(ctx)

@@ -11,7 +11,8 @@ import (
 	"flotilla/client/protocol"
 )
 
-// Pages end at the limit, at a group's bytes and at the bytes of their keys. No key is left out or repeated.
+// Pages end at the limit, at a group's bytes and at the bytes of their keys. No key is left out or
+// repeated.
 func TestHTTPListsInPages(t *testing.T) {
 	w := newHTTPNodeOver(t, &fakeHost{id: 1, b: newBackend(3)})
 	var want []string

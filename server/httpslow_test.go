@@ -28,8 +28,8 @@ func (b *slowBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestSlowUpload: the time that a value takes to arrive does not count towards the timeout of the write, so a slow link can still write a
-// value.
+// TestSlowUpload: the time that a value takes to arrive does not count towards the timeout of the
+// write, so a slow link can still write a value.
 func TestSlowUpload(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
@@ -54,7 +54,8 @@ func (slowReader) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Stalled clients hold a bounded amount of memory together. Small values pass them, and large ones wait their turn.
+// Stalled clients hold a bounded amount of memory together. Small values pass them, and large ones
+// wait their turn.
 func TestLargeBodiesShareOneBound(t *testing.T) {
 	for _, method := range []string{http.MethodPut, http.MethodGet} {
 		testenv.Bubble(t, func(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// onKeyspace binds op to do, which returns the Group and Text of a ReplyKeyspace. The handler waits out elections.
+// onKeyspace binds op to do, which returns the Group and Text of a ReplyKeyspace. The handler waits
+// out elections.
 func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, string, error)) handler {
 	return direct(op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		var reply protocol.Reply
@@ -109,7 +110,8 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil
 }
 
-// keyspaceReply completes the last reply to an operation that ended with err. typed gives an untyped error its code.
+// keyspaceReply completes the last reply to an operation that ended with err. typed gives an
+// untyped error its code.
 func keyspaceReply(
 	reply protocol.Reply,
 	err error,

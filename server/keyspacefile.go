@@ -19,7 +19,8 @@ import (
 // uploadTimeout is how long an import waits for the next chunk of its file.
 const uploadTimeout = time.Minute
 
-// longRunning binds op to do, which has no timeout. The client gets keep-alives meanwhile. A connection runs one such operation at a time.
+// longRunning binds op to do, which has no timeout. The client gets keep-alives meanwhile. A
+// connection runs one such operation at a time.
 func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire.Error)) handler {
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
@@ -47,7 +48,8 @@ func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision 
 	})
 }
 
-// importing is longRunning for an operation that makes a keyspace, and may read a file from the client.
+// importing is longRunning for an operation that makes a keyspace, and may read a file from
+// the client.
 func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.Imported, error)) handler {
 	return longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
 		defer t.conn.upload.Store(nil)
@@ -67,8 +69,9 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 	})
 }
 
-// checkTakesReplicas fails at a node that is drained, because a group that is made from a state has its first replica at the node
-// that is asked. If another node can take it, the error makes the client ask again.
+// checkTakesReplicas fails at a node that is drained, because a group that is made from a state has
+// its first replica at the node that is asked. If another node can take it, the error makes the
+// client ask again.
 func (t *task) checkTakesReplicas() error {
 	host := t.host()
 	view := host.View()
@@ -88,7 +91,8 @@ func (t *task) checkTakesReplicas() error {
 	}
 }
 
-// restoresInPlace reports whether a keyspace comes back under its own name. It stays the same tenant's then, even if it was deleted.
+// restoresInPlace reports whether a keyspace comes back under its own name. It stays the same
+// tenant's then, even if it was deleted.
 func (t *task) restoresInPlace() bool {
 	r, err := protocol.ParseRestoring(t.payload)
 	return t.keyspace.Op == protocol.KeyspaceRestore && err == nil && r.Replace
@@ -114,7 +118,8 @@ func hashKeyspace(ctx context.Context, t *task, out io.Writer) (int64, error) {
 	})
 }
 
-// readBackupSettings answers from the node's own catalog, because the settings are needed most when there is no quorum.
+// readBackupSettings answers from the node's own catalog, because the settings are needed most when
+// there is no quorum.
 func readBackupSettings(_ context.Context, t *task, out io.Writer) (int64, error) {
 	return 0, json.NewEncoder(out).Encode(t.host().View().Backup())
 }
@@ -190,7 +195,8 @@ type upload struct {
 	filling int
 }
 
-// Read implements io.Reader. The first call asks the client for the file, so a client that is refused earlier can try elsewhere.
+// Read implements io.Reader. The first call asks the client for the file, so a client that is
+// refused earlier can try elsewhere.
 func (u *upload) Read(b []byte) (int, error) {
 	if u.c.upload.Swap(u) != u {
 		u.err = u.c.reply(&protocol.Reply{
@@ -217,7 +223,8 @@ func (u *upload) Read(b []byte) (int, error) {
 	return n, u.err
 }
 
-// receiveChunk hands a chunk to its import, and blocks while that is behind. It drops a chunk whose import has ended.
+// receiveChunk hands a chunk to its import, and blocks while that is behind. It drops a chunk whose
+// import has ended.
 func (c *clientConn) receiveChunk(q *protocol.Request) {
 	if u := c.upload.Load(); u != nil && u.id == q.ID {
 		u.buffers[u.filling] = append(u.buffers[u.filling][:0], q.Value...)

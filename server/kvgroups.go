@@ -10,11 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// kvGroups keeps the commands of package kv away from other machines. A program may mount a Server for its status alone, and a
-// command that its machine cannot read would take the group out of service on every node.
+// kvGroups keeps the commands of package kv away from other machines. A program may mount a Server
+// for its status alone, and a command that its machine cannot read would take the group out of
+// service on every node.
 //
-// The type of a machine says nothing: it may wrap kv's, or live on other nodes. So each group is first asked for a key, which
-// changes nothing. Only an answer in kv's format lets commands through.
+// The type of a machine says nothing: it may wrap kv's, or live on other nodes. So each group is
+// first asked for a key, which changes nothing. Only an answer in kv's format lets commands
+// through.
 type kvGroups struct {
 	known sync.Map // wire.GroupID -> nil: the groups that have given such an answer
 }

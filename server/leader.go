@@ -19,8 +19,9 @@ const (
 	redirectsWaited
 )
 
-// withLeader calls attempt, and retries while the group has no leader, within ctx and limits.leaderWait. The engine itself does not wait
-// for elections. A request that may have had an effect is never repeated.
+// withLeader calls attempt, and retries while the group has no leader, within ctx and
+// limits.leaderWait. The engine itself does not wait for elections. A request that may have had an
+// effect is never repeated.
 func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -38,7 +39,8 @@ func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func(
 	}
 }
 
-// leaderless reports whether a request had no effect because its group had no leader that could be reached.
+// leaderless reports whether a request had no effect because its group had no leader that could be
+// reached.
 func leaderless(err error, r redirectPolicy) bool {
 	var e *wire.Error
 	if !errors.As(err, &e) {

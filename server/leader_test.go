@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestElectionsAreWaitedOut: a write that comes during an election, or while a node has yet to learn of a change of epoch, is
-// answered after it, over HTTP and natively, and is applied once; one whose outcome is unknown is never tried again.
+// TestElectionsAreWaitedOut: a write that comes during an election, or while a node has yet to
+// learn of a change of epoch, is answered after it, over HTTP and natively, and is applied once;
+// one whose outcome is unknown is never tried again.
 func TestElectionsAreWaitedOut(t *testing.T) {
 	b := newBackend(1)
 	var once atomic.Uint32 // the fault of the next try: it is gone by the try after that

@@ -10,19 +10,23 @@ import (
 const (
 	// idleWorkers is how many goroutines wait for the next request rather than end.
 	idleWorkers = 2048
-	// minLeaderBackoff to maxLeaderBackoff is the backoff between tries without a leader. A new leader is known within a heartbeat.
+	// minLeaderBackoff to maxLeaderBackoff is the backoff between tries without a leader. A new
+	// leader is known within a heartbeat.
 	minLeaderBackoff = 5 * time.Millisecond
 	maxLeaderBackoff = 100 * time.Millisecond
-	// idleAfter is how long a native connection must have been unused before another can take its place.
+	// idleAfter is how long a native connection must have been unused before another can take
+	// its place.
 	idleAfter = time.Second
 	// httpTimeout bounds the work on one HTTP request.
 	httpTimeout = 10 * time.Second
 
 	// maxBody bounds the body of an HTTP request: one value.
 	maxBody = protocol.MaxValueBytes
-	// bodyBytes bounds the large bodies of all HTTP requests together, and likewise those of all answers.
+	// bodyBytes bounds the large bodies of all HTTP requests together, and likewise those of all
+	// answers.
 	bodyBytes = 32 << 20
-	// smallBody is the size up to which a body never waits for others. The limit on connections bounds their sum.
+	// smallBody is the size up to which a body never waits for others. The limit on connections
+	// bounds their sum.
 	smallBody = 16 << 10
 	// listedAtOnce is how many groups one listing asks at a time. Each answers with up to 1 MiB.
 	listedAtOnce = 4
@@ -52,7 +56,8 @@ func defaultLimits() limits {
 		inFlight: 4096,
 		// The requests in progress of all connections: a goroutine each, 8 KiB and a command.
 		workers: 16_384,
-		// The commands of one connection that are in progress. Above it the connection is not read, so QUIC's flow control slows the client down.
+		// The commands of one connection that are in progress. Above it the connection is not read,
+		// so QUIC's flow control slows the client down.
 		requestBytes: 16 << 20,
 		// A client's unread replies. Above it, gets and scans are refused as overload.
 		replyBytes: 8 << 20,

@@ -23,7 +23,8 @@ func onLinks[Request, Reply any](
 	}
 }
 
-// withSourceLost is onLinks for a promotion, whatever the request says. A planned switch must not be repeated by the client.
+// withSourceLost is onLinks for a promotion, whatever the request says. A planned switch must not
+// be repeated by the client.
 func withSourceLost(
 	do func(ops.Links, context.Context, ops.SwitchRequest) (ops.Switchover, error),
 ) func(context.Context, *task, ops.SwitchRequest) (ops.Switchover, error) {
@@ -57,7 +58,8 @@ func follow(ctx context.Context, t *task, q ops.FollowRequest) (ops.Followed, er
 	return onLinks(ops.Links.Follow)(ctx, t, q)
 }
 
-// afterLinkCheck guards an operation that stops a keyspace. In the middle of a switch, nobody would be left to lift the fence of its source.
+// afterLinkCheck guards an operation that stops a keyspace. In the middle of a switch, nobody would
+// be left to lift the fence of its source.
 func afterLinkCheck(
 	check func(ops.Links, context.Context, string) error,
 	do func(context.Context, *task) error,

@@ -16,7 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// slowLinks compares for longer than any timeout, and reaches no source. It reports the end of each call.
+// slowLinks compares for longer than any timeout, and reaches no source. It reports the end of
+// each call.
 type slowLinks struct {
 	ops.Links
 	ended chan error

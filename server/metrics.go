@@ -60,7 +60,8 @@ func newMetrics(r prometheus.Registerer) metrics {
 // read times a read that ends now.
 func (m *metrics) read(began time.Time) { m.reads.Observe(time.Since(began).Seconds()) }
 
-// Wrote counts a write that has just been answered, in the status's traffic and the request times. Other front ends of this node call it too.
+// Wrote counts a write that has just been answered, in the status's traffic and the request times.
+// Other front ends of this node call it too.
 func (s *Server) Wrote(began time.Time, err error) {
 	took := time.Since(began)
 	s.metrics.writes.Observe(took.Seconds())
@@ -72,7 +73,8 @@ func (s *Server) Wrote(began time.Time, err error) {
 // Read counts a read that another front end of this node has answered, in the request times.
 func (s *Server) Read(took time.Duration) { s.metrics.reads.Observe(took.Seconds()) }
 
-// Refused counts something that another front end of this node has refused. limit is a name of protocol.Refusals.ByLimit.
+// Refused counts something that another front end of this node has refused. limit is a name of
+// protocol.Refusals.ByLimit.
 func (s *Server) Refused(limit string) { s.metrics.refusals.WithLabelValues(limit).Inc() }
 
 // request counts one request; e is nil if it was answered.

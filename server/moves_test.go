@@ -10,8 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replace starts two nodes, moves all groups to them, and waits until settled returns. It then stops the old nodes except the first, which
-// does not learn of the move and keeps answering. Old nodes refuse with hints, or do not know the groups.
+// replace starts two nodes, moves all groups to them, and waits until settled returns. It then
+// stops the old nodes except the first, which does not learn of the move and keeps answering. Old
+// nodes refuse with hints, or do not know the groups.
 func (c *fakeCluster) replace(t *testing.T, round int, settled func()) {
 	t.Helper()
 	old := slices.Clone(c.nodes[1:])

@@ -148,8 +148,8 @@ func TestScanMergesGroupsInOrder(t *testing.T) {
 	}
 }
 
-// TestRequestsGoToLeaders: after the routes are known each write goes straight to its group's leader, and a hint is
-// followed when the leader has moved.
+// TestRequestsGoToLeaders: after the routes are known each write goes straight to its group's
+// leader, and a hint is followed when the leader has moved.
 func TestRequestsGoToLeaders(t *testing.T) {
 	b := newBackend(3)
 	b.strict = true
@@ -189,8 +189,8 @@ func TestRequestsGoToLeaders(t *testing.T) {
 	}
 }
 
-// TestWritesHappenExactlyOnce: whatever goes wrong with a command, and however often it is sent again, each write that
-// succeeded raised the revision by one.
+// TestWritesHappenExactlyOnce: whatever goes wrong with a command, and however often it is sent
+// again, each write that succeeded raised the revision by one.
 func TestWritesHappenExactlyOnce(t *testing.T) {
 	b := newBackend(2)
 	var mu sync.Mutex
@@ -232,7 +232,8 @@ func TestWritesHappenExactlyOnce(t *testing.T) {
 	}
 }
 
-// TestOutcomes: the error that a caller gets at its deadline says whether the write may have happened.
+// TestOutcomes: the error that a caller gets at its deadline says whether the write may have
+// happened.
 func TestOutcomes(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault fault
@@ -277,9 +278,9 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// putWithDeadline puts with a deadline and returns the error. If the deadline passes during a try, the outcome is unknown whatever the answer
-// would have been, and if it passes before the first try, nothing has happened. In those cases it tries again with a longer timeout, a few
-// times.
+// putWithDeadline puts with a deadline and returns the error. If the deadline passes during a try,
+// the outcome is unknown whatever the answer would have been, and if it passes before the first
+// try, nothing has happened. In those cases it tries again with a longer timeout, a few times.
 func putWithDeadline(t *testing.T, cl *client.Client, timeout time.Duration, want error) (err error) {
 	for range 8 {
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -293,8 +294,8 @@ func putWithDeadline(t *testing.T, cl *client.Client, timeout time.Duration, wan
 	return err
 }
 
-// TestExpiredSession: a write that was certainly not applied continues in a new session. One that may have been is reported as unknown,
-// never sent again under another identity.
+// TestExpiredSession: a write that was certainly not applied continues in a new session. One that
+// may have been is reported as unknown, never sent again under another identity.
 func TestExpiredSession(t *testing.T) {
 	b := newBackend(1)
 	evict := func() { // as many other sessions as it takes
@@ -338,7 +339,8 @@ func TestExpiredSession(t *testing.T) {
 	}
 }
 
-// TestNotServedBeforeReady: nothing but the status is served before the node is ready, and a client waits for that.
+// TestNotServedBeforeReady: nothing but the status is served before the node is ready, and a client
+// waits for that.
 func TestNotServedBeforeReady(t *testing.T) {
 	b := newBackend(1)
 	c := newCluster(t, b, 1, defaultLimits())
@@ -382,7 +384,8 @@ func TestNotServedBeforeReady(t *testing.T) {
 	}
 }
 
-// TestForeignClientsAreRefused: a missing certificate, another cluster's, or a foreign CA's gives an authentication error with exit code 6.
+// TestForeignClientsAreRefused: a missing certificate, another cluster's, or a foreign CA's gives
+// an authentication error with exit code 6.
 func TestForeignClientsAreRefused(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	other := must[*pki.Authority](t)(pki.CreateCA("test"))
@@ -414,7 +417,8 @@ func TestForeignClientsAreRefused(t *testing.T) {
 	}
 }
 
-// TestNodeGoesAwayAndComesBack: requests continue at the other nodes, and the restarted one is used again; no write is lost or done twice.
+// TestNodeGoesAwayAndComesBack: requests continue at the other nodes, and the restarted one is used
+// again; no write is lost or done twice.
 func TestNodeGoesAwayAndComesBack(t *testing.T) {
 	b := newBackend(3)
 	c := newCluster(t, b, 3, defaultLimits())
@@ -508,7 +512,8 @@ func TestClosedClient(t *testing.T) {
 	}
 }
 
-// TestOneDeadEndpoint: an endpoint that never answers costs a fraction of what one attempt may take, wherever it stands in the list.
+// TestOneDeadEndpoint: an endpoint that never answers costs a fraction of what one attempt may
+// take, wherever it stands in the list.
 func TestOneDeadEndpoint(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	mute := must[net.PacketConn](t)(net.ListenPacket("udp", "127.0.0.1:0"))
@@ -529,8 +534,8 @@ func TestOneDeadEndpoint(t *testing.T) {
 	}
 }
 
-// Key-value requests go only to groups that hold keys, because another group's machine may fail on all nodes at a command that it does not
-// know.
+// Key-value requests go only to groups that hold keys, because another group's machine may fail on
+// all nodes at a command that it does not know.
 func TestGroupsWithoutKeys(t *testing.T) {
 	b := newBackend(2)
 	for shard := range b.mu.shards {

@@ -17,9 +17,11 @@ import (
 )
 
 const (
-	// catchUpLimit is how long a new replica may be behind without a warning. The alert FlotillaReplicaBehind waits as long.
+	// catchUpLimit is how long a new replica may be behind without a warning. The alert
+	// FlotillaReplicaBehind waits as long.
 	catchUpLimit = 20 * time.Minute
-	// catchUpCheck is how often a node looks for such replicas, whether or not anybody asks for a status.
+	// catchUpCheck is how often a node looks for such replicas, whether or not anybody asks for
+	// a status.
 	catchUpCheck = time.Minute
 )
 
@@ -28,9 +30,10 @@ type replicaID struct {
 	node  wire.NodeID
 }
 
-// newReplicas times the replicas that are to vote once they have caught up, as after a join or during a drain. A survey does not warn of
-// them and has no clock, so the nodes report those that take too long. Both the replica's node and its leader do, because either may be
-// of an older version, or may have restarted.
+// newReplicas times the replicas that are to vote once they have caught up, as after a join or
+// during a drain. A survey does not warn of them and has no clock, so the nodes report those that
+// take too long. Both the replica's node and its leader do, because either may be of an older
+// version, or may have restarted.
 type newReplicas struct {
 	mu          sync.Mutex
 	behindSince map[replicaID]time.Time
@@ -71,7 +74,8 @@ func (c *newReplicas) update(
 	c.behindSince = behind
 }
 
-// findings has a warning for each node whose new replicas are overdue. A node that is not reached has a finding of its own.
+// findings has a warning for each node whose new replicas are overdue. A node that is not reached
+// has a finding of its own.
 func (c *newReplicas) findings(reached []wire.NodeID, now time.Time) (list []protocol.Finding) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

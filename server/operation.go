@@ -13,11 +13,13 @@ import (
 // handler is the server's part of a row of package ops.
 type handler struct {
 	op *ops.Op
-	// serve carries the operation out and returns its last reply. Rights and level have been checked, and the Host is a node.
+	// serve carries the operation out and returns its last reply. Rights and level have been
+	// checked, and the Host is a node.
 	serve func(context.Context, *task) (protocol.Reply, *wire.Error)
 	// administer is set for the operations that serve passes through the interface Administration.
 	administer adminFunc
-	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must return no secret.
+	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It
+	// must return no secret.
 	subject func(*task) (keyspace, target string)
 }
 
@@ -34,7 +36,8 @@ func direct(op *ops.Op, serve func(context.Context, *task) (protocol.Reply, *wir
 	return handler{op: op, serve: serve}
 }
 
-// withAuditTarget makes the audit log show what a numbered operation names besides a keyspace, a node or a group.
+// withAuditTarget makes the audit log show what a numbered operation names besides a keyspace, a
+// node or a group.
 func (h handler) withAuditTarget(target func(*task) string) handler {
 	h.subject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
 	return h
@@ -53,8 +56,9 @@ func operationOf(q *protocol.Request) *ops.Op {
 	return nil
 }
 
-// answering returns nil if the node takes requests. One that has started alone does not serve, so that load balancers pass it over,
-// but it answers like one that was left alone later: it may be the last survivor.
+// answering returns nil if the node takes requests. One that has started alone does not serve, so
+// that load balancers pass it over, but it answers like one that was left alone later: it may be
+// the last survivor.
 func (s *Server) answering() error {
 	err := s.host.Serving()
 	if n, isNode := s.host.(node); isNode && wire.CodeOf(err) == wire.CodeNoLeader && n.host.Provisional() {
@@ -99,8 +103,9 @@ func contextFor(ctx context.Context, op *ops.Op) context.Context {
 	return ctx
 }
 
-// requireLevel refuses an operation that needs a higher level than the cluster has. The node catches up before it refuses, because
-// the operator may just have raised the level through another node.
+// requireLevel refuses an operation that needs a higher level than the cluster has. The node
+// catches up before it refuses, because the operator may just have raised the level through
+// another node.
 func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 	require := func() error { return s.view().Require(op.Level, "`flotilla "+op.Name+"`") }
 	err := require()

@@ -31,8 +31,8 @@ var (
 	)
 )
 
-// page serves the live status page. The page is static: its script fetches /v1/status, with the token if there is one. The
-// policy forbids loading anything from other origins.
+// page serves the live status page. The page is static: its script fetches /v1/status, with the
+// token if there is one. The policy forbids loading anything from other origins.
 func (s *Server) page(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")

@@ -118,7 +118,8 @@ func (f *realCluster) write() (stop func()) {
 	}
 }
 
-// checkLayout checks on each kind of screen that the verdict is near the top, that nothing overflows, and that colours follow the scheme.
+// checkLayout checks on each kind of screen that the verdict is near the top, that nothing
+// overflows, and that colours follow the scheme.
 func (b *browser) checkLayout(name, verdict string) {
 	b.t.Helper()
 	b.checkLayoutOf(name, "verdict", verdict)

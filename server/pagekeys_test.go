@@ -12,7 +12,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// CheckKeysInBrowser is TestKeysInBrowser. start returns the URL of a new node's page, and a connection to its keyspace "default".
+// CheckKeysInBrowser is TestKeysInBrowser. start returns the URL of a new node's page, and a
+// connection to its keyspace "default".
 func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
 	testenv.RequireProgram(t, *chromium)
 	ctx := t.Context()

@@ -16,8 +16,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// placementFindings returns the warnings about zones, settings that cannot be met, and nodes that are not replaced. Their texts do not say
-// which node has found them, so a survey has each once.
+// placementFindings returns the warnings about zones, settings that cannot be met, and nodes that
+// are not replaced. Their texts do not say which node has found them, so a survey has each once.
 func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.Finding) {
 	warn := func(kind *findings.Kind, text, next string) {
 		list = append(list, emit.Finding(kind, text, next))
@@ -75,8 +75,9 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	return list
 }
 
-// redundancyFindings warns of groups that a setting or the departure of nodes leaves with few voters. Such groups are not under-replicated, since
-// they have all the voters that are due. A cluster that never had a second node has lost no redundancy, unless it was restored and its
+// redundancyFindings warns of groups that a setting or the departure of nodes leaves with few
+// voters. Such groups are not under-replicated, since they have all the voters that are due. A
+// cluster that never had a second node has lost no redundancy, unless it was restored and its
 // settings ask for more voters.
 func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	var ever, eligible uint64
@@ -134,7 +135,8 @@ func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	return list
 }
 
-// tenantNames lists groups for people. If there are keyspaces among them, it names those and only counts the rest.
+// tenantNames lists groups for people. If there are keyspaces among them, it names those and only
+// counts the rest.
 func tenantNames(v *catalog.View, ids []wire.GroupID) string {
 	var names []string
 	for _, id := range ids {

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// pool runs tasks on reused goroutines, whose stacks have already grown. A new goroutine per request costs about 20 % more CPU
-// time and two to three more allocations in BenchmarkPut1024.
+// pool runs tasks on reused goroutines, whose stacks have already grown. A new goroutine per
+// request costs about 20 % more CPU time and two to three more allocations in BenchmarkPut1024.
 type pool struct {
 	work    chan task
 	done    <-chan struct{}
@@ -16,7 +16,8 @@ type pool struct {
 	wg      sync.WaitGroup
 }
 
-// run starts t at once, or returns false if all workers are busy. The server must join the calling goroutine before it waits for wg.
+// run starts t at once, or returns false if all workers are busy. The server must join the calling
+// goroutine before it waits for wg.
 func (p *pool) run(t task) bool {
 	select {
 	case p.work <- t:

@@ -24,8 +24,9 @@ import (
 
 const profilerPrefix = "/debug/pprof/"
 
-// serveProfile serves the routes of net/http/pprof. A library must not import that package, because the import alone publishes
-// the profiler on http.DefaultServeMux, where no token guards it. If the program has imported it, its handlers answer.
+// serveProfile serves the routes of net/http/pprof. A library must not import that package, because
+// the import alone publishes the profiler on http.DefaultServeMux, where no token guards it. If the
+// program has imported it, its handlers answer.
 func serveProfile(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, profilerPrefix)
 	switch name { // these get samples only during a request, so it needs ?seconds=
@@ -68,8 +69,8 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// delegatedKey marks a request that serveProfile has passed on. It comes back if the program has mounted the node itself under
-// the profiler's pattern.
+// delegatedKey marks a request that serveProfile has passed on. It comes back if the program has
+// mounted the node itself under the profiler's pattern.
 type delegatedKey struct{}
 
 func delegated(r *http.Request) bool { return r.Context().Value(delegatedKey{}) != nil }
@@ -154,8 +155,9 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 	return delta.Write(w)
 }
 
-// warnOfDefaultMux logs a warning if r has come through http.DefaultServeMux. Prometheus's client imports expvar, and gRPC imports
-// x/net/trace. Both add routes to that mux, which a library can neither guard nor remove.
+// warnOfDefaultMux logs a warning if r has come through http.DefaultServeMux. Prometheus's client
+// imports expvar, and gRPC imports x/net/trace. Both add routes to that mux, which a library can
+// neither guard nor remove.
 func (s *Server) warnOfDefaultMux(r *http.Request) {
 	guarded := len(s.cfg.Token) > 0 || s.cfg.ClientCerts
 	if _, pattern := http.DefaultServeMux.Handler(r); guarded && pattern != "" && pattern == r.Pattern {

@@ -15,10 +15,12 @@ import (
 // replicasCheck is the name of the check that the replicas on this node are in service.
 const replicasCheck = "replicas"
 
-// healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
+// healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have
+// those that sleep.
 //
-// A group fails a check only if it waits for its replica on this node, and waiting helps. Any other problem of a group is only named:
-// it could turn all nodes unready at once, and so take them from the other tenants. Server.whole fails for it.
+// A group fails a check only if it waits for its replica on this node, and waiting helps. Any other
+// problem of a group is only named: it could turn all nodes unready at once, and so take them from
+// the other tenants. Server.whole fails for it.
 func healthOf(
 	h flotilla.Health,
 	replicas []flotilla.GroupStatus,
@@ -57,7 +59,8 @@ func healthOf(
 	}
 }
 
-// inService names the replicas that are out of service. The node forwards their requests, so only that of group 0 fails the check.
+// inService names the replicas that are out of service. The node forwards their requests, so only
+// that of group 0 fails the check.
 func inService(replicas []flotilla.GroupStatus) Check {
 	c := Check{Name: replicasCheck}
 	var out []wire.GroupID
@@ -75,10 +78,12 @@ func inService(replicas []flotilla.GroupStatus) Check {
 	return c
 }
 
-// outOfService reports whether a replica with this error has failed. A closed one is only being deleted.
+// outOfService reports whether a replica with this error has failed. A closed one is only being
+// deleted.
 func outOfService(err error) bool { return err != nil && !errors.Is(err, multiraft.ErrGroupClosed) }
 
-// certificateValid is the check that peers and clients can still connect. It carries a note once the end is near.
+// certificateValid is the check that peers and clients can still connect. It carries a note once
+// the end is near.
 func certificateValid(expiry pki.Expiry) Check {
 	c, now := Check{Name: "certificate"}, time.Now()
 	switch warning := expiry.Warning(now); {
@@ -90,8 +95,9 @@ func certificateValid(expiry pki.Expiry) Check {
 	return c
 }
 
-// leadersKnown checks that this node knows the leader of at least one of its groups. An isolated node fails, because a leader
-// without a majority steps down within an election timeout. An election in one group does not fail a node that serves others.
+// leadersKnown checks that this node knows the leader of at least one of its groups. An isolated
+// node fails, because a leader without a majority steps down within an election timeout. An
+// election in one group does not fail a node that serves others.
 func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	c := Check{Name: "leaders"}
 	var unknown []wire.GroupID
@@ -116,8 +122,9 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	return c
 }
 
-// ledProgress checks that every group led here accepts commands and applies its log. Contact with the majority needs no check,
-// because a leader without it steps down. A keyspace that is stuck is only named.
+// ledProgress checks that every group led here accepts commands and applies its log. Contact with
+// the majority needs no check, because a leader without it steps down. A keyspace that is stuck is
+// only named.
 func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
 	c := Check{Name: "progress"}
 	var stuck, keyspaces []wire.GroupID

@@ -19,8 +19,8 @@ const keyspace = 40
 
 func isKeyspace(id wire.GroupID) bool { return id == keyspace }
 
-// A node that knows no leader of any of its groups is not ready; nor is one that leads a group which
-// makes no progress. A group in the middle of an election is only named.
+// A node that knows no leader of any of its groups is not ready; nor is one that leads a group
+// which makes no progress. A group in the middle of an election is only named.
 func TestReadiness(t *testing.T) {
 	led := func(id wire.GroupID, by wire.NodeID) flotilla.GroupStatus {
 		return flotilla.GroupStatus{ID: id, Leader: by}
@@ -104,7 +104,8 @@ func TestChecksNameTheProblem(t *testing.T) {
 	}
 }
 
-// The node may have the only intact replica of the keyspace, while the two others are unready until they have fetched its state.
+// The node may have the only intact replica of the keyspace, while the two others are unready until
+// they have fetched its state.
 func TestKeyspaceWithoutALeaderIsOnlyNamed(t *testing.T) {
 	replicas := []flotilla.GroupStatus{{ID: 0, Leader: 2}, {ID: keyspace}}
 	health := flotilla.Health{Leaderless: []wire.GroupID{keyspace}}
@@ -114,7 +115,8 @@ func TestKeyspaceWithoutALeaderIsOnlyNamed(t *testing.T) {
 	}
 }
 
-// A replica that is out of service is always named. Only that of group 0 takes the traffic from its node.
+// A replica that is out of service is always named. Only that of group 0 takes the traffic from
+// its node.
 func TestReplicaOutOfServiceIsNotHidden(t *testing.T) {
 	for _, id := range []wire.GroupID{0, 3} {
 		c := inService([]flotilla.GroupStatus{{ID: 1}, {ID: id, Err: errors.New("quarantined"), LeftBehind: true}})

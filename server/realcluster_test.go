@@ -166,7 +166,8 @@ func (f *realCluster) await(id wire.NodeID, verdict string, texts ...string) {
 	})
 }
 
-// degrade gives node 2 a certificate that expires soon, and breaks its replica of a group that does not need node 5.
+// degrade gives node 2 a certificate that expires soon, and breaks its replica of a group that does
+// not need node 5.
 func (f *realCluster) degrade() {
 	n := f.nodes[2]
 	orFatal(f.t, n.host.TLS().Swap(f.credentials(2, 12)))
@@ -188,7 +189,8 @@ func (f *realCluster) degrade() {
 	})
 }
 
-// awaitSameStatus waits until all nodes give the same view over HTTP as node 1 gives a native client.
+// awaitSameStatus waits until all nodes give the same view over HTTP as node 1 gives a
+// native client.
 func (f *realCluster) awaitSameStatus() {
 	f.t.Helper()
 	cfg := client.Config{Endpoints: []string{f.peers[1]}, TLS: f.nodes[1].host.TLS().DialNode(protocol.ALPN, 1)}
@@ -231,7 +233,8 @@ func TestRoutineChangesAreNoFault(t *testing.T) {
 	}
 }
 
-// troubledHost is node 1, which has a trouble until a time. Node 2 is down if the trouble is node_down.
+// troubledHost is node 1, which has a trouble until a time. Node 2 is down if the trouble is
+// node_down.
 type troubledHost struct {
 	Host
 	reporter

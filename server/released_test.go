@@ -113,7 +113,8 @@ func (n *auditedNode) newEvents() (lines string) {
 	return lines
 }
 
-// exchange sends q and describes its last reply. An export is kept in file, and an import is given that.
+// exchange sends q and describes its last reply. An export is kept in file, and an import is
+// given that.
 func (r *rawConn) exchange(t *testing.T, q protocol.Request, file *[]byte) string {
 	r.send(t, request(q))
 	for received := []byte(nil); ; {
@@ -137,7 +138,8 @@ func (r *rawConn) exchange(t *testing.T, q protocol.Request, file *[]byte) strin
 	}
 }
 
-// releasedRequests uses every operation of version 0.3 and some unknown numbers, in an order in which most succeed.
+// releasedRequests uses every operation of version 0.3 and some unknown numbers, in an order in
+// which most succeed.
 func releasedRequests() (list []protocol.Request) {
 	admin := func(a protocol.Admin, numbers ...protocol.AdminOp) {
 		for _, a.Op = range numbers {

@@ -24,10 +24,12 @@ import (
 )
 
 const (
-	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log and snapshots.
+	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log
+	// and snapshots.
 	lowDiskBytes = 1 << 30
-	// maxReasons bounds the replicas for which a report gives a reason. One broken disk can affect thousands.
-	// ReasonBorrowing (fetching a peer's state) and ReasonLeftClosed are always given, because the advice of a survey depends on them.
+	// maxReasons bounds the replicas for which a report gives a reason. One broken disk can affect
+	// thousands. ReasonBorrowing (fetching a peer's state) and ReasonLeftClosed are always given,
+	// because the advice of a survey depends on them.
 	maxReasons = 16
 )
 
@@ -98,8 +100,8 @@ func (n node) report() *protocol.Status {
 	return s
 }
 
-// unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service. fetchingState are the groups whose state
-// it is fetching from a peer (Health.Borrowing).
+// unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service.
+// fetchingState are the groups whose state it is fetching from a peer (Health.Borrowing).
 func unhealthyReplicas(
 	self wire.NodeID,
 	g *flotilla.GroupStatus,
@@ -243,7 +245,8 @@ func findingsOf(
 	return list
 }
 
-// upgradeFindings reminds the operator of an upgrade that is not finalized. The text names no node, so that the survey has it once.
+// upgradeFindings reminds the operator of an upgrade that is not finalized. The text names no node,
+// so that the survey has it once.
 func upgradeFindings(at level.Level) []protocol.Finding {
 	if at >= level.Top {
 		return nil
@@ -262,8 +265,9 @@ func diskRemedy(fault error) string {
 	return "if the disk is full, enlarge it, or delete a keyspace or other files on it; if it hangs, check the device"
 }
 
-// httpAddress returns where others find the HTTP listener of the node at the address peer. It is "" if the listener is on loopback
-// and the node is not, because a link would lead to the reader's own machine.
+// httpAddress returns where others find the HTTP listener of the node at the address peer. It is ""
+// if the listener is on loopback and the node is not, because a link would lead to the reader's own
+// machine.
 func httpAddress(listener, peer string) string {
 	host, port, err := net.SplitHostPort(listener)
 	peerHost, _, _ := net.SplitHostPort(peer)
@@ -277,7 +281,8 @@ func httpAddress(listener, peer string) string {
 	return listener
 }
 
-// fetchReports implements reporter. The node acts as a client with its own certificate, because nodes of every version answer that, in any epoch.
+// fetchReports implements reporter. The node acts as a client with its own certificate, because
+// nodes of every version answer that, in any epoch.
 func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report, error) {
 	cfg, err := n.asClient(addrs)
 	if err != nil {
@@ -286,7 +291,8 @@ func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report
 	return client.Reports(peeraddr.WithPeerAddresses(ctx, n.host, n.host.NodeID()), cfg)
 }
 
-// asClient returns the configuration with which a node dials others as a client. It has a new socket, which the client closes.
+// asClient returns the configuration with which a node dials others as a client. It has a new
+// socket, which the client closes.
 func (n node) asClient(addrs []string) (cfg client.Config, err error) {
 	cfg = client.Config{Endpoints: addrs, TLS: n.host.TLS().DialNode(protocol.ALPN, wire.NoNode)}
 	if n.clientSocket != nil {

@@ -33,7 +33,8 @@ type task struct {
 	failure error
 }
 
-// prepare checks q, which comes from DecodeRequest, and turns it into a task with a payload for the group's machine.
+// prepare checks q, which comes from DecodeRequest, and turns it into a task with a payload for the
+// group's machine.
 func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	t := task{
 		conn:        c,
@@ -138,8 +139,9 @@ func (t task) run() {
 	c.server.metrics.request(err)
 }
 
-// withKeyspaceName adds the name of its keyspace to an error about a group, unless the request itself has named the keyspace.
-// The refusal of a change of nodes may list many groups, and gets their names.
+// withKeyspaceName adds the name of its keyspace to an error about a group, unless the request
+// itself has named the keyspace. The refusal of a change of nodes may list many groups, and gets
+// their names.
 func (t *task) withKeyspaceName(e *wire.Error) *wire.Error {
 	nameOf := t.conn.server.view().NameOf
 	if t.kind == protocol.KindAdmin && e.Group == wire.MetadataGroup {
@@ -245,7 +247,8 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	}
 }
 
-// withCauseAsDetail moves e's Cause into an empty Detail, because causes are not sent to the client.
+// withCauseAsDetail moves e's Cause into an empty Detail, because causes are not sent to
+// the client.
 func withCauseAsDetail(e *wire.Error) *wire.Error {
 	if e.Detail != "" || e.Cause == nil {
 		return e

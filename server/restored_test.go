@@ -8,8 +8,9 @@ import (
 	"flotilla/kv"
 )
 
-// TestSessionsOfAnEarlierCluster: clients keep running while a cluster is restored from a backup, which reuses the ids of sessions that
-// were opened after the backup. Two clients with the same id notice that, no acknowledged write of either is lost, and both continue.
+// TestSessionsOfAnEarlierCluster: clients keep running while a cluster is restored from a backup,
+// which reuses the ids of sessions that were opened after the backup. Two clients with the same id
+// notice that, no acknowledged write of either is lost, and both continue.
 func TestSessionsOfAnEarlierCluster(t *testing.T) {
 	b := newBackend(1)
 	c := newCluster(t, b, 1, defaultLimits())

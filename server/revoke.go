@@ -27,7 +27,8 @@ import (
 
 // This file takes access away at the native port and at HTTP (ADR 0025).
 
-// watchAccess begins the work that keeps a node's ports from serving callers who have lost their access.
+// watchAccess begins the work that keeps a node's ports from serving callers who have lost
+// their access.
 func (s *Server) watchAccess(host *flotilla.Host) {
 	s.view = host.View
 	s.contact = &certauth.Contact{
@@ -90,7 +91,8 @@ func leafOf(state *tls.ConnectionState) *x509.Certificate {
 	return state.PeerCertificates[0]
 }
 
-// permitCertificate refuses an HTTP request whose certificate was revoked, or has ended since the handshake.
+// permitCertificate refuses an HTTP request whose certificate was revoked, or has ended since the
+// handshake.
 func (s *Server) permitCertificate(r *http.Request) *wire.Error {
 	leaf := leafOf(r.TLS)
 	err := certauth.CheckRevoked(s.view(), leaf)
@@ -103,7 +105,8 @@ func (s *Server) permitCertificate(r *http.Request) *wire.Error {
 	return nil
 }
 
-// requireContact refuses a request for data at a node that has been out of contact with the cluster for too long.
+// requireContact refuses a request for data at a node that has been out of contact with the cluster
+// for too long.
 func (s *Server) requireContact() *wire.Error {
 	if err := s.contact.Err(); err != nil {
 		return &wire.Error{Code: wire.CodeNoLeader, Detail: err.Error()}
@@ -111,8 +114,9 @@ func (s *Server) requireContact() *wire.Error {
 	return nil
 }
 
-// needsContact reports whether q is subject to Server.requireContact. An operator needs the status of a node that is cut off, and an
-// administrator may have to rescue its data. A change of the cluster fails there by itself.
+// needsContact reports whether q is subject to Server.requireContact. An operator needs the status
+// of a node that is cut off, and an administrator may have to rescue its data. A change of the
+// cluster fails there by itself.
 func (c *clientConn) needsContact(q *protocol.Request) bool {
 	switch q.Kind {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
@@ -125,7 +129,8 @@ func (c *clientConn) needsContact(q *protocol.Request) bool {
 	return true
 }
 
-// showsData reports whether r is subject to Server.requireContact: all of the API is, except the status.
+// showsData reports whether r is subject to Server.requireContact: all of the API is, except
+// the status.
 func showsData(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/v1/status"
 }
@@ -161,7 +166,8 @@ func repeatRevocation(ctx context.Context, t *task, q ops.RevocationRequest) (op
 	return ops.None{}, t.host().Admin().RepeatRevocation(ctx, r)
 }
 
-// revokesItself reports whether t would revoke the certificate that has asked for it. Its holder would not even get the answer.
+// revokesItself reports whether t would revoke the certificate that has asked for it. Its holder
+// would not even get the answer.
 func (t *task) revokesItself() bool {
 	if t.admin.Op != protocol.OpRevoke || t.conn.leaf == nil {
 		return false
@@ -203,7 +209,8 @@ func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (
 	}, nil
 }
 
-// confirmCatalog needs a leader of group 0. Without one, the newest change may be known only to nodes that are out of reach.
+// confirmCatalog needs a leader of group 0. Without one, the newest change may be known only to
+// nodes that are out of reach.
 func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation, error) {
 	if err := t.conn.server.contact.CatchUp(catalogsync.Strict(ctx)); err != nil {
 		return ops.Confirmation{}, err
@@ -213,8 +220,8 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 	return ops.Confirmation{Unconfirmed: catalogsync.Unconfirmed(ctx, t.host(), t.host().View())}, nil
 }
 
-// accessFindings names the keyspaces that are suspended, and what a restore has not brought back. It also says if the node has stopped
-// serving because it has lost contact with the cluster.
+// accessFindings names the keyspaces that are suspended, and what a restore has not brought back.
+// It also says if the node has stopped serving because it has lost contact with the cluster.
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string
 	for g := range s.view().Live() {

@@ -15,11 +15,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file lists what restricted certificates may do, except for the administrative operations, whose rights are in package ops.
-// A request that is not listed needs all rights.
+// This file lists what restricted certificates may do, except for the administrative operations,
+// whose rights are in package ops. A request that is not listed needs all rights.
 
-// rightsOf returns the rights of the caller on a connection; state is nil without TLS.
-// If the caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own CA has admitted it.
+// rightsOf returns the rights of the caller on a connection; state is nil without TLS. If the
+// caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own
+// CA has admitted it.
 func rightsOf(state *tls.ConnectionState) pki.Rights {
 	ours := func(u *url.URL) bool { return u.Scheme == pki.Scheme }
 	if state == nil || len(state.PeerCertificates) == 0 || !slices.ContainsFunc(state.PeerCertificates[0].URIs, ours) {
@@ -33,7 +34,8 @@ func forbidden(rights pki.Rights, action string) *wire.Error {
 	return &wire.Error{Code: wire.CodeForbidden, Detail: rights.Refusal(action)}
 }
 
-// permitConn refuses a native connection on which no request is allowed. Such a client gets no welcome and displaces nobody.
+// permitConn refuses a native connection on which no request is allowed. Such a client gets no
+// welcome and displaces nobody.
 func permitConn(rights pki.Rights) *closeReason {
 	if rights.Scope == pki.ScopeCluster {
 		return nil

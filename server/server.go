@@ -28,54 +28,63 @@ type Config struct {
 	Metrics prometheus.Gatherer
 	// Registerer gets the Server's own metrics; nil for none.
 	Registerer prometheus.Registerer
-	// Token, if not empty, is the bearer token that HTTP requests must carry. Terse health checks and the static page are exempt.
-	// Use it on listeners that are not on loopback.
+	// Token, if not empty, is the bearer token that HTTP requests must carry. Terse health checks
+	// and the static page are exempt. Use it on listeners that are not on loopback.
 	Token []byte
-	// ClientCerts requires a client certificate, which the listener must verify. The same paths are exempt as for Token. Use it for
-	// HTTPS that is not on loopback and has no Token.
+	// ClientCerts requires a client certificate, which the listener must verify. The same paths are
+	// exempt as for Token. Use it for HTTPS that is not on loopback and has no Token.
 	ClientCerts bool
-	// LocalNames requires a Host header that is an IP address or localhost, with the same exemptions. Use it for plain HTTP on
-	// loopback without a Token. It stops DNS rebinding, where a web page points its own name at loopback.
+	// LocalNames requires a Host header that is an IP address or localhost, with the same
+	// exemptions. Use it for plain HTTP on loopback without a Token. It stops DNS rebinding, where
+	// a web page points its own name at loopback.
 	LocalNames bool
-	// LeaderWait bounds how long a request waits for its group to have a leader: three election timeouts. Zero means 3 s.
+	// LeaderWait bounds how long a request waits for its group to have a leader: three election
+	// timeouts. Zero means 3 s.
 	LeaderWait time.Duration
 	// Debug serves profiles under /debug/pprof/.
 	Debug bool
 	// Version is what GET /version says, beside the versions of the protocols.
 	Version Version
-	// Keyspaces returns this node's figures of every keyspace, sorted by name, for status and metrics. It must not block.
-	// Node.Figures of package server/keyspaces fits. If it is nil, this node reports none.
+	// Keyspaces returns this node's figures of every keyspace, sorted by name, for status and
+	// metrics. It must not block. Node.Figures of package server/keyspaces fits. If it is nil, this
+	// node reports none.
 	Keyspaces func() []protocol.KeyspaceStatus
-	// KeyspaceHistory returns the recent past of one keyspace. It may block until ctx ends, and may be nil. Node.Recent of package
-	// server/keyspaces fits.
+	// KeyspaceHistory returns the recent past of one keyspace. It may block until ctx ends, and may
+	// be nil. Node.Recent of package server/keyspaces fits.
 	KeyspaceHistory func(ctx context.Context, name string) protocol.KeyspaceHistory
-	// Browse serves /v1/keyspaces/{keyspace}/{what}, the page's browser of keys. It must check the caller's rights in the keyspace
-	// itself. Server.Browse of package server/etcd fits. If it is nil, the page shows no keys.
+	// Browse serves /v1/keyspaces/{keyspace}/{what}, the page's browser of keys. It must check the
+	// caller's rights in the keyspace itself. Server.Browse of package server/etcd fits. If it is
+	// nil, the page shows no keys.
 	Browse http.HandlerFunc
-	// Manual serves /docs/, where the links of findings lead. It is open to all callers. If it is nil, the answer names the file to read.
+	// Manual serves /docs/, where the links of findings lead. It is open to all callers. If it is
+	// nil, the answer names the file to read.
 	Manual http.Handler
-	// Findings returns further findings for this node's part of the status. It must not block, and may be nil. Node.Findings of
-	// package server/keyspaces fits.
+	// Findings returns further findings for this node's part of the status. It must not block, and
+	// may be nil. Node.Findings of package server/keyspaces fits.
 	Findings func() []protocol.Finding
-	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of package server/backup, and may be nil.
+	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of
+	// package server/backup, and may be nil.
 	ConfigureBackup func(context.Context, catalog.Backup) error
-	// PrepareRecovery is called before a group is recovered of which the backup may have more. It is meant for Shipper.PrepareRecovery,
-	// and may be nil.
+	// PrepareRecovery is called before a group is recovered of which the backup may have more. It
+	// is meant for Shipper.PrepareRecovery, and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
-	// Backup compares the backup with the survivors of a lost quorum. Only `flotilla serve` can set it.
+	// Backup compares the backup with the survivors of a lost quorum. Only `flotilla serve` can
+	// set it.
 	Backup ops.BackupRecovery
 	// Standby makes the cluster the standby of another. Only `flotilla serve` can set it.
 	Standby ops.Standbys
-	// Links carries out `flotilla keyspace follow` and the commands after it. Only `flotilla serve` can set it.
+	// Links carries out `flotilla keyspace follow` and the commands after it. Only `flotilla serve`
+	// can set it.
 	Links ops.Links
-	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function returns the value for NAME.json, and
-	// must leave out data and secrets. It may be nil.
+	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function
+	// returns the value for NAME.json, and must leave out data and secrets. It may be nil.
 	BundleDocuments map[string]func() any
 	// Audit, if set, records administrative operations, exports and refusals. The caller closes it.
 	Audit *audit.Log
-	// CutOffAfter is how long the node serves data without updates from the cluster, and so without learning of revocations. A negative value
-	// is forever. Zero is five minutes, or forever in a cluster that version 0.2 has founded and that has not reached upgrade level 3. With
-	// zero, updates may come from any peer. With a positive value, only a leader of group 0 counts.
+	// CutOffAfter is how long the node serves data without updates from the cluster, and so without
+	// learning of revocations. A negative value is forever. Zero is five minutes, or forever in a
+	// cluster that version 0.2 has founded and that has not reached upgrade level 3. With zero,
+	// updates may come from any peer. With a positive value, only a leader of group 0 counts.
 	CutOffAfter time.Duration
 
 	// guard records panics. Open sets it.
@@ -109,7 +118,8 @@ type Server struct {
 	surveys   surveys
 	handler   http.Handler
 	startedAt time.Time
-	// uploads and downloads bound the bytes of large HTTP bodies. They are separate, so that stalled writers delay no reader.
+	// uploads and downloads bound the bytes of large HTTP bodies. They are separate, so that
+	// stalled writers delay no reader.
 	uploads, downloads *fair.Gate
 	// identity returns the node and its cluster, which never change.
 	identity func() protocol.Welcome
@@ -172,8 +182,9 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	return s
 }
 
-// Close refuses new work, closes the native connections with the shutdown code, ends the requests in progress, and
-// joins everything the server started, or returns ctx's error if that takes longer. It is idempotent.
+// Close refuses new work, closes the native connections with the shutdown code, ends the requests
+// in progress, and joins everything the server started, or returns ctx's error if that takes
+// longer. It is idempotent.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.mu.closed = true

@@ -25,8 +25,9 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Service is a node with a Server in front of it, whatever its state machines are. The commands `flotilla status`, `member`, `group`
-// and `snapshot` work against it, and it has a status page, health checks, metrics and backups.
+// Service is a node with a Server in front of it, whatever its state machines are. The commands
+// `flotilla status`, `member`, `group` and `snapshot` work against it, and it has a status page,
+// health checks, metrics and backups.
 type Service struct {
 	*flotilla.Host
 	// Server serves the node's clients.
@@ -35,7 +36,8 @@ type Service struct {
 	registered *registrations
 }
 
-// registrations is a Registerer that remembers its collectors, so that a node can be opened again with the same Registerer.
+// registrations is a Registerer that remembers its collectors, so that a node can be opened again
+// with the same Registerer.
 type registrations struct {
 	prometheus.Registerer
 	collectors []prometheus.Collector
@@ -63,8 +65,9 @@ func (r *registrations) undo() {
 	})
 }
 
-// Open is flotilla.Open for a Service. It sets node.ClientConn and node.RestrictedClients. The node's metrics go to cfg.Registerer
-// until it is closed, or into a registry of their own if cfg has neither that nor Metrics.
+// Open is flotilla.Open for a Service. It sets node.ClientConn and node.RestrictedClients. The
+// node's metrics go to cfg.Registerer until it is closed, or into a registry of their own if cfg
+// has neither that nor Metrics.
 func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, error) {
 	// The node takes connections before there is a Server for them.
 	var serving atomic.Pointer[Server]
@@ -113,13 +116,15 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	return s, nil
 }
 
-// Handler returns the node's HTTP side: the status page, /v1/status, /livez, /readyz and /metrics. Mount it at "/", beside your own routes.
-// If the machines are those of package kv, it also reads and writes their keys. So off loopback, set Config.Token or ClientCerts.
+// Handler returns the node's HTTP side: the status page, /v1/status, /livez, /readyz and /metrics.
+// Mount it at "/", beside your own routes. If the machines are those of package kv, it also reads
+// and writes their keys. So off loopback, set Config.Token or ClientCerts.
 func (s *Service) Handler() http.Handler { return s.Server.Handler() }
 
-// Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla snapshot restore`. It has every write that
-// was acknowledged before the call. A file at path is replaced once the new one is complete. Each group is fetched from its leader,
-// so all nodes must be Services, and all machines must be Snapshotters.
+// Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla snapshot
+// restore`. It has every write that was acknowledged before the call. A file at path is replaced
+// once the new one is complete. Each group is fetched from its leader, so all nodes must be
+// Services, and all machines must be Snapshotters.
 func (s *Service) Backup(ctx context.Context, path string) error {
 	view := s.View()
 	var addrs []string
@@ -153,7 +158,8 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 	return nil
 }
 
-// Close stops the node as Host.Close does. The Server closes after it, so that the requests that the node finishes are answered.
+// Close stops the node as Host.Close does. The Server closes after it, so that the requests that
+// the node finishes are answered.
 func (s *Service) Close(ctx context.Context) error {
 	defer s.registered.undo()
 	return errors.Join(s.Host.Close(ctx), s.Server.Close(ctx))

@@ -30,7 +30,8 @@ func newSimulatedCluster(t *testing.T, b *backend, n int, l limits) *fakeCluster
 	return c
 }
 
-// emptyPools drops the client's pooled channels, which must not pass into or out of a bubble. A sync.Pool survives one collection.
+// emptyPools drops the client's pooled channels, which must not pass into or out of a bubble. A
+// sync.Pool survives one collection.
 func emptyPools() {
 	runtime.GC()
 	runtime.GC()

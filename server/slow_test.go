@@ -23,7 +23,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestOneViewFromAnyNode follows five nodes, none of which holds every group, from their founding to the loss of the quorum.
+// TestOneViewFromAnyNode follows five nodes, none of which holds every group, from their founding
+// to the loss of the quorum.
 func TestOneViewFromAnyNode(t *testing.T) {
 	f := newRealCluster(t, 1, 2, 3, 4, 5)
 	f.start(Config{}, 1, 2, 3, 4)
@@ -95,8 +96,9 @@ func TestExportMemory(t *testing.T) {
 	}
 }
 
-// TestForeignNodeAmongEndpoints: an endpoint of another cluster does not keep a client from waiting for those that are down, and from finding
-// them as they come up. If none comes up, the client returns that endpoint's refusal.
+// TestForeignNodeAmongEndpoints: an endpoint of another cluster does not keep a client from waiting
+// for those that are down, and from finding them as they come up. If none comes up, the client
+// returns that endpoint's refusal.
 func TestForeignNodeAmongEndpoints(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	other := newCluster(t, newBackend(1), 1, defaultLimits())
@@ -145,9 +147,9 @@ func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 	})
 }
 
-// TestClientFollowsMovedGroups: all groups move, again and again, to nodes that the client was never told of, and those that had
-// them leave. Its callers see no error, each write happens once, each read sees the write before it. Its one endpoint is cut off
-// and names nodes that are gone.
+// TestClientFollowsMovedGroups: all groups move, again and again, to nodes that the client was
+// never told of, and those that had them leave. Its callers see no error, each write happens once,
+// each read sees the write before it. Its one endpoint is cut off and names nodes that are gone.
 func TestClientFollowsMovedGroups(t *testing.T) {
 	b := newBackend(3)
 	b.strict = true

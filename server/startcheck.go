@@ -13,18 +13,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// startCheckTime is how long after a node is ready the failure of a replica is blamed on the start. It covers the chart's
-// minReadySeconds and one probe, after which Kubernetes ends the next pod.
+// startCheckTime is how long after a node is ready the failure of a replica is blamed on the start.
+// It covers the chart's minReadySeconds and one probe, after which Kubernetes ends the next pod.
 const startCheckTime = 15 * time.Second
 
-// startCheck keeps a node unready if its start has taken a replica out of service while the group continues elsewhere. A new version or
-// setting may be the cause, and a rolling update must stop before it does the same to a majority. A replica that fails later leaves
-// its node ready.
+// startCheck keeps a node unready if its start has taken a replica out of service while the group
+// continues elsewhere. A new version or setting may be the cause, and a rolling update must stop
+// before it does the same to a majority. A replica that fails later leaves its node ready.
 type startCheck struct {
 	replica func(wire.GroupID) (flotilla.GroupStatus, bool)
 
 	mu sync.Mutex
-	// unconfirmed are the replicas that the node has started with, until they are seen in service after startCheckTime.
+	// unconfirmed are the replicas that the node has started with, until they are seen in service
+	// after startCheckTime.
 	unconfirmed map[wire.GroupID]bool
 }
 

@@ -19,17 +19,20 @@ import (
 	"flotilla/server/survey"
 )
 
-// reportTimeout bounds the wait for the reports of peers. Only connected peers are asked, so a dead one rarely uses it up.
+// reportTimeout bounds the wait for the reports of peers. Only connected peers are asked, so a dead
+// one rarely uses it up.
 const reportTimeout = 2 * time.Second
 
-// resurveyDelay is the delay before a survey that met an unsettled group is repeated. Routine changes end sooner, and are not faults.
+// resurveyDelay is the delay before a survey that met an unsettled group is repeated. Routine
+// changes end sooner, and are not faults.
 const resurveyDelay = 200 * time.Millisecond
 
-// settleTime is how long a survey is repeated while it has a new finding that a join or a restart raises for a moment.
-// With reportTimeout, it stays below the time that clients give a request.
+// settleTime is how long a survey is repeated while it has a new finding that a join or a restart
+// raises for a moment. With reportTimeout, it stays below the time that clients give a request.
 const settleTime = 1500 * time.Millisecond
 
-// reporter is a Host that takes part in surveys. For any other Host, its plain status is used in place of reports and surveys.
+// reporter is a Host that takes part in surveys. For any other Host, its plain status is used in
+// place of reports and surveys.
 type reporter interface {
 	// report returns the status with all that the node knows by itself.
 	report() *protocol.Status
@@ -37,13 +40,15 @@ type reporter interface {
 	fetchReports(ctx context.Context, addrs []string) ([]client.Report, error)
 }
 
-// surveys lets concurrent requests share a survey. A request never gets one that began before it came.
+// surveys lets concurrent requests share a survey. A request never gets one that began before
+// it came.
 type surveys struct {
 	begun   atomic.Uint64
 	waiting atomic.Int64
 	mu      sync.Mutex // held during a survey
 	last    *protocol.Status
-	// confirmed has the codes of passingFindings with which the last survey ended. They have lasted, so they delay no further one.
+	// confirmed has the codes of passingFindings with which the last survey ended. They have
+	// lasted, so they delay no further one.
 	confirmed []string
 }
 
@@ -123,10 +128,12 @@ func (s *Server) survey() *protocol.Status {
 	})
 }
 
-// passingFindings returns the codes of the findings that may only mean that a node is starting: one that joins is a member just before it
-// connects, one that restarts connects to its peers one by one, and a replica gets its vote just before it has applied its log.
+// passingFindings returns the codes of the findings that may only mean that a node is starting: one
+// that joins is a member just before it connects, one that restarts connects to its peers one by
+// one, and a replica gets its vote just before it has applied its log.
 //
-// No finding is ever dropped for that reason. The survey is only repeated, so whatever waits for a whole cluster still sees all that is missing.
+// No finding is ever dropped for that reason. The survey is only repeated, so whatever waits for a
+// whole cluster still sees all that is missing.
 func passingFindings(st *protocol.Status) (codes []string) {
 	for _, f := range st.Findings {
 		if f.Code == findings.LinkDown.Code ||
@@ -138,7 +145,8 @@ func passingFindings(st *protocol.Status) (codes []string) {
 	return codes
 }
 
-// unsettled reports whether g may be handing its leadership over, or may be so new that voters have yet to start.
+// unsettled reports whether g may be handing its leadership over, or may be so new that voters have
+// yet to start.
 func unsettled(g protocol.GroupStatus) bool {
 	empty := func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaEmpty }
 	return g.State == protocol.GroupElecting || g.Short > 0 && slices.ContainsFunc(g.Replicas, empty)
@@ -188,9 +196,10 @@ func gather(
 }
 
 // status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
-// ?groups=N keeps the N worst groups, ?traffic adds the recent writes, and ?causes folds the findings under their causes.
-// ?name=TEXT keeps the keyspaces whose name contains TEXT, and ?keyspaces=N the N most unhealthy or busy ones.
-// ?sort and ?offset page through them. ?keyspace=NAME keeps only that keyspace and its group, and adds its history.
+// ?groups=N keeps the N worst groups, ?traffic adds the recent writes, and ?causes folds the
+// findings under their causes. ?name=TEXT keeps the keyspaces whose name contains TEXT, and
+// ?keyspaces=N the N most unhealthy or busy ones. ?sort and ?offset page through them.
+// ?keyspace=NAME keeps only that keyspace and its group, and adds its history.
 func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, view := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)

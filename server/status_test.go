@@ -11,8 +11,8 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// TestStatusOfTransfers: clients see the snapshots that a node sends and receives; one that speaks an older version gets a status that it
-// can read, without them.
+// TestStatusOfTransfers: clients see the snapshots that a node sends and receives; one that speaks
+// an older version gets a status that it can read, without them.
 func TestStatusOfTransfers(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	began := time.Now()

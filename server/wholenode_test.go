@@ -1,4 +1,5 @@
-// These tests need a node with keyspaces. The package that assembles one imports package server, so they are external tests.
+// These tests need a node with keyspaces. The package that assembles one imports package server, so
+// they are external tests.
 
 package server_test
 

@@ -9,7 +9,8 @@ import (
 const (
 	checkpointMagic = 0x464c544d // "FLTM"
 	checkpointSize  = 48
-	// checkpointStride keeps the two slots in sectors of their own, so that a torn write harms one of them.
+	// checkpointStride keeps the two slots in sectors of their own, so that a torn write harms one
+	// of them.
 	checkpointStride = 512
 )
 
@@ -21,8 +22,9 @@ const (
 	sealed checkpointState = 2
 )
 
-// checkpoint records how much of a partly received body is durable. Its .mark file has two slots that are written in turn, so one is always
-// intact. Falling back to the older slot is safe: it only claims less.
+// checkpoint records how much of a partly received body is durable. Its .mark file has two slots
+// that are written in turn, so one is always intact. Falling back to the older slot is safe: it
+// only claims less.
 type checkpoint struct {
 	id     ID
 	seq    uint64

@@ -28,8 +28,8 @@ func chunkSum(record []byte) uint32 {
 	return crc32.Update(crc32.Checksum(record[:chunkCovered], castagnoli), castagnoli, record[ChunkLead:])
 }
 
-// checkPrefix checks that a chunk's prefix announces length bytes at offset. It runs before the data is read, so a declared
-// length is never trusted.
+// checkPrefix checks that a chunk's prefix announces length bytes at offset. It runs before the
+// data is read, so a declared length is never trusted.
 func checkPrefix(prefix []byte, offset uint64, length int) error {
 	if binary.BigEndian.Uint64(prefix) != offset || binary.BigEndian.Uint32(prefix[8:]) != uint32(length) {
 		return corrupt("chunk", offset, ErrPlace)

@@ -13,8 +13,8 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// All operations run concurrently on the snapshots of two groups. Every readable snapshot is intact, only documented
-// errors occur, and the directory is clean at the end.
+// All operations run concurrently on the snapshots of two groups. Every readable snapshot is
+// intact, only documented errors occur, and the directory is clean at the end.
 func TestAllAtOnce(t *testing.T) {
 	s, disk := newStore(t)
 	size := func(i wire.Index) int { return int(i) * 100 }

@@ -28,8 +28,8 @@ func crashModes(seed uint64, n int) []snapshottest.Survival {
 	return list
 }
 
-// cutAtEachStep runs act on a fresh disk with the power cut before its n-th change, for every n, until it gets
-// through. It returns the kinds of steps that a cut preceded.
+// cutAtEachStep runs act on a fresh disk with the power cut before its n-th change, for every n,
+// until it gets through. It returns the kinds of steps that a cut preceded.
 func cutAtEachStep(
 	t *testing.T,
 	prepare func(*snapshotstream.Store),
@@ -70,8 +70,9 @@ func kindOf(step string) string {
 	return what + " " + path
 }
 
-// checkRecovery restarts after a cut, again and again with cuts at each change of the start itself, and checks what is
-// there. finished says whether an uninterrupted start finishes what was verified.
+// checkRecovery restarts after a cut, again and again with cuts at each change of the start itself,
+// and checks what is there. finished says whether an uninterrupted start finishes what was
+// verified.
 func checkRecovery(
 	t *testing.T,
 	step string,
@@ -106,8 +107,8 @@ func checkRecovery(
 	}
 }
 
-// checkReportedIsDurable restarts after a kill, or after another kill before the n-th change of that start, and then cuts the power. The
-// snapshots that the last start has listed must survive.
+// checkReportedIsDurable restarts after a kill, or after another kill before the n-th change of
+// that start, and then cuts the power. The snapshots that the last start has listed must survive.
 func checkReportedIsDurable(t *testing.T, step string, disk *snapshottest.Disk) {
 	t.Helper()
 	for n := -1; n < 8; n++ {
@@ -129,8 +130,8 @@ func checkReportedIsDurable(t *testing.T, step string, disk *snapshottest.Disk) 
 	}
 }
 
-// Whenever the power is cut while a snapshot is made, the old ones are there, or the new one and the
-// newest of the old.
+// Whenever the power is cut while a snapshot is made, the old ones are there, or the new one and
+// the newest of the old.
 func TestPowerCutWhileMaking(t *testing.T) {
 	seen := cutAtEachStep(t, func(s *snapshotstream.Store) {
 		mustMake(t, s, 4, 10, crashSize)
@@ -159,8 +160,9 @@ func TestPowerCutWhileMaking(t *testing.T) {
 	}
 }
 
-// Whenever the power is cut while a snapshot is received and installed, the old ones are there, or the new one
-// too; what was reported as durable survives; the transfer resumes there and ends in the same bytes.
+// Whenever the power is cut while a snapshot is received and installed, the old ones are there, or
+// the new one too; what was reported as durable survives; the transfer resumes there and ends in
+// the same bytes.
 func TestPowerCutWhileReceiving(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
 	var reported uint64
@@ -219,8 +221,9 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 	}
 }
 
-// The same for the first snapshot of a group, whose directory does not exist yet. The power may be cut after the verification
-// and before the directory is created. A start that failed on this would keep the whole node from starting.
+// The same for the first snapshot of a group, whose directory does not exist yet. The power may be
+// cut after the verification and before the directory is created. A start that failed on this would
+// keep the whole node from starting.
 func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
 	seen := cutAtEachStep(t, func(*snapshotstream.Store) {}, func(s *snapshotstream.Store) error {
@@ -249,8 +252,9 @@ func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 	}
 }
 
-// The same snapshot comes once more after its group had left the node and come back. The checkpoint of the first time, which says that
-// everything was verified, must not reappear beside the second time's part.
+// The same snapshot comes once more after its group had left the node and come back. The checkpoint
+// of the first time, which says that everything was verified, must not reappear beside the second
+// time's part.
 func TestPowerCutWhileReceivingAgain(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
 	cutAtEachStep(t, func(s *snapshotstream.Store) {
@@ -289,7 +293,8 @@ func checkResumes(t *testing.T, step string, s *snapshotstream.Store, x *snapsho
 	}
 }
 
-// A killed receiver loses nothing that it had written, checkpointed or not. A kill costs only the bytes in flight.
+// A killed receiver loses nothing that it had written, checkpointed or not. A kill costs only the
+// bytes in flight.
 func TestKillLosesNothingWritten(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk) // several chunks a window
 	s, disk := newStore(t)
@@ -308,7 +313,8 @@ func TestKillLosesNothingWritten(t *testing.T) {
 	}
 }
 
-// If a disk has lost synced data, that is detected before the transfer resumes, and the checkpoint moves back as far as necessary.
+// If a disk has lost synced data, that is detected before the transfer resumes, and the checkpoint
+// moves back as far as necessary.
 func TestCheckpointMovesBack(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	for _, first := range []uint64{0, 7, 18, 19} {
@@ -331,7 +337,8 @@ func TestCheckpointMovesBack(t *testing.T) {
 	}
 }
 
-// After a failed sync nothing is known of what was synced before: the part is deleted, and the transfer starts over.
+// After a failed sync nothing is known of what was synced before: the part is deleted, and the
+// transfer starts over.
 func TestFailedSync(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	s, disk := newStore(t)

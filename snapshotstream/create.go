@@ -7,15 +7,17 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// Writer creates a snapshot from the bytes that a state machine writes. Until Commit, the snapshot is a temporary file that the
-// next start removes. A Writer buffers one chunk and is not safe for concurrent use.
+// Writer creates a snapshot from the bytes that a state machine writes. Until Commit, the snapshot
+// is a temporary file that the next start removes. A Writer buffers one chunk and is not safe for
+// concurrent use.
 type Writer struct {
 	draft
 	g *group
 }
 
-// Create begins a snapshot of state. Errors: ErrBusy if the group has a Writer already; ErrHeld or ErrOvertaken if the snapshot
-// is not needed; ErrHeader; *fileutil.LowSpaceError; file system errors.
+// Create begins a snapshot of state. Errors: ErrBusy if the group has a Writer already; ErrHeld or
+// ErrOvertaken if the snapshot is not needed; ErrHeader; *fileutil.LowSpaceError; file
+// system errors.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
 	w := &Writer{draft{s: s, header: h, path: s.paths.file(&h, tmpSuffix)}, s.group(state.Group)}
@@ -56,15 +58,17 @@ func (w *Writer) begin() error {
 	return nil
 }
 
-// Write appends to the body. After an error all further writes fail, and the caller must call Abort.
+// Write appends to the body. After an error all further writes fail, and the caller must
+// call Abort.
 func (w *Writer) Write(p []byte) (int, error) {
 	assert.That(!w.ended, "snapshot of group %d goes on after its end", w.header.Group)
 	return w.draft.Write(p)
 }
 
-// Commit ends the body and publishes the snapshot durably. Errors: ErrOvertaken if a newer one arrived meanwhile; ErrTakenOver
-// after Drop; those of Write; file system errors. After an error the store does not list the snapshot. If only the sync of the
-// directory failed, the next start may find it, complete.
+// Commit ends the body and publishes the snapshot durably. Errors: ErrOvertaken if a newer one
+// arrived meanwhile; ErrTakenOver after Drop; those of Write; file system errors. After an error
+// the store does not list the snapshot. If only the sync of the directory failed, the next start
+// may find it, complete.
 func (w *Writer) Commit() (Header, error) {
 	assert.That(!w.ended, "snapshot of group %d ends twice", w.header.Group)
 	err := w.writeTrailer()

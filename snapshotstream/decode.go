@@ -6,11 +6,11 @@ import (
 	"io"
 )
 
-// Decoder reads a snapshot and rejects anything that an Encoder would not have written. It buffers one chunk and is not safe for
-// concurrent use.
+// Decoder reads a snapshot and rejects anything that an Encoder would not have written. It buffers
+// one chunk and is not safe for concurrent use.
 //
-// Each chunk is verified before Read returns its bytes, but the checksum of the whole body comes last. Trust the data only after
-// Read has returned io.EOF. After any other error, discard it.
+// Each chunk is verified before Read returns its bytes, but the checksum of the whole body comes
+// last. Trust the data only after Read has returned io.EOF. After any other error, discard it.
 type Decoder struct {
 	r      io.Reader
 	header Header
@@ -33,7 +33,8 @@ func NewDecoder(r io.Reader) (*Decoder, error) {
 // Header returns the snapshot's header.
 func (d *Decoder) Header() Header { return d.header }
 
-// Read reads the body. It returns io.EOF only after it has verified the body's checksum and the end of the input.
+// Read reads the body. It returns io.EOF only after it has verified the body's checksum and the end
+// of the input.
 func (d *Decoder) Read(p []byte) (int, error) {
 	if len(d.unread) == 0 && d.err == nil {
 		d.err = d.next()

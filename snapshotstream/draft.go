@@ -7,7 +7,8 @@ import (
 	"io"
 )
 
-// draft is a snapshot file that is written under a temporary name: first the body, then the trailer, and last the header.
+// draft is a snapshot file that is written under a temporary name: first the body, then the
+// trailer, and last the header.
 type draft struct {
 	s      *Store
 	header Header
@@ -61,7 +62,8 @@ func (d *draft) writeTrailer() (err error) {
 	return err
 }
 
-// publish writes the header and makes the file a snapshot of its group. It calls ready under the group's lock, before the rename.
+// publish writes the header and makes the file a snapshot of its group. It calls ready under the
+// group's lock, before the rename.
 func (d *draft) publish(ready func() error) error {
 	h := &d.header
 	h.ID = h.idOf(d.sum)
@@ -92,7 +94,8 @@ func (d *draft) publish(ready func() error) error {
 	return nil
 }
 
-// end closes the file, once. The error does not matter, because the file is either synced or discarded.
+// end closes the file, once. The error does not matter, because the file is either synced or
+// discarded.
 func (d *draft) end() {
 	if !d.ended {
 		d.ended = true

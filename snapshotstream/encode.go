@@ -70,8 +70,8 @@ func (c *chunker) finish() ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(c.sum.Sum(nil)), c.err
 }
 
-// Encoder writes a snapshot whose header is known in advance. It writes the trailer only if the body matches the header. It
-// buffers one chunk and is not safe for concurrent use.
+// Encoder writes a snapshot whose header is known in advance. It writes the trailer only if the
+// body matches the header. It buffers one chunk and is not safe for concurrent use.
 type Encoder struct {
 	header Header
 	body   *chunker
@@ -89,7 +89,8 @@ func NewEncoder(w io.Writer, h Header) (*Encoder, error) {
 	return &Encoder{header: h, body: newChunker(w, h.ChunkSize)}, nil
 }
 
-// Write appends to the body. If p would exceed the header's BodyLength, Write writes none of it and returns ErrMismatch.
+// Write appends to the body. If p would exceed the header's BodyLength, Write writes none of it and
+// returns ErrMismatch.
 func (e *Encoder) Write(p []byte) (int, error) {
 	assert.That(!e.closed, "body of snapshot %s goes on after its end", e.header.ID)
 	if uint64(len(p)) > e.header.BodyLength-e.body.length() {
@@ -99,8 +100,8 @@ func (e *Encoder) Write(p []byte) (int, error) {
 	return e.body.Write(p)
 }
 
-// Close writes the last chunk and the trailer. It does not close the underlying writer. If the body does not match the header,
-// Close omits the trailer and returns ErrMismatch.
+// Close writes the last chunk and the trailer. It does not close the underlying writer. If the body
+// does not match the header, Close omits the trailer and returns ErrMismatch.
 func (e *Encoder) Close() error {
 	if e.closed {
 		return e.body.err
@@ -122,8 +123,8 @@ func (e *Encoder) Close() error {
 	return e.body.err
 }
 
-// HeaderOf reads body and returns the header of a snapshot of s with that body, for use with NewEncoder. Store.Create needs no
-// such first pass, because it writes the header last.
+// HeaderOf reads body and returns the header of a snapshot of s with that body, for use with
+// NewEncoder. Store.Create needs no such first pass, because it writes the header last.
 func HeaderOf(s State, body io.Reader, chunkSize uint32) (Header, error) {
 	sum := sha256.New()
 	n, err := io.Copy(sum, body)

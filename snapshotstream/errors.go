@@ -7,7 +7,8 @@ import (
 
 // Sentinels of the format.
 var (
-	// ErrCorrupt means that the bytes are damaged or never were a snapshot. A *CorruptError has the details.
+	// ErrCorrupt means that the bytes are damaged or never were a snapshot. A *CorruptError has the
+	// details.
 	ErrCorrupt = errors.New("snapshot corrupt")
 	// ErrMismatch means that a body does not match its header. The output is incomplete.
 	ErrMismatch = errors.New("body is not what the header says")
@@ -72,14 +73,15 @@ var (
 	ErrNotHeld = errors.New("no such snapshot")
 	// ErrBusy says that a snapshot of the group is being made already.
 	ErrBusy = errors.New("a snapshot of the group is being made")
-	// ErrTakenOver means that another session has taken over the transfer, or that the group has left this node.
+	// ErrTakenOver means that another session has taken over the transfer, or that the group has
+	// left this node.
 	ErrTakenOver = errors.New("transfer was taken over")
 	// ErrIncomplete means that Finish was called before all chunks had arrived.
 	ErrIncomplete = errors.New("chunks are missing")
 )
 
-// QuarantinedError refuses a snapshot that arrived corrupt twice in a row. The sender should offer a different one. The snapshot
-// gets another chance after 16 refusals or a restart of the receiver.
+// QuarantinedError refuses a snapshot that arrived corrupt twice in a row. The sender should offer
+// a different one. The snapshot gets another chance after 16 refusals or a restart of the receiver.
 type QuarantinedError struct {
 	Header Header
 	// Err is the last corruption.
@@ -95,8 +97,8 @@ func (e *QuarantinedError) Error() string {
 // Unwrap returns the last corruption.
 func (e *QuarantinedError) Unwrap() error { return e.Err }
 
-// RefusedError tells a sender that the receiver refused the snapshot. It is declared here, not in package courier, so that the
-// engine can inspect it without depending on the transport.
+// RefusedError tells a sender that the receiver refused the snapshot. It is declared here, not in
+// package courier, so that the engine can inspect it without depending on the transport.
 type RefusedError struct {
 	Reason Reason
 	Detail string

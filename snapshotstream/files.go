@@ -13,11 +13,11 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Files is the file system under a Store. It must be safe for concurrent use. Package snapshottest has one in memory that
-// simulates power cuts.
+// Files is the file system under a Store. It must be safe for concurrent use. Package snapshottest
+// has one in memory that simulates power cuts.
 type Files interface {
-	// Create creates a file for reading and writing, mode 0600. If the file exists, it fails with fs.ErrExist, because that file
-	// may have readers.
+	// Create creates a file for reading and writing, mode 0600. If the file exists, it fails with
+	// fs.ErrExist, because that file may have readers.
 	Create(path string) (File, error)
 	// Open opens a file for reading and writing.
 	Open(path string) (File, error)
@@ -61,8 +61,9 @@ func (f osFile) Size() (int64, error) {
 // readAheadBytes is how much fromDisk reads at a time.
 const readAheadBytes = 1 << 20
 
-// fromDisk reads the file of h, and one byte more if there is one, which is damage. A real file is read past the page cache,
-// because whoever reads a whole snapshot without an error relies on it afterwards.
+// fromDisk reads the file of h, and one byte more if there is one, which is damage. A real file is
+// read past the page cache, because whoever reads a whole snapshot without an error relies on it
+// afterwards.
 func fromDisk(file io.ReaderAt, h *Header) io.Reader {
 	size := h.FileSize() + 1
 	if f, ok := file.(osFile); ok {
@@ -87,7 +88,8 @@ func (osFiles) Create(path string) (File, error) {
 func (osFiles) Open(path string) (File, error) { return opened(os.OpenFile(path, os.O_RDWR, 0)) }
 func (osFiles) Remove(path string) error       { return os.Remove(path) }
 
-// Rename copies the file if snap/ and recv/ lie on different volumes. The copy is durable under its name before the original goes.
+// Rename copies the file if snap/ and recv/ lie on different volumes. The copy is durable under its
+// name before the original goes.
 func (osFiles) Rename(from, to string) error {
 	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
 		return err
@@ -137,7 +139,8 @@ func (osFiles) List(dir string) ([]string, error) {
 	return names, err
 }
 
-// readOnly is the real file system for inspection. It opens files read-only and treats a missing directory as empty.
+// readOnly is the real file system for inspection. It opens files read-only and treats a missing
+// directory as empty.
 type readOnly struct{ osFiles }
 
 func (readOnly) Open(path string) (File, error) { return opened(os.Open(path)) }

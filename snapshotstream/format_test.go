@@ -131,8 +131,8 @@ func mustBeFound(t *testing.T, bit int, file []byte) {
 	}
 }
 
-// A chunk's own checksum detects damage before any of its data is returned, so that a machine is not fed corrupt
-// data until the final check.
+// A chunk's own checksum detects damage before any of its data is returned, so that a machine is
+// not fed corrupt data until the final check.
 func TestChunksAreCheckedOneByOne(t *testing.T) {
 	body := bytesOf(4, 3*MinChunk)
 	file, h := encoded(t, stateAt(4, 20), MinChunk, body)
@@ -160,7 +160,8 @@ func TestEveryTruncationIsFound(t *testing.T) {
 	}
 }
 
-// A reader that fails is no corruption: the disk or the connection is at fault, and the snapshot may be intact.
+// A reader that fails is no corruption: the disk or the connection is at fault, and the snapshot
+// may be intact.
 func TestReadersOwnErrors(t *testing.T) {
 	file, h := encoded(t, stateAt(4, 20), MinChunk, bytesOf(6, 2*MinChunk))
 	broken := errors.New("broken")
@@ -308,7 +309,8 @@ func TestLargestMembership(t *testing.T) {
 	}
 }
 
-// The id is that of the content: what differs has another one, and the creator's epoch is not part of the content.
+// The id is that of the content: what differs has another one, and the creator's epoch is not part
+// of the content.
 func TestIDs(t *testing.T) {
 	_, h := encoded(t, stateAt(4, 20), MinChunk, []byte("state"))
 	same := stateAt(4, 20)
@@ -390,8 +392,8 @@ func TestEncoderWriterFails(t *testing.T) {
 	}
 }
 
-// FuzzDecoder: no bytes make the decoder panic or hand out a body under a header that does not go with it; what it
-// accepts, an encoder reproduces, bit for bit.
+// FuzzDecoder: no bytes make the decoder panic or hand out a body under a header that does not go
+// with it; what it accepts, an encoder reproduces, bit for bit.
 func FuzzDecoder(f *testing.F) {
 	for _, n := range []int{0, 5, MinChunk, MinChunk + 1} {
 		file, h := encoded(f, stateAt(4, 20), MinChunk, bytesOf(11, n))

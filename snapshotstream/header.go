@@ -31,7 +31,8 @@ func AppendChecksum(dst []byte, start int) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// Intact reports whether record ends with the checksum of its other bytes. It must have four bytes at least.
+// Intact reports whether record ends with the checksum of its other bytes. It must have four bytes
+// at least.
 func Intact(record []byte) bool {
 	n := len(record) - crc32.Size
 	return crc32.Checksum(record[:n], castagnoli) == binary.BigEndian.Uint32(record[n:])
@@ -54,7 +55,8 @@ type State struct {
 	Term  wire.Term
 	// Membership is the complete configuration in effect at Index, joint or not.
 	Membership wire.Membership
-	// Epoch is the applied epoch of the node that made the snapshot. It varies between nodes, so the ID excludes it.
+	// Epoch is the applied epoch of the node that made the snapshot. It varies between nodes, so
+	// the ID excludes it.
 	Epoch epoch.Epoch
 }
 
@@ -98,7 +100,8 @@ func (h *Header) Snapshot() wire.Snapshot {
 // FileSize returns the size of the snapshot's file in bytes: header, chunks and trailer.
 func (h *Header) FileSize() int64 { return h.at(h.BodyLength) + TrailerSize }
 
-// at converts the body offset of a chunk to its position in the file. For the end of the body it returns the trailer's position.
+// at converts the body offset of a chunk to its position in the file. For the end of the body it
+// returns the trailer's position.
 func (h *Header) at(offset uint64) int64 {
 	size := uint64(h.ChunkSize)
 	chunks := (offset + size - 1) / size
@@ -163,8 +166,8 @@ func AppendHeader(dst []byte, h *Header) []byte {
 	return AppendChecksum(dst, start)
 }
 
-// headerLength reads the header's length from its first HeaderLead bytes. Length and checksum are in the same place in every
-// version, so damage can be told from a later version.
+// headerLength reads the header's length from its first HeaderLead bytes. Length and checksum are
+// in the same place in every version, so damage can be told from a later version.
 func headerLength(prefix []byte) (int, error) {
 	if binary.BigEndian.Uint32(prefix) != headerMagic {
 		return 0, corrupt("header", 0, errMagic)
@@ -176,7 +179,8 @@ func headerLength(prefix []byte) (int, error) {
 	return int(n), nil
 }
 
-// ParseHeader decodes a header. b must be exactly what AppendHeader wrote. Errors: *CorruptError, *VersionError.
+// ParseHeader decodes a header. b must be exactly what AppendHeader wrote. Errors: *CorruptError,
+// *VersionError.
 func ParseHeader(b []byte) (Header, error) {
 	if len(b) < HeaderLead {
 		return Header{}, corrupt("header", uint64(len(b)), io.ErrUnexpectedEOF)

@@ -8,12 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Staged is an imported snapshot whose group has no id yet. Until Adopt, it is a temporary file that the next start removes. It
-// buffers one chunk and is not safe for concurrent use.
+// Staged is an imported snapshot whose group has no id yet. Until Adopt, it is a temporary file
+// that the next start removes. It buffers one chunk and is not safe for concurrent use.
 type Staged struct{ draft }
 
-// Stage begins a snapshot of state, whose Group is not known yet, with a body of length bytes. Errors: ErrHeader; *fileutil.LowSpaceError; the
-// file system's.
+// Stage begins a snapshot of state, whose Group is not known yet, with a body of length bytes.
+// Errors: ErrHeader; *fileutil.LowSpaceError; the file system's.
 func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st := &Staged{draft{
 		s:      s,
@@ -44,7 +44,8 @@ func (st *Staged) Seal() error {
 	return st.file.Sync()
 }
 
-// Adopt durably publishes the sealed snapshot as that of group id. Errors: ErrHeld, ErrOvertaken, file system errors.
+// Adopt durably publishes the sealed snapshot as that of group id. Errors: ErrHeld, ErrOvertaken,
+// file system errors.
 func (st *Staged) Adopt(id wire.GroupID) (wire.Snapshot, error) {
 	h := &st.header
 	h.Group = id // the header still fits its gap: a group id has a fixed size

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A staged import becomes an ordinary snapshot of the group that it is assigned to. Until then, the next start removes it.
+// A staged import becomes an ordinary snapshot of the group that it is assigned to. Until then, the
+// next start removes it.
 func TestStage(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(Config{Dir: dir, ChunkSize: MinChunk})
@@ -69,7 +70,8 @@ func TestStage(t *testing.T) {
 	}
 }
 
-// A body of another length than declared is refused, and free space is checked before anything is written.
+// A body of another length than declared is refused, and free space is checked before anything is
+// written.
 func TestStageRefuses(t *testing.T) {
 	free := int64(1 << 30)
 	s, err := Open(Config{Dir: t.TempDir(), Free: func(string) (int64, error) { return free, nil }})

@@ -2,46 +2,55 @@ package snapshotstream
 
 // Every bound of this package, each with its reason.
 const (
-	// MaxBody bounds the state in one snapshot: 1 TiB is far beyond what a group is meant to hold, and far from
-	// overflowing any sum of offsets.
+	// MaxBody bounds the state in one snapshot: 1 TiB is far beyond what a group is meant to hold,
+	// and far from overflowing any sum of offsets.
 	MaxBody = 1 << 40
 	// MinChunk keeps framing below 5 % of what is sent.
 	MinChunk = 1 << 10
 	// MaxChunk bounds the memory that either side of a transfer needs, even with a hostile header.
 	MaxChunk = 4 << 20
-	// DefaultChunk is some 2 ms of a 1 Gbit/s link: pacing stays fine-grained, framing costs 0.01 %.
+	// DefaultChunk is some 2 ms of a 1 Gbit/s link: pacing stays fine-grained, framing costs
+	// 0.01 %.
 	DefaultChunk = 256 << 10
 
-	// MaxHeader bounds an encoded header, in later versions too. The largest one today, with 256 nine-byte ids in three lists,
-	// takes less than half.
+	// MaxHeader bounds an encoded header, in later versions too. The largest one today, with 256
+	// nine-byte ids in three lists, takes less than half.
 	MaxHeader = 16 << 10
 
-	// Kept is how many snapshots of a group are kept: the newest, and one to fall back to while the newest is sent or read.
+	// Kept is how many snapshots of a group are kept: the newest, and one to fall back to while the
+	// newest is sent or read.
 	Kept = 2
 
-	// defaultReserveBytes of free space are not used for large snapshots, because the log needs them more.
+	// defaultReserveBytes of free space are not used for large snapshots, because the log needs
+	// them more.
 	defaultReserveBytes = 128 << 20
-	// spaceCheckBytes is how often free space is checked while a snapshot of unknown length is written.
+	// spaceCheckBytes is how often free space is checked while a snapshot of unknown length is
+	// written.
 	spaceCheckBytes = 4 << 20
 
-	// syncIntervalBytes is how often a new snapshot is synced. Syncing a large file at once would stall every commit on that disk.
+	// syncIntervalBytes is how often a new snapshot is synced. Syncing a large file at once would
+	// stall every commit on that disk.
 	syncIntervalBytes = 4 << 20
 
-	// maxWindow bounds the bytes received between two checkpoints, and so the progress that a crash can lose. At 80 MB/s it gives 20
-	// checkpoints a second, of two fsyncs each.
+	// maxWindow bounds the bytes received between two checkpoints, and so the progress that a crash
+	// can lose. At 80 MB/s it gives 20 checkpoints a second, of two fsyncs each.
 	maxWindow = 4 << 20
-	// windowsPerBody shrinks the window for small snapshots, so that twenty broken connections resend less than a fifth of the
-	// body.
+	// windowsPerBody shrinks the window for small snapshots, so that twenty broken connections
+	// resend less than a fifth of the body.
 	windowsPerBody = 128
 
-	// recheckBytes before the checkpoint are read again when a transfer resumes after a restart. Finish verifies the whole file.
+	// recheckBytes before the checkpoint are read again when a transfer resumes after a restart.
+	// Finish verifies the whole file.
 	recheckBytes = 16 << 20
 
-	// corruptionsAllowed is how many corrupt transfers in a row a snapshot may have. The next one quarantines it.
+	// corruptionsAllowed is how many corrupt transfers in a row a snapshot may have. The next one
+	// quarantines it.
 	corruptionsAllowed = 1
-	// refusalsBeforeRetry is how often a quarantined snapshot is refused before it gets another try. Offers are an election timeout
-	// apart, so a hopeless snapshot costs one transfer in half a minute, and a repaired link is used again.
+	// refusalsBeforeRetry is how often a quarantined snapshot is refused before it gets another
+	// try. Offers are an election timeout apart, so a hopeless snapshot costs one transfer in half
+	// a minute, and a repaired link is used again.
 	refusalsBeforeRetry = 16
-	// maxCorruptionRecords bounds how many snapshots of a group are remembered for their corrupt transfers; the oldest is forgotten.
+	// maxCorruptionRecords bounds how many snapshots of a group are remembered for their corrupt
+	// transfers; the oldest is forgotten.
 	maxCorruptionRecords = 16
 )

@@ -29,7 +29,8 @@ type Step struct {
 	Path string
 	To   string // where it goes, unless it is removed
 	Why  string
-	// Group and Err describe a snapshot that is set aside. Without it, the group may lack the state that its log starts from.
+	// Group and Err describe a snapshot that is set aside. Without it, the group may lack the state
+	// that its log starts from.
 	Group wire.GroupID
 	Err   error
 }
@@ -46,8 +47,9 @@ func (s Step) String() string {
 	}
 }
 
-// plan returns the steps that leave each group with its newest two complete snapshots and at most one newer partial one. It
-// depends only on the directory's contents, so an interrupted start simply plans again.
+// plan returns the steps that leave each group with its newest two complete snapshots and at most
+// one newer partial one. It depends only on the directory's contents, so an interrupted start
+// simply plans again.
 func plan(s *dirContents, paths layout) []Step {
 	var steps []Step
 	remove := func(path, why string) {
@@ -107,7 +109,8 @@ func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	})
 }
 
-// planStaged publishes sealed parts, adds them to stored, and removes parts that a newer snapshot has made obsolete.
+// planStaged publishes sealed parts, adds them to stored, and removes parts that a newer snapshot
+// has made obsolete.
 func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {

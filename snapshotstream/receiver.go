@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Receiver writes an incoming snapshot into a Store, for one session. It is not safe for concurrent use, but another call of
-// Accept may take the transfer over at any time.
+// Receiver writes an incoming snapshot into a Store, for one session. It is not safe for concurrent
+// use, but another call of Accept may take the transfer over at any time.
 //
 //	r, err := store.Accept(header)
 //	for r.Offset() < header.BodyLength { err = r.Chunk(record) } // from r.Offset() on
@@ -38,10 +38,12 @@ func (r *Receiver) Window() uint64 {
 	return max(n-n%size, size)
 }
 
-// Widen doubles the window, up to its limit, for a disk on which checkpoints are costly. Call it only between two windows.
+// Widen doubles the window, up to its limit, for a disk on which checkpoints are costly. Call it
+// only between two windows.
 func (r *Receiver) Widen() { r.widened = 2 * r.Window() }
 
-// Durable returns the body offset in the checkpoint. After a crash the transfer resumes there or later.
+// Durable returns the body offset in the checkpoint. After a crash the transfer resumes there
+// or later.
 func (r *Receiver) Durable() uint64 {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
@@ -51,9 +53,10 @@ func (r *Receiver) Durable() uint64 {
 	return 0
 }
 
-// Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the checkpoint. Errors: *CorruptError for
-// the first corrupt transfer of the snapshot, *QuarantinedError for the second; ErrTakenOver; *fileutil.LowSpaceError; file system
-// errors. Call Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
+// Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the
+// checkpoint. Errors: *CorruptError for the first corrupt transfer of the snapshot,
+// *QuarantinedError for the second; ErrTakenOver; *fileutil.LowSpaceError; file system errors. Call
+// Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
 	return r.do("chunk", func(st *staging) error {
 		if r.written == r.header.BodyLength {
@@ -83,8 +86,9 @@ func (r *Receiver) Chunk(record []byte) error {
 	})
 }
 
-// advance moves the checkpoint to the end of what was written. If that fails, it deletes the part: a failed sync may drop bytes that
-// reads still return from the cache, so even earlier checkpoints cannot be trusted.
+// advance moves the checkpoint to the end of what was written. If that fails, it deletes the part:
+// a failed sync may drop bytes that reads still return from the cache, so even earlier checkpoints
+// cannot be trusted.
 func (r *Receiver) advance(st *staging) error {
 	if err := r.saveCheckpoint(st, receiving); err != nil {
 		return errors.Join(err, r.s.unstage(r.g))
@@ -93,16 +97,17 @@ func (r *Receiver) advance(st *staging) error {
 	return nil
 }
 
-// Finish writes the trailer, verifies the whole file and publishes it. If it returns nil, the Store holds the snapshot durably.
-// Errors: ErrIncomplete; those of Chunk; ErrHeld; ErrOvertaken.
+// Finish writes the trailer, verifies the whole file and publishes it. If it returns nil, the Store
+// holds the snapshot durably. Errors: ErrIncomplete; those of Chunk; ErrHeld; ErrOvertaken.
 //
-// After a crash before the checkpoint is sealed, the transfer resumes at the checkpoint. After a later crash, the next start completes the
-// remaining steps. DESIGN.md lists them.
+// After a crash before the checkpoint is sealed, the transfer resumes at the checkpoint. After a
+// later crash, the next start completes the remaining steps. DESIGN.md lists them.
 func (r *Receiver) Finish(trailer []byte) (Header, error) {
 	return r.FinishPaced(trailer, func(int) {})
 }
 
-// FinishPaced is Finish, and calls onRead with the size of each read of the verification. onRead may block.
+// FinishPaced is Finish, and calls onRead with the size of each read of the verification. onRead
+// may block.
 func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, error) {
 	var part File
 	err := r.do("end", func(*staging) error {
@@ -175,8 +180,9 @@ func (r *Receiver) install(st *staging) error {
 	return nil
 }
 
-// fail handles a part that does not verify. A bad chunk was good on arrival, so the disk damaged it, and the transfer resumes at
-// that chunk. Other damage cannot be located, so the part is deleted.
+// fail handles a part that does not verify. A bad chunk was good on arrival, so the disk damaged
+// it, and the transfer resumes at that chunk. Other damage cannot be located, so the part is
+// deleted.
 func (r *Receiver) fail(st *staging, bad error) error {
 	if !errors.Is(bad, ErrCorrupt) {
 		return bad
@@ -198,7 +204,8 @@ func (r *Receiver) recordCorruption(cause error) error {
 	return errors.Join(&QuarantinedError{Header: r.header, Err: cause}, r.s.unstage(r.g))
 }
 
-// Close ends the session. It makes the received chunks durable, so that a later session can resume. Close is idempotent.
+// Close ends the session. It makes the received chunks durable, so that a later session can resume.
+// Close is idempotent.
 func (r *Receiver) Close() error {
 	err := r.do("close", func(st *staging) error {
 		if r.written == st.checkpoint.offset {
@@ -218,7 +225,8 @@ func (r *Receiver) Close() error {
 	return err
 }
 
-// do runs f under the group's lock. If this session no longer owns the transfer, it returns ErrTakenOver instead.
+// do runs f under the group's lock. If this session no longer owns the transfer, it returns
+// ErrTakenOver instead.
 func (r *Receiver) do(what string, f func(*staging) error) error {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
@@ -234,7 +242,8 @@ func (r *Receiver) do(what string, f func(*staging) error) error {
 	return nil
 }
 
-// closeFiles closes both files. It ignores errors, because only synced bytes count. The caller holds the group's lock.
+// closeFiles closes both files. It ignores errors, because only synced bytes count. The caller
+// holds the group's lock.
 func (r *Receiver) closeFiles() {
 	for _, f := range []File{r.part, r.checkpointFile} {
 		if f != nil {
@@ -244,7 +253,8 @@ func (r *Receiver) closeFiles() {
 	r.part, r.checkpointFile = nil, nil
 }
 
-// Staged returns the header of the group's partly received snapshot, and how many bytes of its body are durable.
+// Staged returns the header of the group's partly received snapshot, and how many bytes of its body
+// are durable.
 func (s *Store) Staged(id wire.GroupID) (h Header, durable uint64, ok bool) {
 	g := s.group(id)
 	g.mu.Lock()

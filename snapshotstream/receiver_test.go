@@ -18,7 +18,8 @@ import (
 
 var must = testenv.Must
 
-// A transfer resumes at every boundary, after a broken connection and after a restart, and from another node.
+// A transfer resumes at every boundary, after a broken connection and after a restart, and from
+// another node.
 func TestResumeAtEveryBoundary(t *testing.T) {
 	const chunks = 70 // more than there are windows
 	one, other := source(t, 4, 12, chunks*chunk-5), source(t, 4, 12, chunks*chunk-5)
@@ -56,7 +57,8 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 	}
 }
 
-// A session that resumes a transfer takes it from the one that began it, which notices with its next step.
+// A session that resumes a transfer takes it from the one that began it, which notices with its
+// next step.
 func TestTakenOver(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk) // a checkpoint every three chunks
 	s := open(t, snapshottest.NewDisk())
@@ -117,8 +119,8 @@ func TestSupersededAtTheEnd(t *testing.T) {
 	}
 }
 
-// An offer with the id of a partial snapshot but another header does not resume it. Otherwise a peer that guesses an id could
-// corrupt the snapshot of an honest sender.
+// An offer with the id of a partial snapshot but another header does not resume it. Otherwise a
+// peer that guesses an id could corrupt the snapshot of an honest sender.
 func TestSameIDOtherHeader(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	s := open(t, snapshottest.NewDisk())
@@ -145,7 +147,8 @@ func flipped(t *testing.T, x *snapshotstream.Snapshot, offset uint64) []byte {
 	return record
 }
 
-// Two corrupt transfers of the same snapshot quarantine it with a typed error, and do not affect another snapshot.
+// Two corrupt transfers of the same snapshot quarantine it with a typed error, and do not affect
+// another snapshot.
 func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 	s, disk := newStore(t)
 	x := source(t, 4, 12, 20*chunk)
@@ -180,7 +183,8 @@ func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 	}
 }
 
-// A leader with no other snapshot to offer is not refused for ever: the group may wait for this very node, and only a restart would help.
+// A leader with no other snapshot to offer is not refused for ever: the group may wait for this
+// very node, and only a restart would help.
 func TestQuarantineIsNotForEver(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)
@@ -236,7 +240,8 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	}
 }
 
-// The oldest corruption records are forgotten, so that a hostile sender cannot fill memory with ids.
+// The oldest corruption records are forgotten, so that a hostile sender cannot fill memory
+// with ids.
 func TestCorruptionRecordsAreBounded(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	for i := range wire.Index(40) {
@@ -251,8 +256,8 @@ func TestCorruptionRecordsAreBounded(t *testing.T) {
 	}
 }
 
-// Each chunk matches its checksum, but the body does not match the header's id, as with a hostile or buggy sender.
-// Nothing is installed.
+// Each chunk matches its checksum, but the body does not match the header's id, as with a hostile
+// or buggy sender. Nothing is installed.
 func TestWholeIsVerified(t *testing.T) {
 	s, disk := newStore(t)
 	x := source(t, 4, 12, 3*chunk)
@@ -275,8 +280,8 @@ func TestWholeIsVerified(t *testing.T) {
 	}
 }
 
-// Corruption between the arrival of a chunk and the final check is the disk's fault. It is detected, and the transfer resumes at that
-// chunk.
+// Corruption between the arrival of a chunk and the final check is the disk's fault. It is
+// detected, and the transfer resumes at that chunk.
 func TestCorruptionBeforeFinish(t *testing.T) {
 	s, disk := newStore(t)
 	x := source(t, 4, 12, 6*chunk)

@@ -13,25 +13,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Source is a frozen state that a machine keeps on disk itself, so that a snapshot can refer to it instead of copying it. The machine may
-// discard it at any time, except while Hold pins it. Its methods are safe for concurrent use.
+// Source is a frozen state that a machine keeps on disk itself, so that a snapshot can refer to it
+// instead of copying it. The machine may discard it at any time, except while Hold pins it. Its
+// methods are safe for concurrent use.
 type Source interface {
 	// Size estimates the bytes of the state, alike on all replicas. It must not block.
 	Size() int64
 	// Lapsed reports whether the machine has discarded the state. It must not block.
 	Lapsed() bool
-	// Hold keeps the state readable until release is called. If the state was discarded, the error is ErrNotHeld.
+	// Hold keeps the state readable until release is called. If the state was discarded, the error
+	// is ErrNotHeld.
 	Hold() (release func(), err error)
-	// AppendPiece appends the segment of the held state that begins at the cursor from, and returns the cursor of the next one.
-	// nil stands for both the beginning and the end. The same cursor always gives the same segment. All segments together are what
-	// Frozen.WriteTo writes.
+	// AppendPiece appends the segment of the held state that begins at the cursor from, and returns
+	// the cursor of the next one. nil stands for both the beginning and the end. The same cursor
+	// always gives the same segment. All segments together are what Frozen.WriteTo writes.
 	AppendPiece(dst, from []byte) (segment, next []byte, err error)
 }
 
-// reference is a snapshot without a file: its body is read from a Source. It lives in memory, and so ends with the process.
+// reference is a snapshot without a file: its body is read from a Source. It lives in memory, and
+// so ends with the process.
 //
-// A transfer needs the snapshot's ID first, and must be able to resume at any chunk. Most references are never sent, so neither is
-// known when one is made. The first reader goes through the state once to learn both, and leaves them in sourceIndex.
+// A transfer needs the snapshot's ID first, and must be able to resume at any chunk. Most
+// references are never sent, so neither is known when one is made. The first reader goes through
+// the state once to learn both, and leaves them in sourceIndex.
 type reference struct {
 	state       State
 	source      Source
@@ -51,8 +55,9 @@ type segment struct {
 	cursor []byte
 }
 
-// addReference makes the state in source the newest snapshot of its group, and removes the group's older files. Of the earlier references only
-// the one that was last sent stays, so that a broken transfer can find it again.
+// addReference makes the state in source the newest snapshot of its group, and removes the group's
+// older files. Of the earlier references only the one that was last sent stays, so that a broken
+// transfer can find it again.
 func (s *Store) addReference(state State, source Source) {
 	g := s.group(state.Group)
 	g.latest.Store(&reference{state: state, source: source})
@@ -64,8 +69,8 @@ func (s *Store) addReference(state State, source Source) {
 	s.prune(g, Kept)
 }
 
-// newestReference returns the newest snapshot of a group if that is a reference, and otherwise nil. A file is preferred to a reference
-// at the same index. It does not wait for the disk.
+// newestReference returns the newest snapshot of a group if that is a reference, and otherwise nil.
+// A file is preferred to a reference at the same index. It does not wait for the disk.
 func (s *Store) newestReference(id wire.GroupID) *reference {
 	g := s.lookupGroup(id)
 	if g == nil {
@@ -77,9 +82,10 @@ func (s *Store) newestReference(id wire.GroupID) *reference {
 	return nil
 }
 
-// OpenReferences opens the snapshots of a group from index minIndex to maxIndex that refer to its machine's state and can still
-// be read, the newest first. Opening one for the first time reads the whole state. wait is called with the size of each segment of
-// that; it may block, and its error ends the call. Other errors are those of the Source.
+// OpenReferences opens the snapshots of a group from index minIndex to maxIndex that refer to its
+// machine's state and can still be read, the newest first. Opening one for the first time reads the
+// whole state. wait is called with the size of each segment of that; it may block, and its error
+// ends the call. Other errors are those of the Source.
 func (s *Store) OpenReferences(
 	id wire.GroupID,
 	minIndex, maxIndex wire.Index,
@@ -167,7 +173,8 @@ func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*s
 	return o, o.header.Validate()
 }
 
-// virtualFile reads as the file that a copy of the state would be. It holds one segment and one chunk in memory.
+// virtualFile reads as the file that a copy of the state would be. It holds one segment and one
+// chunk in memory.
 type virtualFile struct {
 	*sourceIndex
 	source          Source

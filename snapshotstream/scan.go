@@ -28,7 +28,8 @@ type dirContents struct {
 	orphans []string // unusable files in recv/
 }
 
-// scanDir reads names, headers, trailers and checkpoints. It changes nothing. Files that are not ours are not mentioned.
+// scanDir reads names, headers, trailers and checkpoints. It changes nothing. Files that are not
+// ours are not mentioned.
 func scanDir(files Files, paths layout) (dirContents, error) {
 	var s dirContents
 	groups, err := files.List(paths.snaps())

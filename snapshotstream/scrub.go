@@ -26,9 +26,10 @@ type Damaged struct {
 	Err    error
 }
 
-// Scrub verifies every complete snapshot and sets the damaged ones aside. It calls pace with the size of each read. pace
-// may block: no lock is held, and the snapshot is not pruned meanwhile. A file that cannot be read does not keep the others
-// from being verified. With an error, Scrub also returns what it has found.
+// Scrub verifies every complete snapshot and sets the damaged ones aside. It calls pace with the
+// size of each read. pace may block: no lock is held, and the snapshot is not pruned meanwhile. A
+// file that cannot be read does not keep the others from being verified. With an error, Scrub also
+// returns what it has found.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
 	var readErr error
@@ -92,9 +93,10 @@ func (f Finding) String() string {
 	return text
 }
 
-// VerifyDir reads all complete and partial snapshots in the data directory dir and passes each fault to report. Snapshots
-// already set aside count as harmless. It changes nothing, and the directory must not be in use. Damage and a directory without
-// snapshots are not errors; a file that cannot be read is.
+// VerifyDir reads all complete and partial snapshots in the data directory dir and passes each
+// fault to report. Snapshots already set aside count as harmless. It changes nothing, and the
+// directory must not be in use. Damage and a directory without snapshots are not errors; a file
+// that cannot be read is.
 func VerifyDir(dir string, report func(Finding)) error {
 	found, err := scanDir(readOnly{}, layout{dir})
 	if err != nil {

@@ -20,7 +20,8 @@ import (
 
 func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 
-// 1,000 random bit flips in stored snapshots: the next scrub finds each, and sets aside that snapshot and no other.
+// 1,000 random bit flips in stored snapshots: the next scrub finds each, and sets aside that
+// snapshot and no other.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 12))
 	s, disk := newStore(t)

@@ -24,8 +24,9 @@ type ShelfConfig struct {
 	Epoch func() epoch.Epoch
 }
 
-// Shelf is the engine's snapshot store. It adapts a Store to multiraft.SnapshotStore, and exports and imports states. It paces writes, sets
-// damaged snapshots aside and reports low disk space as wire.ErrNoSpace. It is safe for concurrent use.
+// Shelf is the engine's snapshot store. It adapts a Store to multiraft.SnapshotStore, and exports
+// and imports states. It paces writes, sets damaged snapshots aside and reports low disk space as
+// wire.ErrNoSpace. It is safe for concurrent use.
 type Shelf struct {
 	store         *Store
 	cfg           ShelfConfig
@@ -54,7 +55,8 @@ func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 	return h.Snapshot(), int64(h.BodyLength), true
 }
 
-// Save makes a snapshot of what write writes. Errors: wire.ErrNoSpace, and those of the store and of write.
+// Save makes a snapshot of what write writes. Errors: wire.ErrNoSpace, and those of the store and
+// of write.
 func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) error) error {
 	w, err := s.store.Create(s.stateOf(g, at))
 	if err != nil {
@@ -77,13 +79,14 @@ func (s *Shelf) stateOf(g wire.GroupID, at wire.Snapshot) State {
 	}
 }
 
-// Refer makes a snapshot that refers to the state in source, and writes nothing. The files of older snapshots are removed.
+// Refer makes a snapshot that refers to the state in source, and writes nothing. The files of older
+// snapshots are removed.
 func (s *Shelf) Refer(g wire.GroupID, at wire.Snapshot, source Source) {
 	s.store.addReference(s.stateOf(g, at), source)
 }
 
-// Referred returns what Refer was last given for group g, if that is newer than all its files. Otherwise the Source is nil. It may have
-// been discarded since.
+// Referred returns what Refer was last given for group g, if that is newer than all its files.
+// Otherwise the Source is nil. It may have been discarded since.
 func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
 	r := s.store.newestReference(g)
 	if r == nil {
@@ -111,8 +114,8 @@ func markNoSpace(err error) error {
 	return err
 }
 
-// Load calls read with the body of a snapshot; read must consume all of it. A damaged snapshot is set aside, and Load returns an
-// ErrCorrupt.
+// Load calls read with the body of a snapshot; read must consume all of it. A damaged snapshot is
+// set aside, and Load returns an ErrCorrupt.
 func (s *Shelf) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error {
 	x, err := s.store.Open(g, i)
 	if err != nil {
@@ -152,8 +155,9 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 	})
 }
 
-// Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot is older than minIndex,
-// Export returns ErrNotHeld. A damaged snapshot is set aside; Export then returns an ErrCorrupt and the output is incomplete.
+// Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot
+// is older than minIndex, Export returns ErrNotHeld. A damaged snapshot is set aside; Export then
+// returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index, w io.Writer) (Header, error) {
 	x, err := s.store.openNewest(g, minIndex, func(bytes int) error {
 		return cmp.Or(context.Cause(ctx), s.urgent.Wait(ctx, bytes))
@@ -189,9 +193,10 @@ func copyOut(x *Snapshot, w io.Writer) error {
 	return enc.Close()
 }
 
-// Stage reads and verifies an export, at the Shelf's rate, and stores its state with members as the new membership. The result
-// is sealed. Errors: those of r; wire.ErrNoSpace; ErrCorrupt; *VersionError; the cause of ctx; *wire.Error for an export of
-// group 0. An error leaves no file behind.
+// Stage reads and verifies an export, at the Shelf's rate, and stores its state with members as the
+// new membership. The result is sealed. Errors: those of r; wire.ErrNoSpace; ErrCorrupt;
+// *VersionError; the cause of ctx; *wire.Error for an export of group 0. An error leaves no
+// file behind.
 func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
 	d, err := NewDecoder(r)
 	if err != nil {

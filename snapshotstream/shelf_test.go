@@ -35,7 +35,8 @@ func writes(b []byte) func(io.Writer) error {
 	}
 }
 
-// A saved snapshot can be loaded. Saving succeeds if one at least as new exists, and a failed save leaves nothing.
+// A saved snapshot can be loaded. Saving succeeds if one at least as new exists, and a failed save
+// leaves nothing.
 func TestSaveAndLoad(t *testing.T) {
 	s, _ := openShelf(t, 1<<40)
 	state := bytes.Repeat([]byte("state"), 200_000)
@@ -121,7 +122,8 @@ func TestSlowsDown(t *testing.T) {
 	}
 }
 
-// What is exported is the newest snapshot byte for byte; one that is damaged is set aside, and its export is incomplete.
+// What is exported is the newest snapshot byte for byte; one that is damaged is set aside, and its
+// export is incomplete.
 func TestExport(t *testing.T) {
 	s, dir := openShelf(t, 1<<40)
 	state := bytes.Repeat([]byte("state"), 200_000)

@@ -12,8 +12,8 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// The checkpoint or the part is truncated at any byte, or has any bit flipped. The transfer then resumes
-// after the intact chunks or starts over, and ends with the right snapshot.
+// The checkpoint or the part is truncated at any byte, or has any bit flipped. The transfer then
+// resumes after the intact chunks or starts over, and ends with the right snapshot.
 func TestGarbledLeftovers(t *testing.T) {
 	x := source(t, 4, 12, 5*chunk)
 	before := func() (*snapshottest.Disk, string, string) {

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshot is a complete snapshot, open for reading. Its file is never modified, and is not pruned while it is open. It is safe
-// for concurrent use.
+// Snapshot is a complete snapshot, open for reading. Its file is never modified, and is not pruned
+// while it is open. It is safe for concurrent use.
 type Snapshot struct {
 	s      *Store
 	g      *group
@@ -39,7 +39,8 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	return s.open(g, g.stored[i])
 }
 
-// openNewest opens the newest snapshot of a group, if its index is minIndex or higher. wait is that of OpenReferences.
+// openNewest opens the newest snapshot of a group, if its index is minIndex or higher. wait is that
+// of OpenReferences.
 func (s *Store) openNewest(id wire.GroupID, minIndex wire.Index, wait func(bytes int) error) (*Snapshot, error) {
 	if r := s.newestReference(id); r != nil && r.state.Index >= minIndex {
 		return s.openReference(r, wait)
@@ -66,7 +67,8 @@ func (s *Store) open(g *group, k *storedSnapshot) (*Snapshot, error) {
 // Header returns the snapshot's header.
 func (x *Snapshot) Header() Header { return x.stored.header }
 
-// Body returns a Decoder for the body. Trust the data only after io.EOF. On an ErrCorrupt, call Store.SetAside.
+// Body returns a Decoder for the body. Trust the data only after io.EOF. On an ErrCorrupt, call
+// Store.SetAside.
 func (x *Snapshot) Body() (*Decoder, error) {
 	d, err := NewDecoder(fromDisk(x.file, &x.stored.header))
 	if err != nil {
@@ -121,7 +123,8 @@ func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error
 	return dst, checkChunk(dst[start:], offset)
 }
 
-// intactIn reads the chunks between two offsets of the body. It returns where the intact ones end, and what is wrong with the next.
+// intactIn reads the chunks between two offsets of the body. It returns where the intact ones end,
+// and what is wrong with the next.
 func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
 	var buf []byte
 	for end = from; end < to; end += uint64(h.ChunkAt(end)) {

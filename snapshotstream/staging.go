@@ -15,17 +15,19 @@ import (
 type staging struct {
 	header     Header
 	checkpoint checkpoint
-	// recheck is set if an earlier process wrote the checkpoint. The chunks near it must be read again.
+	// recheck is set if an earlier process wrote the checkpoint. The chunks near it must be
+	// read again.
 	recheck bool
 	// owner is the session that is receiving, or nil. Any earlier session gets ErrTakenOver.
 	owner *Receiver
 }
 
-// Accept opens a session to receive the snapshot of h. If a part of it is here, from any sender, the session resumes there. A
-// part of a different snapshot of the group is deleted. An open session of the group is taken over, because its connection is
-// most likely dead.
+// Accept opens a session to receive the snapshot of h. If a part of it is here, from any sender,
+// the session resumes there. A part of a different snapshot of the group is deleted. An open
+// session of the group is taken over, because its connection is most likely dead.
 //
-// Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *fileutil.LowSpaceError, ErrHeader, or the file system's.
+// Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *fileutil.LowSpaceError, ErrHeader, or the file
+// system's.
 func (s *Store) Accept(h Header) (*Receiver, error) {
 	r := &Receiver{s: s, g: s.group(h.Group), header: h}
 	err := h.Validate()
@@ -66,7 +68,8 @@ func (r *Receiver) open() error {
 	return err
 }
 
-// start creates the part and the checkpoint. A crash before their names are durable leaves at most orphaned files, which Open removes.
+// start creates the part and the checkpoint. A crash before their names are durable leaves at most
+// orphaned files, which Open removes.
 func (r *Receiver) start() (err error) {
 	if err := r.s.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
 		return err
@@ -83,8 +86,8 @@ func (r *Receiver) start() (err error) {
 		return err
 	}
 
-	// Make the removal of any earlier checkpoint of this snapshot durable. After a power cut, a sealed checkpoint could otherwise reappear
-	// and vouch for the new, incomplete part.
+	// Make the removal of any earlier checkpoint of this snapshot durable. After a power cut, a
+	// sealed checkpoint could otherwise reappear and vouch for the new, incomplete part.
 	if err := r.s.files.SyncDir(r.s.paths.received()); err != nil {
 		return err
 	}
@@ -154,8 +157,8 @@ func (r *Receiver) resume(st *staging) (err error) {
 	return nil
 }
 
-// recheck moves the checkpoint to the end of the intact chunks. It moves back if the disk has lost synced data, and forward over
-// chunks that a killed process wrote after its last checkpoint.
+// recheck moves the checkpoint to the end of the intact chunks. It moves back if the disk has lost
+// synced data, and forward over chunks that a killed process wrote after its last checkpoint.
 func (r *Receiver) recheck(st *staging) error {
 	good, err := r.goodUpTo(st.checkpoint.offset)
 	if err != nil {
@@ -168,8 +171,8 @@ func (r *Receiver) recheck(st *staging) error {
 	return r.saveCheckpoint(st, receiving)
 }
 
-// goodUpTo returns where the intact chunks end. It reads from recheckBytes before offset on. If the first of those chunks is bad,
-// it searches further back.
+// goodUpTo returns where the intact chunks end. It reads from recheckBytes before offset on. If the
+// first of those chunks is bad, it searches further back.
 func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	for start := offset; ; {
 		start = max(start, recheckBytes) - recheckBytes
@@ -183,8 +186,8 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	}
 }
 
-// saveCheckpoint syncs the part, then writes the checkpoint. In the other order, a power cut could leave a checkpoint that covers lost
-// bytes.
+// saveCheckpoint syncs the part, then writes the checkpoint. In the other order, a power cut could
+// leave a checkpoint that covers lost bytes.
 func (r *Receiver) saveCheckpoint(st *staging, state checkpointState) error {
 	assert.That(r.header.Boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
 	if err := r.part.Sync(); err != nil {
@@ -237,8 +240,9 @@ func (g *group) addCorruption(h *Header, cause error) int {
 	return g.corruptions[i].count
 }
 
-// checkQuarantine returns a *QuarantinedError if an offer of h must be refused. After refusalsBeforeRetry refusals it allows one more try.
-// The leader may have no other snapshot to offer: its group may be unable to commit until this node has caught up.
+// checkQuarantine returns a *QuarantinedError if an offer of h must be refused. After
+// refusalsBeforeRetry refusals it allows one more try. The leader may have no other snapshot to
+// offer: its group may be unable to commit until this node has caught up.
 func (g *group) checkQuarantine(h *Header) error {
 	i := slices.IndexFunc(g.corruptions, func(s corruptionRecord) bool { return s.id == h.ID })
 	if i < 0 || g.corruptions[i].count <= corruptionsAllowed {

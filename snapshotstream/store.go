@@ -25,18 +25,19 @@ type Config struct {
 	Files Files
 	// Free says how many bytes are free in a directory; nil asks the operating system.
 	Free func(dir string) (int64, error)
-	// ReserveBytes of free space are left alone; 0 is 128 MiB. A small snapshot leaves only three eighths of that, plus its own
-	// size: it may be what lets a long log or a large state go.
+	// ReserveBytes of free space are left alone; 0 is 128 MiB. A small snapshot leaves only three
+	// eighths of that, plus its own size: it may be what lets a long log or a large state go.
 	ReserveBytes int64
-	// Admit may refuse to receive a snapshot, with a *fileutil.LowSpaceError. It is not asked when a transfer resumes. May be nil.
+	// Admit may refuse to receive a snapshot, with a *fileutil.LowSpaceError. It is not asked when
+	// a transfer resumes. May be nil.
 	Admit func(Header) error
 	// ChunkSize is the chunk size of new snapshots in bytes; 0 means DefaultChunk.
 	ChunkSize uint32
 }
 
-// Store keeps the newest two snapshots of each of a node's groups in a directory. It is safe for concurrent use. Calls for one
-// group wait for each other's disk I/O; calls for different groups do not. Of its methods, only OpenReferences returns the snapshots
-// that have no file (Shelf.Refer).
+// Store keeps the newest two snapshots of each of a node's groups in a directory. It is safe for
+// concurrent use. Calls for one group wait for each other's disk I/O; calls for different groups do
+// not. Of its methods, only OpenReferences returns the snapshots that have no file (Shelf.Refer).
 type Store struct {
 	cfg       Config
 	files     Files
@@ -51,9 +52,11 @@ type Store struct {
 // group is what is known of one group's snapshots.
 type group struct {
 	id wire.GroupID
-	// newest is the header of stored[0], or nil. It can be read without mu, which is held during disk I/O.
+	// newest is the header of stored[0], or nil. It can be read without mu, which is held during
+	// disk I/O.
 	newest atomic.Pointer[Header]
-	// latest is the newest reference, and sent the one that a transfer has last read a chunk of. Both may be nil, and need no lock.
+	// latest is the newest reference, and sent the one that a transfer has last read a chunk of.
+	// Both may be nil, and need no lock.
 	latest, sent atomic.Pointer[reference]
 
 	mu     sync.Mutex        // guards everything below and the group's files
@@ -70,8 +73,9 @@ type storedSnapshot struct {
 	readers int
 }
 
-// Open cleans up after the previous process and returns the Store. Errors: file system errors; *VersionError for snapshots of a
-// later version. Damaged snapshots are not an error: Recovered lists them.
+// Open cleans up after the previous process and returns the Store. Errors: file system errors;
+// *VersionError for snapshots of a later version. Damaged snapshots are not an error: Recovered
+// lists them.
 func Open(cfg Config) (*Store, error) {
 	cfg.ChunkSize = cmp.Or(cfg.ChunkSize, DefaultChunk)
 	if cfg.ChunkSize < MinChunk || cfg.ChunkSize > MaxChunk {
@@ -178,8 +182,8 @@ func (s *Store) List(id wire.GroupID) []Header {
 	return list
 }
 
-// Newest returns the newest snapshot of a group without waiting for the disk. The snapshot may not be installed yet: the host
-// must compare it with the group's log and state machine.
+// Newest returns the newest snapshot of a group without waiting for the disk. The snapshot may not
+// be installed yet: the host must compare it with the group's log and state machine.
 func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 	g := s.lookupGroup(id)
 	if g == nil {
@@ -191,8 +195,8 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 	return Header{}, false
 }
 
-// Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail with ErrTakenOver. Open
-// snapshots stay readable.
+// Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail
+// with ErrTakenOver. Open snapshots stay readable.
 func (s *Store) Drop(id wire.GroupID) error {
 	// Drop precedes the creation of each replica, which should not allocate a record
 	if s.lookupGroup(id) == nil {
@@ -237,8 +241,9 @@ func (s *Store) drop(g *group) error {
 	return s.files.SyncDir(s.paths.snaps())
 }
 
-// Forget frees the memory that Drop has left of groups that are deleted for good. Drop itself cannot, because the record also orders the
-// calls for the group's next replica. deleted must not call the Store.
+// Forget frees the memory that Drop has left of groups that are deleted for good. Drop itself
+// cannot, because the record also orders the calls for the group's next replica. deleted must not
+// call the Store.
 func (s *Store) Forget(deleted func(wire.GroupID) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -265,8 +270,8 @@ func (s *Store) Groups() []wire.GroupID {
 	return ids
 }
 
-// SetAside takes a damaged snapshot out of use. The file is renamed and kept for inspection, and replaces any that the group had
-// set aside before.
+// SetAside takes a damaged snapshot out of use. The file is renamed and kept for inspection, and
+// replaces any that the group had set aside before.
 func (s *Store) SetAside(h Header) error {
 	g := s.group(h.Group)
 	g.mu.Lock()
@@ -332,7 +337,8 @@ func (s *Store) addSnapshot(g *group, h Header) {
 	s.prune(g, Kept)
 }
 
-// Trim removes the older snapshot of a group if its index is below minIndex. The newest always stays.
+// Trim removes the older snapshot of a group if its index is below minIndex. The newest
+// always stays.
 func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	g := s.group(id)
 	g.mu.Lock()
@@ -342,8 +348,9 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	}
 }
 
-// prune removes all files but the newest keep, and those that are older than a reference. An open one stays, so that a broken
-// transfer can find it again. A removal that fails is retried by the next call.
+// prune removes all files but the newest keep, and those that are older than a reference. An open
+// one stays, so that a broken transfer can find it again. A removal that fails is retried by the
+// next call.
 func (s *Store) prune(g *group, keep int) {
 	var referred wire.Index
 	// its machine may have lost the state, and need an older one
@@ -372,15 +379,17 @@ func makeDir(files Files, dir string) error {
 	return files.SyncDir(filepath.Dir(dir))
 }
 
-// checkSpace checks that need bytes are free in addition to the reserve for a body of length bytes. Errors: *fileutil.LowSpaceError.
+// checkSpace checks that need bytes are free in addition to the reserve for a body of length bytes.
+// Errors: *fileutil.LowSpaceError.
 func (s *Store) checkSpace(need int64, length uint64) error {
 	reserve := min(s.cfg.ReserveBytes, s.cfg.ReserveBytes/8*3+int64(length))
 	_, err := fileutil.CheckSpace(s.cfg.Free, s.cfg.Dir, need+reserve)
 	return err
 }
 
-// publish renames a synced snapshot to its final name, durably. A marker file exists until the rename is durable. If the process
-// is killed meanwhile, the next one sees the marker and syncs the directory before it relies on the snapshot.
+// publish renames a synced snapshot to its final name, durably. A marker file exists until the
+// rename is durable. If the process is killed meanwhile, the next one sees the marker and syncs the
+// directory before it relies on the snapshot.
 func publish(files Files, from, to string) error {
 	naming := strings.TrimSuffix(to, snapSuffix) + namingSuffix
 	if f, err := files.Create(naming); err == nil {
@@ -398,7 +407,8 @@ func publish(files Files, from, to string) error {
 	return nil
 }
 
-// syncNames makes a rename durable. It syncs the target directory first; in the other order a power cut could lose both names.
+// syncNames makes a rename durable. It syncs the target directory first; in the other order a power
+// cut could lose both names.
 func syncNames(files Files, from, to string) error {
 	if filepath.Ext(from) == partSuffix {
 		crashpoint.Here(crashpoint.ReceiveRenamed)

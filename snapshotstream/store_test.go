@@ -153,7 +153,8 @@ func indexes(s *snapshotstream.Store, g wire.GroupID) []wire.Index {
 	return list
 }
 
-// checkStore reads every snapshot whole, compares it with what its index says, and looks for files that nobody needs.
+// checkStore reads every snapshot whole, compares it with what its index says, and looks for files
+// that nobody needs.
 func checkStore(s *snapshotstream.Store, disk *snapshottest.Disk, g wire.GroupID, size func(wire.Index) int) error {
 	want := map[string]bool{}
 	for _, h := range s.List(g) {
@@ -282,7 +283,8 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	}
 }
 
-// A reader keeps what it reads though the file is removed, and though one of the same name takes its place.
+// A reader keeps what it reads though the file is removed, and though one of the same name takes
+// its place.
 func TestReaderWhileTheFileIsReplaced(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := mustOpen(t, s, mustMake(t, s, 4, 10, 20*chunk))
@@ -331,7 +333,8 @@ func TestDropEndsWhatIsUnderWay(t *testing.T) {
 	testenv.NoError(t, errors.Join(s.Drop(99), s.Drop(4)))
 }
 
-// A snapshot that is corrupted on disk is detected when it is read or at the next start, and set aside. The other one stays.
+// A snapshot that is corrupted on disk is detected when it is read or at the next start, and set
+// aside. The other one stays.
 func TestDamagedSnapshots(t *testing.T) {
 	for name, bit := range map[string]func(size int) int{
 		"header": func(int) int { return 8 * 40 }, "trailer": func(size int) int { return 8*size - 100 },
@@ -390,7 +393,8 @@ func TestNoSpaceToMake(t *testing.T) {
 	testenv.NoError(t, checkStore(s, disk, 4, func(wire.Index) int { return 10 }))
 }
 
-// On a disk on which the log has stopped, a small snapshot is what lets a long log or a large state go.
+// On a disk on which the log has stopped, a small snapshot is what lets a long log or a large
+// state go.
 func TestSmallSnapshotUsesTheReserve(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s, err := snapshotstream.Open(snapshotstream.Config{Dir: "/", Files: disk, Free: disk.Free, ChunkSize: chunk})

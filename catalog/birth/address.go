@@ -13,7 +13,8 @@ import (
 // maxNodes is the largest tested cluster.
 const maxNodes = 64
 
-// CheckNodes reports everything that is wrong with a list of nodes by itself, each error a *ConfigError.
+// CheckNodes reports everything that is wrong with a list of nodes by itself, each error a
+// *ConfigError.
 func CheckNodes(nodes map[wire.NodeID]string) (errs Faults) {
 	errs.If(len(nodes) > maxNodes, "%d nodes, %d at most", len(nodes), maxNodes)
 	seen := map[string]wire.NodeID{}
@@ -28,7 +29,8 @@ func CheckNodes(nodes map[wire.NodeID]string) (errs Faults) {
 	return errs
 }
 
-// CheckSelf checks that self is in the list with an address that others can dial. If advertise is set, it must be that address.
+// CheckSelf checks that self is in the list with an address that others can dial. If advertise is
+// set, it must be that address.
 func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	addr, listed := p.Nodes[self]
 	host, _, _ := net.SplitHostPort(addr)
@@ -48,8 +50,8 @@ func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	return nil
 }
 
-// Elsewhere reports whether registered clearly differs from listen: the ports differ, or the hosts are different IP addresses. It
-// resolves no names and knows nothing of port forwarding.
+// Elsewhere reports whether registered clearly differs from listen: the ports differ, or the hosts
+// are different IP addresses. It resolves no names and knows nothing of port forwarding.
 func Elsewhere(listen, registered string) bool {
 	host, port, errListen := net.SplitHostPort(listen)
 	dialled, dialledPort, errDialled := net.SplitHostPort(registered)

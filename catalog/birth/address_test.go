@@ -2,7 +2,8 @@ package birth
 
 import "testing"
 
-// Only a difference that is certain from the addresses alone counts, because a false warning at each start would be ignored.
+// Only a difference that is certain from the addresses alone counts, because a false warning at
+// each start would be ignored.
 func TestElsewhere(t *testing.T) {
 	for _, c := range []struct {
 		listen, registered string

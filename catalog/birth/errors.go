@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNotBorn says that the data directory is empty and the configuration neither bootstraps nor joins a cluster.
+// ErrNotBorn says that the data directory is empty and the configuration neither bootstraps nor
+// joins a cluster.
 var ErrNotBorn = errors.New(
 	"the data directory is empty: to start a new cluster, bootstrap it or give an initial cluster; to " +
 		"enter an existing one, also after a lost disk, join it",
@@ -47,7 +48,8 @@ func (e *ContradictionError) Error() string {
 	return fmt.Sprintf("%s %s contradicts the data directory, which says %s: %s", e.Setting, e.Given, e.Have, e.Next)
 }
 
-// UnsafeError says that starting from this data directory could break a promise of the cluster, like a vote given twice.
+// UnsafeError says that starting from this data directory could break a promise of the cluster,
+// like a vote given twice.
 type UnsafeError struct {
 	What string
 	// Next is what to do about it.

@@ -10,14 +10,15 @@ import (
 
 // Logs is the part of a log store that this package uses, from one goroutine at a time.
 type Logs interface {
-	// Groups returns what the store holds, State of one group, and Commit makes a batch durable, all or nothing.
+	// Groups returns what the store holds, State of one group, and Commit makes a batch durable,
+	// all or nothing.
 	Groups() []wire.GroupState
 	State(wire.GroupID) (wire.GroupState, bool)
 	Commit([]wire.LogUpdate) error
 }
 
-// CreateLogs creates the logs of self's groups in one commit. Untouched logs of a bootstrap that a crash interrupted are
-// replaced; touched ones mean that the catalog was lost, an *UnsafeError.
+// CreateLogs creates the logs of self's groups in one commit. Untouched logs of a bootstrap that a
+// crash interrupted are replaced; touched ones mean that the catalog was lost, an *UnsafeError.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
 	for _, old := range store.Groups() {
@@ -68,11 +69,13 @@ func touched(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 
-// CheckLogs refuses a directory whose log was lost: an empty one would vote again in terms it has voted in.
+// CheckLogs refuses a directory whose log was lost: an empty one would vote again in terms it has
+// voted in.
 //
-// Only group 0's log is required. Every node writes it before its catalog and never drops it. A data group's log may be missing
-// because a crash came before it was created. The store quarantines logs that it cannot read, and package starts detects a newest
-// file that was removed or rolled back.
+// Only group 0's log is required. Every node writes it before its catalog and never drops it. A
+// data group's log may be missing because a crash came before it was created. The store quarantines
+// logs that it cannot read, and package starts detects a newest file that was removed or
+// rolled back.
 func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {
 		return nil

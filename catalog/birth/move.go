@@ -14,20 +14,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// listFile in a data directory holds the last list of addresses that the node has applied, as ListText spells it.
-// A list is applied once. Otherwise a list left in a service file would undo later changes of address at each start.
+// listFile in a data directory holds the last list of addresses that the node has applied, as
+// ListText spells it. A list is applied once. Otherwise a list left in a service file would undo
+// later changes of address at each start.
 const listFile = "addresses"
 
-// Move is a restart with a list that gives the cluster's nodes new addresses. The list only says where to dial. The catalog
-// changes through group 0's log alone, where each node proposes its own address. A nil Move changes nothing.
+// Move is a restart with a list that gives the cluster's nodes new addresses. The list only says
+// where to dial. The catalog changes through group 0's log alone, where each node proposes its own
+// address. A nil Move changes nothing.
 type Move struct {
 	dir    string
 	nodes  map[wire.NodeID]string
 	before *catalog.View
 }
 
-// Move checks the list given at a restart from dir. It returns nil if there is no list, or the list was applied before.
-// Errors: *ContradictionError, *ConfigError, the file system's.
+// Move checks the list given at a restart from dir. It returns nil if there is no list, or the list
+// was applied before. Errors: *ContradictionError, *ConfigError, the file system's.
 func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
 		return nil, g.CheckList(view, ca, logs)
@@ -40,13 +42,15 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
-	// The first list is often left in place. It is applied again only after another list, at a node that is clearly back at its first address.
+	// The first list is often left in place. It is applied again only after another list, at a node
+	// that is clearly back at its first address.
 	back := len(last) > 0 && (listed == listen || listed == g.Advertise)
 	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
 	}
 
-	// If the cluster has never run, a list that differs may be the correction of a first list that gave it a wrong id.
+	// If the cluster has never run, a list that differs may be the correction of a first list that
+	// gave it a wrong id.
 	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
@@ -66,7 +70,8 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	return &Move{dir: dir, nodes: g.Nodes, before: view}, nil
 }
 
-// namesMembers reports whether list names every node of t and no unknown node. Removed nodes may be left out.
+// namesMembers reports whether list names every node of t and no unknown node. Removed nodes may be
+// left out.
 func namesMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
 	named := 0
 	for _, n := range t.Nodes {

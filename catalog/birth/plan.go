@@ -1,6 +1,7 @@
-// Package birth bootstraps a cluster. It computes the initial state: the id, the placement of groups and the routing. Each node writes that
-// state on its own, so the same Plan gives the same bytes everywhere (ADR 0002). The package also checks restarts, registers a
-// node, and marks a directory that must rejoin.
+// Package birth bootstraps a cluster. It computes the initial state: the id, the placement of
+// groups and the routing. Each node writes that state on its own, so the same Plan gives the same
+// bytes everywhere (ADR 0002). The package also checks restarts, registers a node, and marks a
+// directory that must rejoin.
 //
 //	plan := birth.Plan{Name: "flotilla", Nodes: map[wire.NodeID]string{1: "a:7400"}, Groups: 4, Replication: 3, Authority: ca}
 //	err := catalog.Bootstrap(plan.Of(1))
@@ -33,11 +34,13 @@ type Plan struct {
 	Authority *x509.Certificate
 	// Nodes are the first members and their addresses.
 	Nodes map[wire.NodeID]string
-	// Groups is the number of data groups, Replication that of voters of each where there are as many nodes.
+	// Groups is the number of data groups, Replication that of voters of each where there are as
+	// many nodes.
 	Groups, Replication int
 }
 
-// Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
+// Of returns the initial catalog of node self. Only the Identity differs between nodes; its
+// Generation is random.
 func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 	b := catalog.Birth{
 		Identity: catalog.Identity{
@@ -77,7 +80,8 @@ func ListText(nodes map[wire.NodeID]string) string {
 	return strings.Join(parts, ",")
 }
 
-// ClusterID derives the id from name, list and CA. If one differs between nodes, they refuse each other at the handshake.
+// ClusterID derives the id from name, list and CA. If one differs between nodes, they refuse each
+// other at the handshake.
 func (p *Plan) ClusterID() wire.ClusterID {
 	return p.clusterID([]byte("flotilla-cluster"))
 }
@@ -101,7 +105,8 @@ func AuthorityOf(c *pki.Credentials) *x509.Certificate {
 	return c.CAs[max(i, 0)]
 }
 
-// ResetKey derives the transport's reset key from the node's private key: secret, and the same at each start.
+// ResetKey derives the transport's reset key from the node's private key: secret, and the same at
+// each start.
 func ResetKey(c *pki.Credentials) ([32]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(c.Certificate.PrivateKey)
 	if err != nil {
@@ -112,8 +117,8 @@ func ResetKey(c *pki.Credentials) ([32]byte, error) {
 	return [32]byte(mac.Sum(nil)), nil
 }
 
-// place gives group 0 to every node, with the lowest ids as voters and the others as learners, and the data groups to
-// Replication nodes each, round robin.
+// place gives group 0 to every node, with the lowest ids as voters and the others as learners, and
+// the data groups to Replication nodes each, round robin.
 func (p *Plan) place() []catalog.Group {
 	out := []catalog.Group{p.meta()}
 	for g := range p.Groups {

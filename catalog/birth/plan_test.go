@@ -30,8 +30,8 @@ func planOf(t *testing.T) Plan {
 	}
 }
 
-// TestEveryNodeBootstrapsAlike: all nodes of a list write the same but for their identity, and each data directory gets its
-// own generation.
+// TestEveryNodeBootstrapsAlike: all nodes of a list write the same but for their identity, and each
+// data directory gets its own generation.
 func TestEveryNodeBootstrapsAlike(t *testing.T) {
 	p := planOf(t)
 	a, b := p.Of(1), p.Of(10)
@@ -49,7 +49,8 @@ func TestEveryNodeBootstrapsAlike(t *testing.T) {
 	}
 }
 
-// TestClusterID: every part of a plan changes the id, so that nodes with different plans never form one cluster.
+// TestClusterID: every part of a plan changes the id, so that nodes with different plans never form
+// one cluster.
 func TestClusterID(t *testing.T) {
 	p := planOf(t)
 	_, other := newCA(t)
@@ -82,8 +83,8 @@ func TestClusterID(t *testing.T) {
 	}
 }
 
-// TestPlacement: group 0 is everywhere with at most five voters, data groups have Replication voters and are spread
-// evenly.
+// TestPlacement: group 0 is everywhere with at most five voters, data groups have Replication
+// voters and are spread evenly.
 func TestPlacement(t *testing.T) {
 	for _, tc := range []struct{ nodes, groups, replication int }{
 		{1, 4, 3}, {3, 4, 3}, {5, 10, 3}, {7, 64, 3}, {64, 1000, 5},
@@ -167,7 +168,8 @@ func (f *fakeLogs) Commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// TestCreateLogs: a bootstrap cut short leaves untouched logs, which are replaced; a touched one means a lost catalog.
+// TestCreateLogs: a bootstrap cut short leaves untouched logs, which are replaced; a touched one
+// means a lost catalog.
 func TestCreateLogs(t *testing.T) {
 	p := planOf(t)
 	store := &fakeLogs{groups: map[wire.GroupID]wire.GroupState{}}

@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Verdict is a tally of the peers that refuse this node for one reason. A single peer may lie or lag, so its report
-// alone does not stop a node that a quorum accepts. The zero value is ready; safe for concurrent use.
+// Verdict is a tally of the peers that refuse this node for one reason. A single peer may lie or
+// lag, so its report alone does not stop a node that a quorum accepts. The zero value is ready;
+// safe for concurrent use.
 type Verdict struct {
 	by sync.Map // the keys are wire.NodeID
 }
@@ -35,8 +36,9 @@ func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 	return 2*refusing > others
 }
 
-// Unopposed reports whether some node refuses self, while self and the peers that accept it are no quorum of group 0
-// in v. Nodes that were removed together accept each other, so the refusals alone may never reach a majority.
+// Unopposed reports whether some node refuses self, while self and the peers that accept it are no
+// quorum of group 0 in v. Nodes that were removed together accept each other, so the refusals alone
+// may never reach a majority.
 func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.NodeID) bool {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	voters, accepted := meta.Members.Voters, 0

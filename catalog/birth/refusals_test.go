@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node stops when most of the others say that it was removed, never for the report of one of several, of a
-// non-member, or of one that was removed itself.
+// A node stops when most of the others say that it was removed, never for the report of one of
+// several, of a non-member, or of one that was removed itself.
 func TestRefusalsCountOnlyFromAMajority(t *testing.T) {
 	five := &catalog.View{}
 	for id := wire.NodeID(1); id <= 6; id++ {

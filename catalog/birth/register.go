@@ -19,12 +19,14 @@ const (
 type Meta interface {
 	// View is the catalog as applied here.
 	View() *catalog.View
-	// ProposeMeta has a command applied by group 0 and returns its result once it has taken effect here.
+	// ProposeMeta has a command applied by group 0 and returns its result once it has taken
+	// effect here.
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
 
-// Register records this node's generation, HTTP address and program version in group 0. It retries until ctx ends, so errors are
-// final. The first data directory to register an id wins. Any other gets an *UnsafeError and must not serve.
+// Register records this node's generation, HTTP address and program version in group 0. It retries
+// until ctx ends, so errors are final. The first data directory to register an id wins. Any other
+// gets an *UnsafeError and must not serve.
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)
@@ -41,8 +43,9 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 		HTTP:       httpAddr,
 	}
 	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) {
-		// RegisterNode writes the address too, and the node may have been moved while it was down. Listing a known node changes nothing,
-		// but once that is applied here, the view has the present address.
+		// RegisterNode writes the address too, and the node may have been moved while it was down.
+		// Listing a known node changes nothing, but once that is applied here, the view has the
+		// present address.
 		if _, err := meta.ProposeMeta(ctx, catalog.ListNode{ID: c.ID, Addr: c.Addr}.Append(nil)); err != nil {
 			return nil, err
 		}
@@ -62,7 +65,8 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	return err
 }
 
-// proposeUntilDone repeats a proposal until it has a result or ctx ends. Applying it twice must do no harm.
+// proposeUntilDone repeats a proposal until it has a result or ctx ends. Applying it twice must do
+// no harm.
 func proposeUntilDone(ctx context.Context, propose func(context.Context) ([]byte, error)) (catalog.Result, error) {
 	for {
 		try, cancel := context.WithTimeout(ctx, registerTimeout)

@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Given holds the configuration that a node was started with. A zero field was not set and contradicts nothing.
+// Given holds the configuration that a node was started with. A zero field was not set and
+// contradicts nothing.
 type Given struct {
 	Node                wire.NodeID
 	Cluster, Advertise  string
@@ -21,7 +22,8 @@ type Given struct {
 	Bootstrap bool
 }
 
-// Plan returns the cluster that g bootstraps. With Bootstrap, the only node's address is Advertise, or else listen.
+// Plan returns the cluster that g bootstraps. With Bootstrap, the only node's address is Advertise,
+// or else listen.
 func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
 	p := &Plan{
 		Name:        g.Cluster,
@@ -36,8 +38,8 @@ func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
 	return p
 }
 
-// Check reports everything in which g disagrees with what a node's catalog holds, joined, and ErrRemoved for a
-// node that must not start.
+// Check reports everything in which g disagrees with what a node's catalog holds, joined, and
+// ErrRemoved for a node that must not start.
 func (g *Given) Check(view *catalog.View) error {
 	var errs []error
 	compare := func(isSet bool, setting, given, have, next string) {
@@ -75,8 +77,9 @@ func (g *Given) Check(view *catalog.View) error {
 	return errors.Join(errs...)
 }
 
-// CheckList checks that the given list is the one the cluster was bootstrapped with, by deriving the cluster id from it. A list that
-// equals the topology passes too, because a new certificate authority changes the derived id.
+// CheckList checks that the given list is the one the cluster was bootstrapped with, by deriving
+// the cluster id from it. A list that equals the topology passes too, because a new certificate
+// authority changes the derived id.
 func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) error {
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
 	setting := "initial-cluster"

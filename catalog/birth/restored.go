@@ -12,8 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Refounding is the bootstrap plan of a restored cluster, with the settings, groups and routing of a saved one. It is the same at each
-// node. Groups and Replication of the Plan are taken from Old.
+// Refounding is the bootstrap plan of a restored cluster, with the settings, groups and routing of
+// a saved one. It is the same at each node. Groups and Replication of the Plan are taken from Old.
 type Refounding struct {
 	Plan
 	// Old is group 0's state of the saved cluster. Archive is the archive's checksum.
@@ -27,24 +27,30 @@ type Refounding struct {
 	BumpRevision int64
 	// BumpTime is the time in Unix microseconds by which the revisions were raised further, or 0.
 	BumpTime int64
-	// Standbys is the number of keyspaces that go on following a source. Missing is what the keyspaces have lost.
+	// Standbys is the number of keyspaces that go on following a source. Missing is what the
+	// keyspaces have lost.
 	Standbys int
 	Missing  []catalog.Missing
 }
 
-// versionMargin is added to the saved versions of topology and routing. The old cluster may have gone on after the save, and
-// clients ignore versions below one that they have seen. They also recognize a restored cluster by this lead.
+// versionMargin is added to the saved versions of topology and routing. The old cluster may have
+// gone on after the save, and clients ignore versions below one that they have seen. They also
+// recognize a restored cluster by this lead.
 const versionMargin = 1_000_000
 
-// IsNew reports whether v is of a cluster that was bootstrapped empty and has not served yet. A restored one is not new.
+// IsNew reports whether v is of a cluster that was bootstrapped empty and has not served yet. A
+// restored one is not new.
 func IsNew(v *catalog.View) bool { return !v.AnyRegistered() && !IsRestored(v) }
 
-// IsRestored reports whether v is of a cluster that was restored. It may also be true after a recovery of group 0.
+// IsRestored reports whether v is of a cluster that was restored. It may also be true after a
+// recovery of group 0.
 func IsRestored(v *catalog.View) bool { return v.Routing.Version >= versionMargin }
 
-// Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
+// Of returns the initial catalog of node self. Only the Identity differs between nodes; its
+// Generation is random.
 //
-// Package property says what it takes from the old cluster. Deleted groups stay deleted, because clients may remember their ids.
+// Package property says what it takes from the old cluster. Deleted groups stay deleted, because
+// clients may remember their ids.
 func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{
 		ClusterID:   r.ClusterID(),
@@ -62,9 +68,10 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	return id, v
 }
 
-// ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old nodes may still run with the
-// same list and CA. The epoch counts because nodes restored with different epochs would take each other for stale. The bumps
-// count because replicas restored with different ones would differ, and Standbys because version 0.4 restores those otherwise.
+// ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old
+// nodes may still run with the same list and CA. The epoch counts because nodes restored with
+// different epochs would take each other for stale. The bumps count because replicas restored with
+// different ones would differ, and Standbys because version 0.4 restores those otherwise.
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
 	if r.BumpRevision != 0 || r.BumpTime != 0 {
@@ -79,8 +86,8 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 	return r.clusterID([]byte("flotilla-refounding-2"), r.Archive[:], numbers)
 }
 
-// Groups places the groups of Old round robin, so replica counts differ by one at most. Otherwise the planner would move replicas
-// right after the restore.
+// Groups places the groups of Old round robin, so replica counts differ by one at most. Otherwise
+// the planner would move replicas right after the restore.
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
@@ -133,7 +140,8 @@ type Base struct {
 // basesPerCommit bounds what is written at once: it is one batch, held in memory.
 const basesPerCommit = 1024
 
-// CreateBases creates one log per base in an empty store. Each begins after its base, with the group's Origin as membership.
+// CreateBases creates one log per base in an empty store. Each begins after its base, with the
+// group's Origin as membership.
 func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	origins := map[wire.GroupID]wire.Membership{}
 	for i := range groups {

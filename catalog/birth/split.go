@@ -12,18 +12,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// splitFile keeps a directory from serving beside the real cluster: it has bootstrapped a cluster in the place of a member of another
-// one, or its cluster has gone on without it. The text names the peer that reported it.
+// splitFile keeps a directory from serving beside the real cluster: it has bootstrapped a cluster
+// in the place of a member of another one, or its cluster has gone on without it. The text names
+// the peer that reported it.
 const splitFile = "split"
 
-// The text of a Refusal ends with one of these. Release 0.4 does not know them, but refuses the directory too, and quotes the text.
+// The text of a Refusal ends with one of these. Release 0.4 does not know them, but refuses the
+// directory too, and quotes the text.
 const (
 	shutOutSuffix = " (which has shut it out)"
 	removedSuffix = " (which has removed it)"
 )
 
-// MarkSplit records in dir that peer, at addr, counts this node as a member of an earlier cluster. It returns the *UnsafeError
-// that CheckSplit gives from then on.
+// MarkSplit records in dir that peer, at addr, counts this node as a member of an earlier cluster.
+// It returns the *UnsafeError that CheckSplit gives from then on.
 func MarkSplit(dir string, peer wire.NodeID, addr string) error {
 	text := reporterText(peer, addr)
 	return errors.Join(splitError(dir, text), writeSplit(dir, text))
@@ -54,7 +56,8 @@ func reporterText(peer wire.NodeID, addr string) string {
 	return fmt.Sprintf("node %d at %s", peer, addr)
 }
 
-// writeSplit leaves an empty file if it cannot store the text. That needs no block of a full disk, and keeps the node out too.
+// writeSplit leaves an empty file if it cannot store the text. That needs no block of a full disk,
+// and keeps the node out too.
 func writeSplit(dir, text string) error {
 	path := filepath.Join(dir, splitFile)
 	err := fileutil.WriteAtomic(path, []byte(text))
@@ -64,7 +67,8 @@ func writeSplit(dir, text string) error {
 	return err
 }
 
-// CheckSplit refuses a directory that MarkSplit or Refusal.Store has marked. Only an operator can tell which cluster's writes count.
+// CheckSplit refuses a directory that MarkSplit or Refusal.Store has marked. Only an operator can
+// tell which cluster's writes count.
 func CheckSplit(dir string) error {
 	text, err := os.ReadFile(filepath.Join(dir, splitFile))
 	switch {

@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// markerFile marks a data directory that must be emptied and rejoin. It has one address per line, the node's own first, then a
-// line in the form of markedNode.
+// markerFile marks a data directory that must be emptied and rejoin. It has one address per line,
+// the node's own first, then a line in the form of markedNode.
 const (
 	markerFile = "superseded"
 	markedNode = "node=%d@%s"
@@ -24,7 +24,8 @@ const (
 // maxMarkerBytes bounds the file: an address for each of 64 nodes, several times over.
 const maxMarkerBytes = 64 << 10
 
-// MarkSuperseded leaves the marker file in dir, with the other nodes that view knows, durable when it returns.
+// MarkSuperseded leaves the marker file in dir, with the other nodes that view knows, durable when
+// it returns.
 func MarkSuperseded(dir string, view *catalog.View) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	lines := []string{self.Addr}
@@ -62,14 +63,16 @@ func readMarker(dir string) (m marker, err error) {
 	return m, err
 }
 
-// MarkedNode returns the node and the cluster that the marker file in dir names, NoNode if there is no such file.
+// MarkedNode returns the node and the cluster that the marker file in dir names, NoNode if there is
+// no such file.
 func MarkedNode(dir string) (wire.NodeID, string) {
 	m, _ := readMarker(dir) // StartOver reports a marker file that cannot be read
 	return m.node, m.cluster
 }
 
-// StartOver empties paths if dir is marked, and returns the addresses from the marker file. Otherwise it returns zero values. The marker file
-// stays until Unmark, so the step is repeated after a crash.
+// StartOver empties paths if dir is marked, and returns the addresses from the marker file.
+// Otherwise it returns zero values. The marker file stays until Unmark, so the step is repeated
+// after a crash.
 func StartOver(dir string, paths ...string) (self string, members []string, err error) {
 	m, err := readMarker(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -91,8 +94,8 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 	return m.addrs[0], m.addrs[1:], fileutil.SyncDir(dir)
 }
 
-// removeContents removes a file or a link, or a directory. If that is a volume of its own, it is emptied durably and stays, with its
-// lost+found.
+// removeContents removes a file or a link, or a directory. If that is a volume of its own, it is
+// emptied durably and stays, with its lost+found.
 func removeContents(path string) error {
 	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
 		return os.RemoveAll(path)
@@ -118,8 +121,8 @@ func Unmark(dir string) error {
 	return errors.Join(err, fileutil.SyncDir(dir))
 }
 
-// CreateBase creates a joiner's log of group 0, which begins after the entry at index and term. It drops all existing logs, because
-// the cluster has admitted this directory as a new one.
+// CreateBase creates a joiner's log of group 0, which begins after the entry at index and term. It
+// drops all existing logs, because the cluster has admitted this directory as a new one.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
 	return replaceLogs(store, beginsAfter(Base{Group: wire.MetadataGroup, Index: index, Term: term}, members))
 }

@@ -12,8 +12,8 @@ import (
 
 var must = testenv.Must
 
-// A marked directory is emptied at each call until it is unmarked, and the marker file names the members to ask. An unmarked directory, or
-// with an empty one, is left alone.
+// A marked directory is emptied at each call until it is unmarked, and the marker file names the
+// members to ask. An unmarked directory, or with an empty one, is left alone.
 func TestStartOver(t *testing.T) {
 	dir := t.TempDir()
 	catalogPath := filepath.Join(dir, "catalog.db")

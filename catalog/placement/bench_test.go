@@ -38,7 +38,8 @@ func largeCluster() *catalog.View {
 	return v
 }
 
-// Planning happens at each change of the topology, so it has to be quick even when nothing is to be done.
+// Planning happens at each change of the topology, so it has to be quick even when nothing is to
+// be done.
 func BenchmarkPlan(b *testing.B) {
 	drained, grown := largeCluster(), largeCluster()
 	drained.Topology.Nodes[9].State = catalog.NodeLeaving

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Chooser spreads the voters and preferred leaders of new data groups over the eligible nodes. It is not safe for concurrent use.
+// Chooser spreads the voters and preferred leaders of new data groups over the eligible nodes. It
+// is not safe for concurrent use.
 type Chooser struct {
 	p          *planner
 	conditions Conditions
@@ -17,7 +18,8 @@ type Chooser struct {
 // NewChooser counts what the nodes of v have already.
 func NewChooser(v *catalog.View) *Chooser { return Conditions{}.NewChooser(v) }
 
-// NewChooser returns a Chooser that avoids the nodes which are down or full, as long as there are enough others.
+// NewChooser returns a Chooser that avoids the nodes which are down or full, as long as there are
+// enough others.
 func (c Conditions) NewChooser(v *catalog.View) *Chooser {
 	p := newPlanner(v, c)
 	p.data = nil

@@ -7,24 +7,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Conditions are what the planning node knows beside the catalog. They are never stored: each node keeps its own, so a new leader of
-// group 0 has them at once. The zero value says that all is well.
+// Conditions are what the planning node knows beside the catalog. They are never stored: each node
+// keeps its own, so a new leader of group 0 has them at once. The zero value says that all is well.
 type Conditions struct {
-	// Down are the nodes that it is not connected to, and Full those without disk space for more. They keep their replicas,
-	// and get further ones only if a group needs a voter and no other node can be that.
+	// Down are the nodes that it is not connected to, and Full those without disk space for more.
+	// They keep their replicas, and get further ones only if a group needs a voter and no other
+	// node can be that.
 	Down, Full []wire.NodeID
-	// Overdue are those of Down that have been down for catalog.View.ReplaceAfter. Their voters are replaced, unless Held exempts them.
+	// Overdue are those of Down that have been down for catalog.View.ReplaceAfter. Their voters are
+	// replaced, unless Held exempts them.
 	Overdue []wire.NodeID
-	// Absent are those of Down that have been down for longer than a restart takes. Like the Overdue ones, they lose their votes in group 0.
+	// Absent are those of Down that have been down for longer than a restart takes. Like the
+	// Overdue ones, they lose their votes in group 0.
 	Absent []wire.NodeID
-	// Unsteady are the flapping nodes. Early are those that are back from an outage before the others that it took down.
-	// Neither kind gets a replica that could stay where it is.
+	// Unsteady are the flapping nodes. Early are those that are back from an outage before the
+	// others that it took down. Neither kind gets a replica that could stay where it is.
 	Unsteady, Early []wire.NodeID
-	// Tight are the nodes whose disks are filling, or close to that. They get further replicas only if the spread needs them.
+	// Tight are the nodes whose disks are filling, or close to that. They get further replicas only
+	// if the spread needs them.
 	Tight []wire.NodeID
-	// Shifts are the deliberate differences in replica and leader counts from the last rebalancing (Relief).
+	// Shifts are the deliberate differences in replica and leader counts from the last rebalancing
+	// (Relief).
 	Shifts []Shift
-	// Load may be nil. Only the leader of group 0 measures it, so a new leader is without it at first.
+	// Load may be nil. Only the leader of group 0 measures it, so a new leader is without it
+	// at first.
 	Load *Load
 }
 
@@ -45,10 +51,11 @@ func Down(v *catalog.View, alive func(wire.NodeID) bool) (down []wire.NodeID) {
 	return down
 }
 
-// Held returns the nodes that are down and exempt from replacement, because they seem to share a cause that is temporary. Copying their
-// replicas would load the others just when the cluster is weakest, and could fill their disks. That holds if all nodes of a zone of two
-// or more are down. It also holds for two or more that are a third of the cluster, not counting those that have been replaced already or
-// are in maintenance.
+// Held returns the nodes that are down and exempt from replacement, because they seem to share a
+// cause that is temporary. Copying their replicas would load the others just when the cluster is
+// weakest, and could fill their disks. That holds if all nodes of a zone of two or more are down.
+// It also holds for two or more that are a third of the cluster, not counting those that have been
+// replaced already or are in maintenance.
 func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	if len(c.Down) < 2 {
 		return nil
@@ -85,8 +92,8 @@ func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 	return filter(c.Overdue, func(n wire.NodeID) bool { return !slices.Contains(exempt, n) })
 }
 
-// absent reports whether node n is to lose its vote in group 0. Every node has a replica of that group, so a vote moves without a copy,
-// and there is no reason to exempt the Held nodes.
+// absent reports whether node n is to lose its vote in group 0. Every node has a replica of that
+// group, so a vote moves without a copy, and there is no reason to exempt the Held nodes.
 func (c Conditions) absent(v *catalog.View, n wire.NodeID) bool {
 	return (slices.Contains(c.Absent, n) || slices.Contains(c.Overdue, n)) &&
 		!slices.Contains(v.Wishes().Maintenance, n)

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Broken returns the commands that report the corrupt replicas of node self. It skips those already reported. It also skips group
-// 0, which is repaired by replacing the whole disk (CanReplace).
+// Broken returns the commands that report the corrupt replicas of node self. It skips those already
+// reported. It also skips group 0, which is repaired by replacing the whole disk (CanReplace).
 func Broken(v *catalog.View, self wire.NodeID, corrupt []wire.GroupID) []catalog.ReplicaBroken {
 	var out []catalog.ReplicaBroken
 	n, _ := v.Topology.Find(self)
@@ -26,8 +26,8 @@ func Broken(v *catalog.View, self wire.NodeID, corrupt []wire.GroupID) []catalog
 	return out
 }
 
-// CanReplace returns a *QuorumError if some group would have no quorum after node n has emptied its disk (see catalog.Wiped).
-// alive reports whether a node was heard lately.
+// CanReplace returns a *QuorumError if some group would have no quorum after node n has emptied its
+// disk (see catalog.Wiped). alive reports whether a node was heard lately.
 func CanReplace(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {

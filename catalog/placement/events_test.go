@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newRandomSim makes a simulated cluster of one to six nodes and up to ten data groups, placed at random.
+// newRandomSim makes a simulated cluster of one to six nodes and up to ten data groups, placed
+// at random.
 func newRandomSim(seed uint64, counts map[string]int, trace func(string, ...any)) *simCluster {
 	w := &simCluster{
 		r:          rand.New(rand.NewPCG(seed, 4)),
@@ -89,7 +90,8 @@ func (w *simCluster) admit(n wire.NodeID) {
 	}
 }
 
-// expendable reports whether every group has its quorum without the replicas of n, and the cluster another eligible node.
+// expendable reports whether every group has its quorum without the replicas of n, and the cluster
+// another eligible node.
 func (w *simCluster) expendable(n wire.NodeID) bool {
 	for id, t := range w.groups {
 		if g, _ := w.now().FindGroup(id); g.Deleted {
@@ -173,7 +175,8 @@ func (w *simCluster) event() {
 	}
 }
 
-// corruptReplica damages a replica of node n on disk. It is out of service, and stays until it is destroyed.
+// corruptReplica damages a replica of node n on disk. It is out of service, and stays until it is
+// destroyed.
 func (w *simCluster) corruptReplica(n wire.NodeID) {
 	for _, id := range w.ids() {
 		t := w.groups[id]

@@ -12,7 +12,8 @@ import (
 
 type ids = []wire.NodeID
 
-// states are the letters by which tests describe nodes: "1a 2d" is an active node and a draining one.
+// states are the letters by which tests describe nodes: "1a 2d" is an active node and a
+// draining one.
 var states = map[byte]catalog.NodeState{
 	'l': catalog.NodeListed,
 	'a': catalog.NodeActive,
@@ -21,7 +22,8 @@ var states = map[byte]catalog.NodeState{
 	'r': catalog.NodeRemoved,
 }
 
-// clusterOf returns a catalog with the given nodes, with groups; each node but a listed one has registered.
+// clusterOf returns a catalog with the given nodes, with groups; each node but a listed one has
+// registered.
 func clusterOf(replication uint64, nodes string, groups ...catalog.Group) *catalog.View {
 	v := &catalog.View{
 		Born:     true,

@@ -5,8 +5,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CalledOff returns the commands that cancel the abandoned imports of node self. isRunning reports whether this process is running
-// the import with a token. It is false for all imports from before a restart.
+// CalledOff returns the commands that cancel the abandoned imports of node self. isRunning reports
+// whether this process is running the import with a token. It is false for all imports from before
+// a restart.
 func CalledOff(v *catalog.View, self wire.NodeID, isRunning func(token uint64) bool) []catalog.EndImport {
 	var out []catalog.EndImport
 	for _, i := range v.Imports {
@@ -17,8 +18,9 @@ func CalledOff(v *catalog.View, self wire.NodeID, isRunning func(token uint64) b
 	return out
 }
 
-// Leftovers returns the orphans (groups with files on this node but no replica) that are deleted. The files of a failed import
-// stay until its tombstone arrives, because an EndImport with an unknown outcome may still have created the group.
+// Leftovers returns the orphans (groups with files on this node but no replica) that are deleted.
+// The files of a failed import stay until its tombstone arrives, because an EndImport with an
+// unknown outcome may still have created the group.
 func Leftovers(v *catalog.View, orphans []wire.GroupID) []wire.GroupID {
 	var out []wire.GroupID
 	for _, id := range orphans {
@@ -29,7 +31,8 @@ func Leftovers(v *catalog.View, orphans []wire.GroupID) []wire.GroupID {
 	return out
 }
 
-// Open reports whether group id may accept commands. During its import it may not: cancelling would lose acknowledged commands.
+// Open reports whether group id may accept commands. During its import it may not: cancelling would
+// lose acknowledged commands.
 func Open(v *catalog.View, id wire.GroupID) bool {
 	g, found := v.FindGroup(id)
 	return found && !g.Deleted

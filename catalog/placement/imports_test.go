@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node cancels its own abandoned imports, removes no file of one before its tombstone has arrived, and accepts no command for a
-// group that is still being imported.
+// A node cancels its own abandoned imports, removes no file of one before its tombstone has
+// arrived, and accepts no command for a group that is still being imported.
 func TestImports(t *testing.T) {
 	v := clusterOf(3, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1, 2}), catalog.Group{ID: 2, Deleted: true})
 	v.Imports = []catalog.Import{{ID: 3, Node: 1, Token: 7}, {ID: 4, Node: 2, Token: 8}, {ID: 5, Node: 1, Token: 9}}

@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// FirstLeader returns the node whose replica of g should campaign as soon as it starts, or NoNode. That saves a
-// hand-over later. In a large new cluster the choice rotates from group to group, as it will in the first plans.
+// FirstLeader returns the node whose replica of g should campaign as soon as it starts, or NoNode.
+// That saves a hand-over later. In a large new cluster the choice rotates from group to group, as
+// it will in the first plans.
 func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
 		return g.Leader
@@ -20,8 +21,9 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }
 
-// planLeaders gives each data group that is not moving a preferred leader among its eligible voters. An eligible leader is replaced by one
-// with a lower penalty, or by one that leads fewer groups, unless that would make their work uneven.
+// planLeaders gives each data group that is not moving a preferred leader among its eligible
+// voters. An eligible leader is replaced by one with a lower penalty, or by one that leads fewer
+// groups, unless that would make their work uneven.
 func (p *planner) planLeaders() {
 	moved := 0
 	for i := range p.data {
@@ -49,7 +51,8 @@ func (p *planner) planLeaders() {
 	}
 }
 
-// wantsRemoved reports whether g is wanted on a node that has been removed. PlaceGroup refuses such a group.
+// wantsRemoved reports whether g is wanted on a node that has been removed. PlaceGroup refuses such
+// a group.
 func (p *planner) wantsRemoved(g *plannedGroup) bool {
 	removed := func(n wire.NodeID) bool {
 		s := p.nodeTable.find(n)
@@ -58,12 +61,14 @@ func (p *planner) wantsRemoved(g *plannedGroup) bool {
 	return slices.ContainsFunc(g.voters, removed) || slices.ContainsFunc(g.learners, removed)
 }
 
-// leaderPenalty is 0 for a node that is well suited to lead g. A dead one is worse than one outside the leader zones.
+// leaderPenalty is 0 for a node that is well suited to lead g. A dead one is worse than one outside
+// the leader zones.
 func (p *planner) leaderPenalty(g *plannedGroup, s *nodeLoad) int {
 	return 2*boolToInt(s.dead) + boolToInt(!p.mayLead(g, s))
 }
 
-// bestLeader returns g's eligible voter with the lowest penalty that leads the fewest groups, or nil. The lowest id wins a tie.
+// bestLeader returns g's eligible voter with the lowest penalty that leads the fewest groups, or
+// nil. The lowest id wins a tie.
 func (p *planner) bestLeader(g *plannedGroup) (best *nodeLoad) {
 	var lowest rank
 	for _, n := range g.voters {

@@ -37,8 +37,9 @@ func (e *QuorumError) Error() string {
 		e.Node, strings.Join(names, ", "), more)
 }
 
-// CanRemove returns nil if node n may leave now. It returns a *QuorumError if some group would have no quorum afterwards (see
-// catalog.Departed), and ErrLastNode if no other node is eligible. alive reports whether a node was heard lately.
+// CanRemove returns nil if node n may leave now. It returns a *QuorumError if some group would have
+// no quorum afterwards (see catalog.Departed), and ErrLastNode if no other node is eligible. alive
+// reports whether a node was heard lately.
 func CanRemove(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Weight is the measured load of one group. Neither figure depends on where the group is, so a move does not change the reason for it.
+// Weight is the measured load of one group. Neither figure depends on where the group is, so a move
+// does not change the reason for it.
 type Weight struct {
 	// Work is its requests in a minute.
 	Work int64
@@ -28,7 +29,8 @@ type Load struct {
 
 // Disk is how full a node is.
 type Disk struct {
-	// Room is the free space: by how many bytes its files may grow before it refuses growth. It is negative once they have grown beyond that.
+	// Room is the free space: by how many bytes its files may grow before it refuses growth. It is
+	// negative once they have grown beyond that.
 	Room int64 `max:"any"`
 	// Held is the total size of all its replicas.
 	Held int64
@@ -40,7 +42,8 @@ func (d Disk) Filling() bool { return d.headroom() < 0 }
 // lowOnSpace reports whether the node is too close to filling to be given replicas by choice.
 func (d Disk) lowOnSpace() bool { return d.headroom() < d.minFree()/2 }
 
-// minFree returns the free space that the node is to keep. It does not depend on the size of the disk, which other programs may share.
+// minFree returns the free space that the node is to keep. It does not depend on the size of the
+// disk, which other programs may share.
 func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
 
 func (d Disk) headroom() int64 { return d.Room - d.minFree() }
@@ -57,11 +60,13 @@ type Reading struct {
 // GroupReading is a node's share of one group's weight.
 type GroupReading struct {
 	ID wire.GroupID
-	// Work has the requests since the last reading, by the minute. Each request counts at one node only.
+	// Work has the requests since the last reading, by the minute. Each request counts at one
+	// node only.
 	Work, Bytes int64
 }
 
-// NewReading builds a node's load report from its free space, and the work and sizes of its replicas. It leaves out sizes that do not matter.
+// NewReading builds a node's load report from its free space, and the work and sizes of its
+// replicas. It leaves out sizes that do not matter.
 func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 	r := Reading{Disk: Disk{Room: freeBytes}}
 	for _, size := range sizes {
@@ -85,8 +90,9 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 	return r
 }
 
-// Scales is an aggregator that turns the readings that come at regular intervals into a Load. It keeps the recent work of each group,
-// because a burst must not move anything. The zero value is ready for use.
+// Scales is an aggregator that turns the readings that come at regular intervals into a Load. It
+// keeps the recent work of each group, because a burst must not move anything. The zero value is
+// ready for use.
 type Scales struct {
 	recent map[wire.GroupID]rounds
 	load   *Load
@@ -101,11 +107,12 @@ func (r rounds) medianWeight(bytes int64) Weight {
 	return Weight{Work: r[medianRounds/2], Bytes: bytes, Busy: busy}
 }
 
-// Weigh adds a round of load reports. It returns the load, which is nil if there is no data, and Conditions.Tight. While little changes
-// it returns the same load, so that nothing is planned again.
+// Weigh adds a round of load reports. It returns the load, which is nil if there is no data, and
+// Conditions.Tight. While little changes it returns the same load, so that nothing is
+// planned again.
 //
-// complete says that every node that is up has answered. Otherwise all work is forgotten, because the groups of a silent node would look
-// idle, and it would be given more.
+// complete says that every node that is up has answered. Otherwise all work is forgotten, because
+// the groups of a silent node would look idle, and it would be given more.
 func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, lowOnSpace []wire.NodeID) {
 	groups := map[wire.GroupID]Weight{}
 	disks := map[wire.NodeID]Disk{}

@@ -7,14 +7,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file chooses the members of one group. Every choice relies on the same ranks, so no plan undoes another: first whether a node
-// is up, then the cost of its zone, then its free space and its number of replicas.
+// This file chooses the members of one group. Every choice relies on the same ranks, so no plan
+// undoes another: first whether a node is up, then the cost of its zone, then its free space and
+// its number of replicas.
 
-// zoneCost says how badly s fits among the voters of g, leaving out the voter without. Each other voter in the zone of s costs 2. If g has
-// leader zones, and neither s nor another voter is in one of them, that costs 1.
+// zoneCost says how badly s fits among the voters of g, leaving out the voter without. Each other
+// voter in the zone of s costs 2. If g has leader zones, and neither s nor another voter is in one
+// of them, that costs 1.
 //
-// Think of the group's total cost: 2 for each pair of voters that share a zone, plus that 1. Replacing a voter by a cheaper node lowers
-// the total by the difference, so such replacements end. They end at the best spread, because the total is convex in each zone's voters.
+// Think of the group's total cost: 2 for each pair of voters that share a zone, plus that 1.
+// Replacing a voter by a cheaper node lowers the total by the difference, so such replacements end.
+// They end at the best spread, because the total is convex in each zone's voters.
 func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.NodeID, s *nodeLoad) (zoneCost int) {
 	if !p.zoned {
 		return 0
@@ -57,11 +60,13 @@ func boolToInt(condition bool) int {
 	return 0
 }
 
-// replicasOn is the number of replicas of s, as far as it matters to g. Group 0 has a replica on every node anyway.
+// replicasOn is the number of replicas of s, as far as it matters to g. Group 0 has a replica on
+// every node anyway.
 func (g *plannedGroup) replicasOn(s *nodeLoad) int { return s.replicas * boolToInt(!g.meta) }
 
-// bestCandidate returns the best eligible node outside members to join them in g, in the place of without if that is not NoNode. It returns
-// nil if there is none. The lowest id wins a tie. A read replica is taken only if that spreads the group better.
+// bestCandidate returns the best eligible node outside members to join them in g, in the place of
+// without if that is not NoNode. It returns nil if there is none. The lowest id wins a tie. A read
+// replica is taken only if that spreads the group better.
 func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without wire.NodeID) (best *nodeLoad) {
 	var lowest rank
 	for i := range p.nodeTable {
@@ -81,8 +86,9 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 	return best
 }
 
-// removalRank ranks the voters of g for removal, the highest first. One that is down goes first even if the spread suffers: that is
-// corrected when the node is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
+// removalRank ranks the voters of g for removal, the highest first. One that is down goes first
+// even if the spread suffers: that is corrected when the node is back, and meanwhile the group
+// needs voters that work. In a tie, the leader stays.
 func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.NodeID) rank {
 	s := p.nodeTable.find(n)
 	return rank{
@@ -91,8 +97,9 @@ func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.Node
 	}
 }
 
-// findReplacement returns a voter of g that should be replaced by another node, and that node. It is nil if there is none. All voters must be
-// eligible. A group without a majority could not move, and would only take the turn of another.
+// findReplacement returns a voter of g that should be replaced by another node, and that node. It
+// is nil if there is none. All voters must be eligible. A group without a majority could not move,
+// and would only take the turn of another.
 func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from wire.NodeID, to *nodeLoad) {
 	if !p.zoned && !p.anyDead && !g.meta || p.nodeTable.quorumMargin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
@@ -118,8 +125,8 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 	return from, to
 }
 
-// chooseVoters returns the voters that g should have: as many as it wants, as few of them dead and as well spread as can be, and otherwise
-// those that it has.
+// chooseVoters returns the voters that g should have: as many as it wants, as few of them dead and
+// as well spread as can be, and otherwise those that it has.
 func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 	voters := filter(g.voters, p.nodeTable.eligible)
 	for len(voters) > g.want {
@@ -144,8 +151,9 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 	}
 }
 
-// readReplicas returns the learners that the data group g should have beside voters. Without a configured number, those that were placed by
-// hand stay. Below upgrade level 3 none does, because the next leader of group 0 might be of a version that removes them.
+// readReplicas returns the learners that the data group g should have beside voters. Without a
+// configured number, those that were placed by hand stay. Below upgrade level 3 none does, because
+// the next leader of group 0 might be of a version that removes them.
 func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	learners := filter(g.learners, func(n wire.NodeID) bool {

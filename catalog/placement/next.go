@@ -14,13 +14,16 @@ type View struct {
 	Self wire.NodeID
 	// Members is the membership in effect at the leader.
 	Members wire.Membership
-	// Alive reports whether a node was heard lately and serves the group. It is not called for Self. It must not be nil.
+	// Alive reports whether a node was heard lately and serves the group. It is not called for
+	// Self. It must not be nil.
 	Alive func(wire.NodeID) bool
-	// Unfit are the followers that are ineligible to lead: they decline the leadership, or are on probation after failures.
+	// Unfit are the followers that are ineligible to lead: they decline the leadership, or are on
+	// probation after failures.
 	Unfit []wire.NodeID
 	// Behind are the members that are known to be behind.
 	Behind []wire.NodeID
-	// Settled says that the leader has not changed for a while, so leadership may move to balance the load.
+	// Settled says that the leader has not changed for a while, so leadership may move to balance
+	// the load.
 	Settled bool
 }
 
@@ -31,7 +34,8 @@ type StepKind uint8
 const (
 	// Nothing: wait, or all is as wanted.
 	Nothing StepKind = iota
-	// Report: commit an empty entry, then send the current membership to group 0 (catalog.ReportMembers).
+	// Report: commit an empty entry, then send the current membership to group 0
+	// (catalog.ReportMembers).
 	Report
 	// Change: propose Step.Changes.
 	Change
@@ -61,8 +65,9 @@ type Step struct {
 	To wire.NodeID
 }
 
-// Next returns the next step for the leader of group id. A stale v is safe: Next changes a membership only if v and the leader
-// agree on it, and the change is refused for any other membership.
+// Next returns the next step for the leader of group id. A stale v is safe: Next changes a
+// membership only if v and the leader agree on it, and the change is refused for any other
+// membership.
 func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	g, found := v.FindGroup(id)
 	m := &w.Members
@@ -109,8 +114,8 @@ type stepInput struct {
 	m *wire.Membership
 }
 
-// removeLost removes a member that lost its disk, even if its node is back. The node has forgotten its votes and entries: as the
-// same member, it could vote twice in one term.
+// removeLost removes a member that lost its disk, even if its node is back. The node has forgotten
+// its votes and entries: as the same member, it could vote twice in one term.
 func (d *stepInput) removeLost() Step {
 	return d.removeMembers(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })
 }
@@ -118,8 +123,9 @@ func (d *stepInput) removeLost() Step {
 // removeDeparted removes a member whose node is permanently removed.
 func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 
-// removeMembers removes the first lost or removed voter, or all such learners. A lost voter stays while the others that serve are no
-// quorum: its damage may pass, and a removal that waits in the log would then be committed with its own vote.
+// removeMembers removes the first lost or removed voter, or all such learners. A lost voter stays
+// while the others that serve are no quorum: its damage may pass, and a removal that waits in the
+// log would then be committed with its own vote.
 func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
 		switch {
@@ -144,7 +150,8 @@ func (d *stepInput) othersServe(n wire.NodeID) bool {
 	}).HasQuorum()
 }
 
-// add adds all wanted nodes that are not members, as learners. A former member must first have destroyed its old replica.
+// add adds all wanted nodes that are not members, as learners. A former member must first have
+// destroyed its old replica.
 func (d *stepInput) add() Step {
 	absent := func(n wire.NodeID) bool {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
@@ -156,7 +163,8 @@ func (d *stepInput) add() Step {
 	)
 }
 
-// dropLearners removes unwanted learners. Group 0 only drops leaving nodes, as a joiner may be a learner before the plan has it.
+// dropLearners removes unwanted learners. Group 0 only drops leaving nodes, as a joiner may be a
+// learner before the plan has it.
 func (d *stepInput) dropLearners() Step {
 	return d.change(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
 		node, _ := d.v.Topology.Find(n)
@@ -164,8 +172,9 @@ func (d *stepInput) dropLearners() Step {
 	})...)
 }
 
-// dropVoter demotes or removes an unwanted voter. It waits until all wanted voters vote, so a move never reduces redundancy. The
-// remaining voters must have a quorum. The leader goes last, and hands over first.
+// dropVoter demotes or removes an unwanted voter. It waits until all wanted voters vote, so a move
+// never reduces redundancy. The remaining voters must have a quorum. The leader goes last, and
+// hands over first.
 func (d *stepInput) dropVoter() Step {
 	if !d.allWantedVote() {
 		return Step{}
@@ -198,15 +207,17 @@ func (d *stepInput) allWantedVote() bool {
 		})
 }
 
-// keepsQuorumWithout reports whether the group keeps a quorum after voter n has left. Writes would wait for a voter that is behind.
+// keepsQuorumWithout reports whether the group keeps a quorum after voter n has left. Writes would
+// wait for a voter that is behind.
 func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	g := *d.g
 	g.Members = *d.m
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// transferToPreferred hands leadership to an eligible preferred leader. Group 0 prefers an initial member: a joiner's log begins where
-// it joined, and lacks the entries that a member needs if it has been down since before then.
+// transferToPreferred hands leadership to an eligible preferred leader. Group 0 prefers an initial
+// member: a joiner's log begins where it joined, and lacks the entries that a member needs if it
+// has been down since before then.
 func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
@@ -233,8 +244,9 @@ func (d *stepInput) transferToPreferred() Step {
 	return Step{Kind: Transfer, To: to}
 }
 
-// handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any voter. Among the wanted
-// and among the others, those that decline come last. They take over only from a leader that is ineligible too.
+// handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any
+// voter. Among the wanted and among the others, those that decline come last. They take over only
+// from a leader that is ineligible too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(

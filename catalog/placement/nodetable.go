@@ -16,23 +16,28 @@ type nodeLoad struct {
 	registered bool
 	// eligible: the node may be given replicas.
 	eligible bool
-	// down, full and lowOnSpace come from Conditions. dead: it is down, and its voters are to be replaced.
+	// down, full and lowOnSpace come from Conditions. dead: it is down, and its voters are to be
+	// replaced.
 	down, full, lowOnSpace, dead bool
 	zone                         string
-	// absent: it is down, and is to lose its vote in group 0. unstable: it is flapping, or back early from an outage.
+	// absent: it is down, and is to lose its vote in group 0. unstable: it is flapping, or back
+	// early from an outage.
 	absent, unstable bool
-	// replicas and leads count the data groups that want the node as a member and as their leader, and load adds up their weights.
+	// replicas and leads count the data groups that want the node as a member and as their leader,
+	// and load adds up their weights.
 	replicas, leads int
 	load            [measures]int64
 	shift           Shift
-	// baseDisk is the node's disk as it would be without the replicas whose sizes are known. It is valid if measured is set.
+	// baseDisk is the node's disk as it would be without the replicas whose sizes are known. It is
+	// valid if measured is set.
 	baseDisk Disk
 	measured bool
 	// shedding counts the replicas that the node has but is not to keep.
 	shedding int
 }
 
-// disk returns the disk of s as it will be with its wanted replicas. One that was not measured has ample space.
+// disk returns the disk of s as it will be with its wanted replicas. One that was not measured has
+// ample space.
 func (s *nodeLoad) disk() Disk {
 	if !s.measured {
 		return Disk{Room: 1 << 60}
@@ -45,8 +50,9 @@ func (s *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
 	return !s.lowOnSpace && !s.disk().with(g.Bytes).lowOnSpace()
 }
 
-// hasMoreReplicas and leadsMore report whether s is to give one to other for their numbers. With a difference of one, a move would
-// just swap them. A difference that rebalancing for load has made does not count.
+// hasMoreReplicas and leadsMore report whether s is to give one to other for their numbers. With a
+// difference of one, a move would just swap them. A difference that rebalancing for load has made
+// does not count.
 func (s *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
 	return s.replicas-other.replicas >= 2+max(s.shift.Replicas-other.shift.Replicas, 0)
 }
@@ -92,8 +98,9 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 	return r
 }
 
-// setShifts gives the nodes their shifts. Those of a removed node are spread over the others that have any, so that the sum stays
-// near 0. Otherwise a new node would get too many replicas or too few.
+// setShifts gives the nodes their shifts. Those of a removed node are spread over the others that
+// have any, so that the sum stays near 0. Otherwise a new node would get too many replicas or
+// too few.
 func (r nodeTable) setShifts(shifts []Shift) {
 	var shifted []*nodeLoad
 	var sum Shift
@@ -141,7 +148,8 @@ func (r nodeTable) zoned() bool {
 	return slices.ContainsFunc(r, func(s nodeLoad) bool { return s.eligible && s.zone != "" })
 }
 
-// byReplicas returns the eligible nodes, those with the fewest replicas first if order is 1, and last if it is -1. The lowest id wins a tie.
+// byReplicas returns the eligible nodes, those with the fewest replicas first if order is 1, and
+// last if it is -1. The lowest id wins a tie.
 func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 	for i := range r {
 		if r[i].eligible {
@@ -154,7 +162,8 @@ func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 	return nodeLoads
 }
 
-// quorumMargin returns the voters that are up minus those that are down. A group has a majority if that is above 0.
+// quorumMargin returns the voters that are up minus those that are down. A group has a majority if
+// that is above 0.
 func (r nodeTable) quorumMargin(voters []wire.NodeID) int {
 	up := 0
 	for _, n := range voters {

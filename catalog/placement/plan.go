@@ -8,11 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Plan decides where groups are wanted. It returns the commands that the leader of group 0 should propose, or none if the
-// placement is fine. It is deterministic and its result is bounded.
+// Plan decides where groups are wanted. It returns the commands that the leader of group 0 should
+// propose, or none if the placement is fine. It is deterministic and its result is bounded.
 //
-// Propose the commands in order. Each requires the topology version that the previous one produces, so it is refused if another
-// change comes between. In that case stop and call Plan again.
+// Propose the commands in order. Each requires the topology version that the previous one produces,
+// so it is refused if another change comes between. In that case stop and call Plan again.
 //
 // Plan does not modify v. The result shares only immutable lists with it.
 func Plan(v *catalog.View) []catalog.Change { return Conditions{}.Plan(v) }
@@ -44,11 +44,11 @@ const (
 	BulkAlways
 )
 
-// PlanBulk is Plan for the data groups of a large cluster, with limits that grow with their number. If it returns nothing, call
-// Plan: there is little to do, or group 0 comes first.
+// PlanBulk is Plan for the data groups of a large cluster, with limits that grow with their number.
+// If it returns nothing, call Plan: there is little to do, or group 0 comes first.
 //
-// Propose the commands all at once. They require no topology version, because each report of a moving group raises it. The
-// caller must leave out the groups that were placed since v.
+// Propose the commands all at once. They require no topology version, because each report of a
+// moving group raises it. The caller must leave out the groups that were placed since v.
 func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	return Conditions{}.PlanBulk(v, when)
 }
@@ -83,16 +83,20 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 type planner struct {
 	v         *catalog.View
 	nodeTable nodeTable
-	// eligible counts the eligible nodes. zoned and anyDead say whether some node has a zone, or is dead.
+	// eligible counts the eligible nodes. zoned and anyDead say whether some node has a zone, or
+	// is dead.
 	eligible       int
 	zoned, anyDead bool
-	// meta is group 0, and data are the live data groups in order of id. Both include the changes planned so far.
+	// meta is group 0, and data are the live data groups in order of id. Both include the changes
+	// planned so far.
 	meta plannedGroup
 	data []plannedGroup
-	// moving counts the data groups in motion. One that is stalled does not count, because it copies nothing.
+	// moving counts the data groups in motion. One that is stalled does not count, because it
+	// copies nothing.
 	moving int
 	limits limits
-	// voting is built by votingOn. searched has, for each move, the position in such a list at which movable goes on searching.
+	// voting is built by votingOn. searched has, for each move, the position in such a list at
+	// which movable goes on searching.
 	voting   map[wire.NodeID][]*plannedGroup
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
@@ -107,9 +111,11 @@ type plannedGroup struct {
 	Weight
 	voters, learners []wire.NodeID
 	leader           wire.NodeID
-	// moving: the members differ from the wanted ones, or one is lost. changed: this plan changes the group.
+	// moving: the members differ from the wanted ones, or one is lost. changed: this plan changes
+	// the group.
 	moving, changed bool
-	// meta: it is group 0. want is how many voters it is to have, and leaderZones are its own or else the cluster's.
+	// meta: it is group 0. want is how many voters it is to have, and leaderZones are its own or
+	// else the cluster's.
 	meta        bool
 	want        int
 	leaderZones []string
@@ -126,7 +132,8 @@ func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
 	}
 }
 
-// wantedVoters returns how many voters the data group g is to have in a cluster with that many eligible nodes.
+// wantedVoters returns how many voters the data group g is to have in a cluster with that many
+// eligible nodes.
 func wantedVoters(v *catalog.View, g *catalog.Group, eligible int) int {
 	return min(max(int(min(v.ReplicationOf(g), wire.MaxMembers)), 1), eligible)
 }
@@ -181,7 +188,8 @@ func (p *planner) count(g *plannedGroup) {
 	}
 }
 
-// stalled reports whether the moving group g waits for nodes that are down: it has no majority, or one of them is to become a voter.
+// stalled reports whether the moving group g waits for nodes that are down: it has no majority, or
+// one of them is to become a voter.
 func (p *planner) stalled(g *plannedGroup) bool {
 	awaited := func(n wire.NodeID) bool {
 		s := p.nodeTable.find(n)
@@ -190,7 +198,8 @@ func (p *planner) stalled(g *plannedGroup) bool {
 	return p.nodeTable.quorumMargin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
 }
 
-// countReplicas adds delta to the counts of g's wanted members. Its learners count only where they stay.
+// countReplicas adds delta to the counts of g's wanted members. Its learners count only where
+// they stay.
 func (p *planner) countReplicas(g *plannedGroup, delta int) {
 	p.nodeTable.count(g.voters, delta, g.Weight)
 	if p.v.Upgraded {
@@ -242,7 +251,8 @@ func (p *planner) changes() []catalog.Change {
 	return out
 }
 
-// isInUse reports whether n is an actual or wanted member of a data group, or voter of group 0, before this plan.
+// isInUse reports whether n is an actual or wanted member of a data group, or voter of group 0,
+// before this plan.
 func (p *planner) isInUse(n wire.NodeID) bool {
 	return p.meta.Members.IsVoter(n) || slices.Contains(p.meta.Voters, n) ||
 		slices.ContainsFunc(p.data, func(g plannedGroup) bool {
@@ -250,8 +260,9 @@ func (p *planner) isInUse(n wire.NodeID) bool {
 		})
 }
 
-// retire finds the leaving nodes that are in no group any more. Even a learner's removal from group 0 must have been reported. It
-// may have become a voter since the last report, and stopping it could then cost the quorum.
+// retire finds the leaving nodes that are in no group any more. Even a learner's removal from group
+// 0 must have been reported. It may have become a voter since the last report, and stopping it
+// could then cost the quorum.
 func (p *planner) retire() {
 	for _, s := range p.nodeTable {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))

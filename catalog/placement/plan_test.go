@@ -151,7 +151,8 @@ func placeCommands(plan []catalog.Change) (out []catalog.PlaceGroup) {
 	return out
 }
 
-// What planning sets in motion is bounded, with a place left for group 0, and what moves already counts.
+// What planning sets in motion is bounded, with a place left for group 0, and what moves
+// already counts.
 func TestMotionIsBounded(t *testing.T) {
 	v := drainingCluster(100)
 	if got := len(placeCommands(placement.Plan(v))); got != 7 {
@@ -191,7 +192,8 @@ func TestMotionIsBounded(t *testing.T) {
 	}
 }
 
-// The worst first: members that are gone permanently, then those of nodes that leave, then those that drain.
+// The worst first: members that are gone permanently, then those of nodes that leave, then those
+// that drain.
 func TestUrgency(t *testing.T) {
 	v := drainingCluster(20)
 	v.Topology.Nodes = append(v.Topology.Nodes,
@@ -226,8 +228,8 @@ func TestDrainMovesLeadersFirst(t *testing.T) {
 	}
 }
 
-// A group that wants a node which is gone gets no preferred leader before it is placed again: the catalog would refuse
-// it, and all that comes after it.
+// A group that wants a node which is gone gets no preferred leader before it is placed again: the
+// catalog would refuse it, and all that comes after it.
 func TestGroupsOnRemovedNodesGetNoLeader(t *testing.T) {
 	v := clusterOf(2, "1a 2a 3r", group(0, 0, ids{1, 2}))
 	for i := range 30 {

@@ -17,8 +17,9 @@ const (
 	timeout = 120
 )
 
-// In random clusters, nodes join, drain, leave, die, return with new disks, lose replicas to corruption and are removed by force, while
-// groups come and go. Every step must be safe. Once the faults stop, the cluster must converge on the right placement and stay there.
+// In random clusters, nodes join, drain, leave, die, return with new disks, lose replicas to
+// corruption and are removed by force, while groups come and go. Every step must be safe. Once the
+// faults stop, the cluster must converge on the right placement and stay there.
 func TestRandomTopologies(t *testing.T) {
 	n := topologies
 	if testenv.Quick() {
@@ -169,8 +170,8 @@ func (w *simCluster) checkPlan(v *catalog.View, plan []catalog.Change) {
 	}
 }
 
-// spread returns how many data groups want the eligible node that is wanted least and most, and whether each has as many
-// voters as it should have, all eligible.
+// spread returns how many data groups want the eligible node that is wanted least and most, and
+// whether each has as many voters as it should have, all eligible.
 func spread(v *catalog.View) (low, high int, good bool) {
 	can := eligible(v)
 	load := map[wire.NodeID]int{}

@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A voting replica is not destroyed because its node learns late of an earlier removal. Node 3 is removed and wanted again while
-// it lags in group 0's log, so that its first replica is added again and votes. Then it learns of both changes.
+// A voting replica is not destroyed because its node learns late of an earlier removal. Node 3 is
+// removed and wanted again while it lags in group 0's log, so that its first replica is added again
+// and votes. Then it learns of both changes.
 func TestAddedAgainBeforeItWasDestroyed(t *testing.T) {
 	report := func(at wire.Index, voters ids, learners ...wire.NodeID) catalog.Change {
 		return catalog.ReportMembers{ID: 1, Members: wire.Membership{Index: at, Voters: voters, Learners: learners}}

@@ -9,15 +9,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file moves replicas and leaders by what was measured (docs/internals/adr/0023). Plan evens out their numbers, and so would move
-// others back for each move made here. That is prevented by the shifts, which say by how much the numbers differ on purpose.
+// This file moves replicas and leaders by what was measured (docs/internals/adr/0023). Plan evens
+// out their numbers, and so would move others back for each move made here. That is prevented by
+// the shifts, which say by how much the numbers differ on purpose.
 //
 // With a constant load, all moves end:
 //
-//   - Plan moves for the numbers only if that also evens out the numbers minus the shifts. A move for load leaves that difference as it is.
+//   - Plan moves for the numbers only if that also evens out the numbers minus the shifts. A move
+//     for load leaves that difference as it is.
 //   - A move for one measure makes the sum of that measure's squares over the nodes smaller.
 //   - A move for bytes, or for numbers, gives no cause for a move for work.
-//   - No replica moves by choice to a node that would then be close to filling, unless it comes from one that is worse off.
+//   - No replica moves by choice to a node that would then be close to filling, unless it comes
+//     from one that is worse off.
 
 // measure is one way in which nodes are compared.
 type measure uint8
@@ -48,8 +51,8 @@ func (m measure) uneven(high, low int64) bool {
 	return high >= minNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > noise
 }
 
-// Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they are negative. It travels between nodes,
-// so its fields keep their order.
+// Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they
+// are negative. It travels between nodes, so its fields keep their order.
 type Shift struct {
 	Node     wire.NodeID
 	Replicas int `max:"any"`
@@ -58,21 +61,24 @@ type Shift struct {
 
 // Relief is one round of rebalancing for load or disk space.
 type Relief struct {
-	// Commands require no topology version. Propose them as those of PlanBulk, and call Shifts before the next plan.
+	// Commands require no topology version. Propose them as those of PlanBulk, and call Shifts
+	// before the next plan.
 	Commands []catalog.PlaceGroup
-	// ForRoom, ForWork and ForBytes count the replicas that move, by their reason: disk space, work or size. Leaders counts the leaderships
-	// that move for work.
+	// ForRoom, ForWork and ForBytes count the replicas that move, by their reason: disk space, work
+	// or size. Leaders counts the leaderships that move for work.
 	ForRoom, ForWork, ForBytes, Leaders int
 
 	from   *catalog.View
 	shifts []Shift
 }
 
-// Relieve rebalances: it moves replicas off nodes that are filling, and evens out the work and bytes of the nodes.
-// Only the former wakes a sleeping group. Call it once for each round of readings, when Plan has nothing to do.
-// Its result is bounded, so the rounds bound the rate of moves.
+// Relieve rebalances: it moves replicas off nodes that are filling, and evens out the work and
+// bytes of the nodes. Only the former wakes a sleeping group. Call it once for each round of
+// readings, when Plan has nothing to do. Its result is bounded, so the rounds bound the rate
+// of moves.
 //
-// While a node with replicas is down, it only sheds. The extra load of the others is temporary, and a move uses up a group's redundancy.
+// While a node with replicas is down, it only sheds. The extra load of the others is temporary, and
+// a move uses up a group's redundancy.
 func (c Conditions) Relieve(v *catalog.View) Relief {
 	r := Relief{from: v}
 	countOnly := v.Wishes().CountOnly
@@ -96,8 +102,9 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	return r
 }
 
-// Shifts returns the next Conditions.Shifts, given the catalog after the commands were proposed. Those that have had no effect do not
-// count. Nor do those for space: a node is to get its replicas back once it has space for them.
+// Shifts returns the next Conditions.Shifts, given the catalog after the commands were proposed.
+// Those that have had no effect do not count. Nor do those for space: a node is to get its replicas
+// back once it has space for them.
 func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	nodeLoads := newNodeTable(now, Conditions{Shifts: r.shifts})
 	for _, c := range r.Commands[r.ForRoom:] {
@@ -128,8 +135,8 @@ func (l *Load) anyBusy() bool {
 	return false
 }
 
-// shed moves replicas off the nodes that are filling, until they will have a small margin, and returns how many. The node that lacks
-// most comes first. A move that is under way counts as done.
+// shed moves replicas off the nodes that are filling, until they will have a small margin, and
+// returns how many. The node that lacks most comes first. A move that is under way counts as done.
 func (p *planner) shed() (moved int) {
 	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
 		return s.down || !s.disk().Filling()
@@ -151,8 +158,9 @@ func (p *planner) shed() (moved int) {
 	return moved
 }
 
-// toShed returns the smallest group whose move frees what from lacks, or else the largest, and the node that it can go to. g is nil if
-// nothing is lacking or can go. A read replica that was placed by hand stays.
+// toShed returns the smallest group whose move frees what from lacks, or else the largest, and the
+// node that it can go to. g is nil if nothing is lacking or can go. A read replica that was placed
+// by hand stays.
 func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeLoad) {
 	if lack <= 0 {
 		return nil, nil
@@ -175,7 +183,8 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 	return g, to
 }
 
-// mostFreeSpace returns the node with the most space that can take the place of from in g, or nil. It must have said how much space it has.
+// mostFreeSpace returns the node with the most space that can take the place of from in g, or nil.
+// It must have said how much space it has.
 func (p *planner) mostFreeSpace(g *plannedGroup, from *nodeLoad) (best *nodeLoad) {
 	for i := range p.nodeTable {
 		s := &p.nodeTable[i]
@@ -190,7 +199,8 @@ func (p *planner) mostFreeSpace(g *plannedGroup, from *nodeLoad) (best *nodeLoad
 	return best
 }
 
-// evenOut makes up to limit moves from nodes with much of m to nodes with little, and returns how many.
+// evenOut makes up to limit moves from nodes with much of m to nodes with little, and returns
+// how many.
 func (p *planner) evenOut(m measure, limit int) (moved int) {
 	exhausted := map[move]bool{}
 	for ; moved < limit; moved++ {
@@ -208,8 +218,9 @@ func (p *planner) evenOut(m measure, limit int) (moved int) {
 	return moved
 }
 
-// nextLoadMove returns a move from the node with most of m that has one, to the node with least that can take it. g is nil if there is none.
-// It adds the pairs of nodes for which it has found nothing to exhausted, and does not search them again.
+// nextLoadMove returns a move from the node with most of m that has one, to the node with least
+// that can take it. g is nil if there is none. It adds the pairs of nodes for which it has found
+// nothing to exhausted, and does not search them again.
 func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGroup, between move) {
 	nodeLoads := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
 		return s.down
@@ -238,7 +249,8 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 	return nil, move{}
 }
 
-// dominated reports whether one group makes nine tenths of what s has of m. Moving all the others would gain little.
+// dominated reports whether one group makes nine tenths of what s has of m. Moving all the others
+// would gain little.
 func (p *planner) dominated(m measure, s *nodeLoad) bool {
 	return slices.ContainsFunc(p.votingOn(s.id), func(g *plannedGroup) bool {
 		counts := g.leader == s.id || m != leaderWork && slices.Contains(g.voters, s.id)
@@ -246,7 +258,8 @@ func (p *planner) dominated(m measure, s *nodeLoad) bool {
 	})
 }
 
-// bestLoadMove returns the group whose move brings the two nodes closest together in m, or nil. The group must be busy, and so awake.
+// bestLoadMove returns the group whose move brings the two nodes closest together in m, or nil. The
+// group must be busy, and so awake.
 func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGroup) {
 	gap := from.load[m] - to.load[m]
 	left := gap
@@ -275,7 +288,8 @@ func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad)
 	return to.hasSpaceFor(g) && p.canMove(g, from, to) && p.keepsBalance(replicaWork, g, from, to)
 }
 
-// keepsBalance reports whether a move of g gives no cause for a move for m: it evens out the two nodes, or leaves them even with all others.
+// keepsBalance reports whether a move of g gives no cause for a move for m: it evens out the two
+// nodes, or leaves them even with all others.
 func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	weight := m.of(g.Weight)
 	low, high := from.load[m]-weight, to.load[m]+weight

@@ -15,7 +15,8 @@ import (
 
 const mib, gib = 1 << 20, 1 << 30
 
-// loadSim is a cluster whose groups have requests and sizes. Its nodes report as the product's do, and moves take no time.
+// loadSim is a cluster whose groups have requests and sizes. Its nodes report as the product's do,
+// and moves take no time.
 type loadSim struct {
 	t testing.TB
 	v *catalog.View
@@ -91,7 +92,8 @@ func (m *loadSim) count(work int64) int64 {
 	return 6 * max(int64(mean+m.r.NormFloat64()*math.Sqrt(mean)+0.5), 0)
 }
 
-// rounds does what the leader of group 0 does in that many rounds of readings, and returns in how many of them something moved.
+// rounds does what the leader of group 0 does in that many rounds of readings, and returns in how
+// many of them something moved.
 func (m *loadSim) rounds(count int) (moving int) {
 	for range count {
 		before := slices.Clone(m.v.Groups)
@@ -370,7 +372,8 @@ func TestANewNodeGetsItsShareOfBusyGroups(t *testing.T) {
 	}
 }
 
-// Under any constant load, the moves for zones, numbers, work, bytes and space end, and every setting is still met.
+// Under any constant load, the moves for zones, numbers, work, bytes and space end, and every
+// setting is still met.
 func TestRandomLoads(t *testing.T) {
 	runs := 2000
 	if testenv.Quick() {
@@ -436,7 +439,8 @@ func randomLoadSim(t *testing.T, r *rand.Rand, zoneCount int) *loadSim {
 	return m
 }
 
-// All groups have work and sizes. The zones are unequal, so the load stays uneven, and each call must find out that no move is allowed.
+// All groups have work and sizes. The zones are unequal, so the load stays uneven, and each call
+// must find out that no move is allowed.
 func BenchmarkRelieve(b *testing.B) {
 	zones := make([]byte, 64)
 	for i := range zones {

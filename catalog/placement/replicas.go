@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Ended returns the commands that report that node self has destroyed its replicas of groups that removed it. here lists the replicas
-// that it still has. Before proposing one, the caller must ensure that the removal is durable and no creation is running.
+// Ended returns the commands that report that node self has destroyed its replicas of groups that
+// removed it. here lists the replicas that it still has. Before proposing one, the caller must
+// ensure that the removal is durable and no creation is running.
 func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.ReplicaEnded {
 	var out []catalog.ReplicaEnded
 	n, _ := v.Topology.Find(self)
@@ -25,12 +26,14 @@ func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.Rep
 	return out
 }
 
-// Replicas decides which replicas node self must create and destroy, in order of id. here lists those that it has.
+// Replicas decides which replicas node self must create and destroy, in order of id. here lists
+// those that it has.
 //
-// It follows the reported memberships, never the wanted ones. A replica is thus created only after the change that adds it is
-// committed, and destroyed only after the change that removes it. That holds for a lost one too: only that change proves that the
-// group has a majority without it. Group 0 is left alone: bootstrap or joining creates it. A group that v does not know is left
-// alone too, because a deleted group would have a tombstone.
+// It follows the reported memberships, never the wanted ones. A replica is thus created only after
+// the change that adds it is committed, and destroyed only after the change that removes it. That
+// holds for a lost one too: only that change proves that the group has a majority without it. Group
+// 0 is left alone: bootstrap or joining creates it. A group that v does not know is left alone too,
+// because a deleted group would have a tombstone.
 func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
 	has := slices.Clone(here)
 	slices.Sort(has)

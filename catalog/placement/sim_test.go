@@ -11,9 +11,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// simCluster is a small cluster in which plans are made and carried out: catalogs that lag, leaders that die, disks that are lost.
-// Consensus is assumed: a change takes effect at once where a majority of the voters is up and has its replica. It checks
-// what is done at each step; the first thing that is wrong stays in err.
+// simCluster is a small cluster in which plans are made and carried out: catalogs that lag, leaders
+// that die, disks that are lost. Consensus is assumed: a change takes effect at once where a
+// majority of the voters is up and has its replica. It checks what is done at each step; the first
+// thing that is wrong stays in err.
 type simCluster struct {
 	r *rand.Rand
 	// log holds the catalog after each command; each node has applied it up to applied.
@@ -38,8 +39,9 @@ type groupState struct {
 	index   wire.Index
 	members wire.Membership
 	leader  wire.NodeID
-	// replicas are the nodes that have one. counted are the members whose replica has gone while they were members: what it
-	// acknowledged counts, so none may be made under the same membership.
+	// replicas are the nodes that have one. counted are the members whose replica has gone while
+	// they were members: what it acknowledged counts, so none may be made under the same
+	// membership.
 	replicas, counted map[wire.NodeID]bool
 	// broken are those of replicas that are damaged, and out of service.
 	broken map[wire.NodeID]bool
@@ -175,7 +177,8 @@ func (w *simCluster) step(t *groupState) {
 	}
 }
 
-// isConnected reports whether a node with catalog v hears n: not if n's disk is another than v says, nor if it was removed.
+// isConnected reports whether a node with catalog v hears n: not if n's disk is another than v
+// says, nor if it was removed.
 func (w *simCluster) isConnected(v *catalog.View, n wire.NodeID) bool {
 	node, _ := v.Topology.Find(n)
 	return w.up[n] && node.Generation == w.generation[n] && node.State != catalog.NodeRemoved
@@ -291,7 +294,8 @@ func (w *simCluster) syncReplicas(n wire.NodeID) {
 		w.apply(ended)
 		w.counts["ended"]++
 	}
-	// Its replica of group 0 comes with the answer to its request to join, when it is a member there.
+	// Its replica of group 0 comes with the answer to its request to join, when it is a
+	// member there.
 	if meta, _ := w.now().FindGroup(wire.MetadataGroup); meta.Hosted(n) && !w.groups[0].replicas[n] {
 		w.create(w.groups[0], n)
 	}

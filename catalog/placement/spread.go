@@ -13,7 +13,8 @@ type urgency uint8
 
 const (
 	wellPlaced urgency = iota
-	// misplaced: a draining node, too few voters or too many, or other read replicas than it should have.
+	// misplaced: a draining node, too few voters or too many, or other read replicas than it
+	// should have.
 	misplaced
 	// poorlySpread: its voters could be spread better over the zones.
 	poorlySpread
@@ -21,14 +22,16 @@ const (
 	leaving
 	// memberLost: the group is wanted on a removed node, or on a dead one that can be replaced.
 	memberLost
-	// imported: the keyspace takes no writes until it has voters, so it does not wait for other moves.
+	// imported: the keyspace takes no writes until it has voters, so it does not wait for
+	// other moves.
 	imported
-	// rerouted: the group is moving to a node that is no longer a good choice. It already counts towards maxMoving.
+	// rerouted: the group is moving to a node that is no longer a good choice. It already counts
+	// towards maxMoving.
 	rerouted
 )
 
-// repair chooses new members for misplaced data groups, within the limits. The most urgent come first, and among those the ones that
-// can lose the fewest further voters.
+// repair chooses new members for misplaced data groups, within the limits. The most urgent come
+// first, and among those the ones that can lose the fewest further voters.
 func (p *planner) repair() {
 	var queues [rerouted + 1][]*plannedGroup
 	for i := range p.data {
@@ -54,7 +57,8 @@ func (p *planner) repair() {
 // mayMove reports whether another data group may be set in motion.
 func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 
-// urgencyOf says how urgently g needs other members. A moving group is left alone while all its targets are good ones.
+// urgencyOf says how urgently g needs other members. A moving group is left alone while all its
+// targets are good ones.
 func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	if g.Spreading && !g.moving && len(g.voters) < g.want {
 		return imported
@@ -93,7 +97,8 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	return wellPlaced
 }
 
-// replace makes voters the wanted ones of g, adjusts its read replicas, and picks a new preferred leader if necessary.
+// replace makes voters the wanted ones of g, adjusts its read replicas, and picks a new preferred
+// leader if necessary.
 func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
 	p.countReplicas(g, -1)
 	g.voters, g.learners = voters, p.readReplicas(g, voters)
@@ -108,8 +113,9 @@ func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
 	p.change(g)
 }
 
-// balance moves voters from nodes with many replicas to nodes with few. Each move makes the sum of squares smaller, so it ends;
-// none is made that would only swap two counts, or that would spread a group worse.
+// balance moves voters from nodes with many replicas to nodes with few. Each move makes the sum of
+// squares smaller, so it ends; none is made that would only swap two counts, or that would spread a
+// group worse.
 func (p *planner) balance() {
 	for p.mayChangeMore() && p.mayMove() {
 		g, from, to := p.nextMove()
@@ -120,7 +126,8 @@ func (p *planner) balance() {
 	}
 }
 
-// nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g is nil if there is none.
+// nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g
+// is nil if there is none.
 func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
 		return !s.acceptsOptionalMove()
@@ -145,7 +152,8 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 	return nil, nil, nil
 }
 
-// movable returns a group that is not moving and can move between the two nodes, or nil. It prefers a group with another leader than from.
+// movable returns a group that is not moving and can move between the two nodes, or nil. It prefers
+// a group with another leader than from.
 func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
@@ -181,7 +189,8 @@ type move struct {
 	led      bool
 }
 
-// allows reports whether g may make the move m for the numbers of replicas. It must give rebalancing no cause to undo it.
+// allows reports whether g may make the move m for the numbers of replicas. It must give
+// rebalancing no cause to undo it.
 func (p *planner) allows(m move, g *plannedGroup) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
 		(m.to.hasSpaceFor(g) ||
@@ -189,7 +198,8 @@ func (p *planner) allows(m move, g *plannedGroup) bool {
 		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
 }
 
-// canMove reports whether g is not moving and has a majority, and is spread no worse with its replica on to instead of from.
+// canMove reports whether g is not moving and has a majority, and is spread no worse with its
+// replica on to instead of from.
 func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) ||

@@ -8,17 +8,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Unmet lists where a cluster falls short of its zones and settings (catalog.Wishes). Groups are by rising id.
+// Unmet lists where a cluster falls short of its zones and settings (catalog.Wishes). Groups are by
+// rising id.
 type Unmet struct {
-	// AtRisk has for each zone the groups that would lose their majority with it. It is empty unless there are two zones or more.
+	// AtRisk has for each zone the groups that would lose their majority with it. It is empty
+	// unless there are two zones or more.
 	AtRisk map[string][]wire.GroupID
-	// Voters and ReadReplicas have the groups that cannot get as many of those as are configured, for lack of nodes.
+	// Voters and ReadReplicas have the groups that cannot get as many of those as are configured,
+	// for lack of nodes.
 	Voters, ReadReplicas []wire.GroupID
 	// LeaderZones has the groups in whose leader zones no eligible node is up.
 	LeaderZones []wire.GroupID
 }
 
-// Unmet checks v. Settings that moves under way will meet are not listed, but a risk is listed until it has passed.
+// Unmet checks v. Settings that moves under way will meet are not listed, but a risk is listed
+// until it has passed.
 func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 	if !v.Upgraded { // so it has neither zones nor settings
 		return u

@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// zonedCluster is an upgraded cluster with a node for each letter of zones, where "-" stands for no zone. Its keyspaces are placed without
-// regard to the zones.
+// zonedCluster is an upgraded cluster with a node for each letter of zones, where "-" stands for no
+// zone. Its keyspaces are placed without regard to the zones.
 func zonedCluster(replication uint64, zones string, keyspaces int) *catalog.View {
 	v := clusterOf(replication, "")
 	var all ids
@@ -62,7 +62,8 @@ func converge(t testing.TB, v *catalog.View, c placement.Conditions) (copies int
 	return copies
 }
 
-// applyPlan gives the groups their planned members at once, and returns how many replicas were made.
+// applyPlan gives the groups their planned members at once, and returns how many replicas
+// were made.
 func applyPlan(v *catalog.View, plan []catalog.PlaceGroup) (copies int) {
 	for _, p := range plan {
 		g := &v.Groups[p.ID]
@@ -106,8 +107,9 @@ func votesOn(v *catalog.View, n wire.NodeID) (groups int) {
 	return groups
 }
 
-// In random clusters with random settings, planning ends under any conditions and copies nothing to a node that is down. When all nodes
-// are back, it ends at the best spread, with every setting met that can be.
+// In random clusters with random settings, planning ends under any conditions and copies nothing to
+// a node that is down. When all nodes are back, it ends at the best spread, with every setting met
+// that can be.
 func TestRandomZonesAndSettings(t *testing.T) {
 	runs := 3000
 	if testenv.Quick() {
@@ -316,7 +318,8 @@ func TestLearnersStayAtLevel3(t *testing.T) {
 	}
 }
 
-// The zones are unequal, so the counts stay uneven, and each plan must find out that no move is allowed.
+// The zones are unequal, so the counts stay uneven, and each plan must find out that no move is
+// allowed.
 func BenchmarkPlanWithZones(b *testing.B) {
 	zones := make([]byte, 64)
 	for i := range zones {

@@ -13,38 +13,45 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EpochMargin is added to the archive's epoch by default. The old cluster may have gone on after the save, using one epoch per
-// election. A million elections take eleven days at one per second.
+// EpochMargin is added to the archive's epoch by default. The old cluster may have gone on after
+// the save, using one epoch per election. A million elections take eleven days at one per second.
 const EpochMargin = 1_000_000
 
 // MaxBumpRevision bounds Config.BumpRevision. It allows for thousands of restores.
 const MaxBumpRevision = 1_000_000_000_000_000
 
-// Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are required.
+// Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are
+// required.
 type Config struct {
-	// Archive is the file, Dir the data directory to create. Dir may be there, with its tls in it and nothing else.
+	// Archive is the file, Dir the data directory to create. Dir may be there, with its tls in it
+	// and nothing else.
 	Archive, Dir string
 	NodeID       wire.NodeID
 	// Nodes are the members of the new cluster and their addresses, the same at each of them.
 	Nodes map[wire.NodeID]string
 	// Cluster is the new cluster's name, as in the certificates; default the archive's.
 	Cluster string
-	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The CA is part of the cluster's id.
+	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The CA is
+	// part of the cluster's id.
 	TLS    *pki.Source
 	TLSDir string
-	// CADir replaces both, as in flotilla.Config. It is created if it does not exist, and all nodes need the same.
+	// CADir replaces both, as in flotilla.Config. It is created if it does not exist, and all nodes
+	// need the same.
 	CADir string
-	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the same at each node. Default: the
-	// archive's plus EpochMargin.
+	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the
+	// same at each node. Default: the archive's plus EpochMargin.
 	Epoch epoch.Epoch
-	// BumpRevision, if not 0, is added to each keyspace's revision, and the keyspace is compacted there. It should exceed the
-	// number of revisions since the save. It is part of the cluster's id, so it must be the same at each node.
+	// BumpRevision, if not 0, is added to each keyspace's revision, and the keyspace is compacted
+	// there. It should exceed the number of revisions since the save. It is part of the cluster's
+	// id, so it must be the same at each node.
 	BumpRevision int64
-	// BumpTime, if not zero, raises each keyspace further, to the revision that a restore of that keyspace alone would choose at this time.
-	// Such a restore since the save has raised the revision by far more than writes do. The time must not be before the old cluster
-	// stopped. It is part of the cluster's id, so it must be the same at each node.
+	// BumpTime, if not zero, raises each keyspace further, to the revision that a restore of that
+	// keyspace alone would choose at this time. Such a restore since the save has raised the
+	// revision by far more than writes do. The time must not be before the old cluster stopped. It
+	// is part of the cluster's id, so it must be the same at each node.
 	BumpTime time.Time
-	// Progress, when not nil, is called periodically with how many bytes of the archive were read, of how many.
+	// Progress, when not nil, is called periodically with how many bytes of the archive were read,
+	// of how many.
 	Progress func(done, total int64)
 	// Free says how many bytes are free in a directory; nil asks the operating system.
 	Free func(dir string) (int64, error)
@@ -94,7 +101,8 @@ func (c *Config) source(cluster string) (*pki.Source, error) {
 	return pki.SelfIssued(c.CADir, cluster, c.NodeID)
 }
 
-// initialEpoch is the epoch that the new cluster begins with: more than last, the highest of the archive.
+// initialEpoch is the epoch that the new cluster begins with: more than last, the highest of the
+// archive.
 func (c *Config) initialEpoch(last epoch.Epoch) (epoch.Epoch, error) {
 	switch {
 	case c.Epoch == 0 && last <= wire.MaxNumber-EpochMargin:

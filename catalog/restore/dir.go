@@ -14,10 +14,12 @@ import (
 )
 
 const (
-	// buildingName is the subdirectory in which the catalog is built. It is inside the data directory because that may be a
-	// mount point. If it exists and the catalog does not, a restore was interrupted.
+	// buildingName is the subdirectory in which the catalog is built. It is inside the data
+	// directory because that may be a mount point. If it exists and the catalog does not, a restore
+	// was interrupted.
 	buildingName = "restore-tmp"
-	// scratchName is the folder in it where a source rebuilds one state at a time. So the next restore removes what a crash leaves.
+	// scratchName is the folder in it where a source rebuilds one state at a time. So the next
+	// restore removes what a crash leaves.
 	scratchName = "scratch"
 	// catalogName is moved last, and completes the restore.
 	catalogName = "catalog.db"
@@ -26,7 +28,8 @@ const (
 )
 
 var (
-	// parts are the folders that a restore fills. Each may be a volume of its own, so they are filled where they are.
+	// parts are the folders that a restore fills. Each may be a volume of its own, so they are
+	// filled where they are.
 	parts = []string{"snap", "recv", "log"}
 	// folders may be in the target directory if they are empty.
 	folders = append([]string{"keyspaces"}, parts...)
@@ -49,8 +52,8 @@ func (e *NotEmptyError) Error() string {
 	return fmt.Sprintf("%s is not empty, it holds %s: restore to a new directory", e.Dir, e.Entry)
 }
 
-// Check is called before a node starts from dir. If a restore was interrupted, it returns ErrUnfinished. If a finished one left
-// its building directory, it removes that.
+// Check is called before a node starts from dir. If a restore was interrupted, it returns
+// ErrUnfinished. If a finished one left its building directory, it removes that.
 func Check(dir string) error {
 	names, err := namesIn(dir)
 	switch {
@@ -104,7 +107,8 @@ func lockDirectory(path string) (*directory, error) {
 	return d, nil
 }
 
-// CheckEmpty returns nil if path may become a data directory, and otherwise a *NotEmptyError or the file system's error.
+// CheckEmpty returns nil if path may become a data directory, and otherwise a *NotEmptyError or the
+// file system's error.
 func CheckEmpty(path string) error {
 	names, err := namesIn(path)
 	if err != nil {
@@ -161,7 +165,8 @@ func namesIn(dir string) (names []string, err error) {
 	return names, err
 }
 
-// clear removes the remains of an interrupted restore. The building directory stays, so a crash here is recognised again.
+// clear removes the remains of an interrupted restore. The building directory stays, so a crash
+// here is recognised again.
 func (d *directory) clear() error {
 	for _, name := range parts {
 		if err := emptyPart(filepath.Join(d.path, name)); err != nil {
@@ -191,7 +196,8 @@ func (d *directory) publish() error {
 	return errors.Join(fileutil.SyncDir(d.path), fileutil.SyncDir(d.building))
 }
 
-// cleanUp removes the building directory. If nothing was published, it also removes everything else that was created.
+// cleanUp removes the building directory. If nothing was published, it also removes everything else
+// that was created.
 func (d *directory) cleanUp() error {
 	var err error
 	if !d.published {

@@ -16,14 +16,17 @@ import (
 const (
 	// logReserve is the free space below which a node's log takes no entries.
 	logReserve = 64 << 20
-	// A keyspace of up to alwaysCopied bytes keeps a snapshot beside its file, with the default threshold for snapshots.
+	// A keyspace of up to alwaysCopied bytes keeps a snapshot beside its file, with the default
+	// threshold for snapshots.
 	alwaysCopied = 16 << 20
 )
 
-// spaceNeeded is the disk space that the node will need at its first start, when it builds the file of each keyspace from the snapshot.
+// spaceNeeded is the disk space that the node will need at its first start, when it builds the file
+// of each keyspace from the snapshot.
 type spaceNeeded struct {
 	files int64
-	// reclaimable is the bytes of the snapshots that can go once their file is built, and largest those of the largest among them.
+	// reclaimable is the bytes of the snapshots that can go once their file is built, and largest
+	// those of the largest among them.
 	reclaimable, largest int64
 }
 

@@ -9,8 +9,9 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// After a power cut the data directory is either complete or absent. Everything else is durable under its name before the
-// catalog is renamed into place, and that rename is durable when Run returns.
+// After a power cut the data directory is either complete or absent. Everything else is durable
+// under its name before the catalog is renamed into place, and that rename is durable when Run
+// returns.
 func TestOrderOfNames(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_RESTORE_DIR"); dir != "" {
 		cfg := newTestCluster(t, 1).config(t, 1)

@@ -13,7 +13,8 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// bump returns by how much the revision of a keyspace is raised. history is what else is known of its name.
+// bump returns by how much the revision of a keyspace is raised. history is what else is known of
+// its name.
 func (m *builder) bump(revision int64, history []revisions.Seen) int64 {
 	by := m.cfg.BumpRevision
 	if !m.cfg.BumpTime.IsZero() {
@@ -23,8 +24,8 @@ func (m *builder) bump(revision int64, history []revisions.Seen) int64 {
 	return by
 }
 
-// copyKeyspace copies a state with the head that it has in a restored cluster. Unless it follows a source, its revision rises by what
-// bumpOf returns for it.
+// copyKeyspace copies a state with the head that it has in a restored cluster. Unless it follows a
+// source, its revision rises by what bumpOf returns for it.
 func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int64) error {
 	saved, from, err := carry.Peek(from)
 	if err != nil && !errors.Is(err, state.ErrInvalid) {
@@ -48,8 +49,9 @@ func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int6
 	})
 }
 
-// noteKeyspace records what the restore does to the head of the keyspace g, and returns a reader of its whole state. Every node calls
-// it for every keyspace, because all must begin with the same catalog.
+// noteKeyspace records what the restore does to the head of the keyspace g, and returns a reader of
+// its whole state. Every node calls it for every keyspace, because all must begin with the same
+// catalog.
 func (m *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, error) {
 	head, from, err := carry.Peek(from)
 	if errors.Is(err, state.ErrInvalid) { // the replica will report it

@@ -29,7 +29,8 @@ type Restored struct {
 	// From is the archive's manifest, Sum its checksum.
 	From archive.Manifest
 	Sum  [32]byte
-	// Nodes is the number of nodes, Groups that of groups, Here that of those with a replica on this node.
+	// Nodes is the number of nodes, Groups that of groups, Here that of those with a replica on
+	// this node.
 	Nodes, Groups, Here int
 	// Keyspaces is the number of groups that are keyspaces.
 	Keyspaces int
@@ -41,9 +42,10 @@ type Restored struct {
 	Notes string
 }
 
-// Run creates the data directory. After an error it removes what it wrote; after a crash the next Run does. Errors:
-// *birth.ConfigError, *NotEmptyError, ErrInUse, *pki.Error, snapshotstream.ErrCorrupt, *snapshotstream.VersionError,
-// wire.ErrNoSpace, the file system's, the cause of ctx.
+// Run creates the data directory. After an error it removes what it wrote; after a crash the next
+// Run does. Errors: *birth.ConfigError, *NotEmptyError, ErrInUse, *pki.Error,
+// snapshotstream.ErrCorrupt, *snapshotstream.VersionError, wire.ErrNoSpace, the file system's, the
+// cause of ctx.
 func Run(ctx context.Context, cfg Config) (Restored, error) {
 	if err := cfg.Validate(); err != nil {
 		return Restored{}, err
@@ -60,7 +62,8 @@ func Run(ctx context.Context, cfg Config) (Restored, error) {
 	return RunFrom(cfg, src)
 }
 
-// RunFrom is Run for flotilla's own sources, which need no file in between. Config.Archive only names them in errors.
+// RunFrom is Run for flotilla's own sources, which need no file in between. Config.Archive only
+// names them in errors.
 func RunFrom(cfg Config, src saved.Stream) (Restored, error) {
 	if err := cfg.Validate(); err != nil {
 		return Restored{}, err
@@ -173,7 +176,8 @@ func (m *builder) build(dir, building string) (Restored, error) {
 	return r, nil
 }
 
-// writeSnapshots reads the source to its end and writes the snapshots of this node's groups. Group 0's state is the catalog; it needs none.
+// writeSnapshots reads the source to its end and writes the snapshots of this node's groups. Group
+// 0's state is the catalog; it needs none.
 func (m *builder) writeSnapshots(dir, scratch string) error {
 	store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, Free: m.cfg.Free})
 	if err == nil {

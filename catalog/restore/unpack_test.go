@@ -26,7 +26,8 @@ import (
 
 var oldMembers = wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Index: 9}
 
-// oldCatalog is group 0's state at 20 of a cluster of three nodes, one of them removed, with groups 1, 2 and 4; 3 was deleted.
+// oldCatalog is group 0's state at 20 of a cluster of three nodes, one of them removed, with groups
+// 1, 2 and 4; 3 was deleted.
 func oldCatalog() *catalog.View {
 	s := &catalog.View{
 		Settings:  catalog.Settings{Groups: 3, Replication: 3},
@@ -193,9 +194,10 @@ func inspect(t *testing.T, dir string) dataDir {
 	return m
 }
 
-// Every node of a list restores the same cluster from an archive, whatever the list's size. The nodes have the same id and
-// state, and each its own generation. Each group's contents are on Replication nodes, in logs that begin after the
-// snapshot. Only settings, groups, kinds and routing are kept of the old cluster, and the epoch is higher.
+// Every node of a list restores the same cluster from an archive, whatever the list's size. The
+// nodes have the same id and state, and each its own generation. Each group's contents are on
+// Replication nodes, in logs that begin after the snapshot. Only settings, groups, kinds and
+// routing are kept of the old cluster, and the epoch is higher.
 func TestRestore(t *testing.T) {
 	for _, n := range []int{1, 3, 5} {
 		s := newTestCluster(t, n)
@@ -313,7 +315,8 @@ func checkNode(t *testing.T, m *dataDir, self wire.NodeID) {
 	}
 }
 
-// An invalid config is refused with its reason and leaves nothing behind. Nor does a damaged archive or an interrupt.
+// An invalid config is refused with its reason and leaves nothing behind. Nor does a damaged
+// archive or an interrupt.
 func TestRefusals(t *testing.T) {
 	s := newTestCluster(t, 3)
 	raw, err := os.ReadFile(s.archive)
@@ -400,7 +403,8 @@ func TestNotEmpty(t *testing.T) {
 	}
 }
 
-// A link to another directory stands for a volume here. Like a mount point, it must be neither replaced nor removed.
+// A link to another directory stands for a volume here. Like a mount point, it must be neither
+// replaced nor removed.
 func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 	s := newTestCluster(t, 1)
 	cfg, volumes := s.config(t, 1), t.TempDir()
@@ -429,8 +433,8 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 	}
 }
 
-// A restore that is interrupted before any of its steps is not mistaken for a data directory, and the next restore completes. Two
-// concurrent restores exclude each other.
+// A restore that is interrupted before any of its steps is not mistaken for a data directory, and
+// the next restore completes. Two concurrent restores exclude each other.
 func TestCutOff(t *testing.T) {
 	s := newTestCluster(t, 1)
 	// version 0.2 built them all in the building directory

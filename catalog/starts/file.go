@@ -21,7 +21,8 @@ import (
 // FileName is the name of the record in a data directory.
 const FileName = "starts"
 
-// saveInterval is how long a count of commits may be in memory alone. A peer's new process is saved at once.
+// saveInterval is how long a count of commits may be in memory alone. A peer's new process is saved
+// at once.
 const saveInterval = time.Second
 
 // Config is what a File is opened with. All fields are required.
@@ -33,11 +34,13 @@ type Config struct {
 	Incarnation wire.Incarnation
 	// Commits returns how many commits the log has made durable. It must not block.
 	Commits func() uint64
-	// Trouble is the error callback. It is called for a damaged file, and for the first of a series of saves that fail.
+	// Trouble is the error callback. It is called for a damaged file, and for the first of a series
+	// of saves that fail.
 	Trouble func(error)
 }
 
-// File is the Record of a running node. It is safe for concurrent use. Only Save and Run wait for the disk.
+// File is the Record of a running node. It is safe for concurrent use. Only Save and Run wait for
+// the disk.
 type File struct {
 	cfg      Config
 	path     string
@@ -52,8 +55,9 @@ type File struct {
 	saved  []byte // what the file holds; guarded by saving
 }
 
-// Open reads the record of a directory and adds this start, durably. A missing or damaged file counts as an empty record: if
-// peers remember an earlier start, the directory is treated as reverted, which is the safe side.
+// Open reads the record of a directory and adds this start, durably. A missing or damaged file
+// counts as an empty record: if peers remember an earlier start, the directory is treated as
+// reverted, which is the safe side.
 func Open(cfg Config) (*File, error) {
 	f := &File{
 		cfg:      cfg,
@@ -164,7 +168,8 @@ func (f *File) Save() error {
 	return nil
 }
 
-// Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections rely on the record in memory.
+// Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections
+// rely on the record in memory.
 func (f *File) Run(ctx context.Context) {
 	tick := ticks.NewTicker(saveInterval)
 	defer tick.Stop()

@@ -1,11 +1,13 @@
-// Package starts finds out that a data directory went back in time: a restored disk image, a reverted virtual machine, a clone.
+// Package starts finds out that a data directory went back in time: a restored disk image, a
+// reverted virtual machine, a clone.
 //
-// Such a directory has forgotten votes and entries that other nodes count on, and nothing inside it looks wrong. So every node
-// keeps its own starts, and the latest point at which it has seen each peer. When two nodes connect, each sends the other that
-// point. A directory whose own history lacks the point is reverted, and takes no further part.
+// Such a directory has forgotten votes and entries that other nodes count on, and nothing inside it
+// looks wrong. So every node keeps its own starts, and the latest point at which it has seen each
+// peer. When two nodes connect, each sends the other that point. A directory whose own history
+// lacks the point is reverted, and takes no further part.
 //
-// Record holds the rules and does no I/O. File keeps a Record in a data directory. docs/internals/adr/0009-reverted-directories.md has the
-// reasons and the limits.
+// Record holds the rules and does no I/O. File keeps a Record in a data directory.
+// docs/internals/adr/0009-reverted-directories.md has the reasons and the limits.
 package starts
 
 import (
@@ -16,25 +18,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxOwn bounds the own starts that are kept, to about 6 KiB. Of an earlier start only the count of commits can be checked.
+// maxOwn bounds the own starts that are kept, to about 6 KiB. Of an earlier start only the count of
+// commits can be checked.
 const maxOwn = 256
 
 // ErrReverted says that a data directory is an older copy of itself, or a clone.
 var ErrReverted = errors.New("the data directory is an older copy or a clone")
 
-// Record is one data directory's history of process starts. The zero value remembers none. It is not safe for concurrent use.
+// Record is one data directory's history of process starts. The zero value remembers none. It is
+// not safe for concurrent use.
 type Record struct {
-	// own are this directory's starts, oldest first. Each has the commits that the log had reached when that process ended; the
-	// last one is the running process.
+	// own are this directory's starts, oldest first. Each has the commits that the log had reached
+	// when that process ended; the last one is the running process.
 	own []wire.Start
 	// peers are the latest points at which other nodes were seen.
 	peers map[wire.NodeID]wire.Start
-	// reverted is the evidence that the directory went back in time, empty without any. It outlives the process, because the next
-	// start may meet only peers that have no evidence.
+	// reverted is the evidence that the directory went back in time, empty without any. It outlives
+	// the process, because the next start may meet only peers that have no evidence.
 	reverted string
 }
 
-// Begin adds the start of a new process. If the catalog or the log alone was rolled back, Err says so afterwards.
+// Begin adds the start of a new process. If the catalog or the log alone was rolled back, Err says
+// so afterwards.
 func (r *Record) Begin(now wire.Start) {
 	switch last := r.Own(); {
 	case last.Generation != now.Generation:
@@ -63,8 +68,8 @@ func (r *Record) Reached(commits uint64) {
 	own.Commits = max(own.Commits, commits)
 }
 
-// Check compares this directory's history with the point at which peer has seen it, and returns Err.
-// The caller calls Reached first: the peer may have heard of the very last commit.
+// Check compares this directory's history with the point at which peer has seen it, and returns
+// Err. The caller calls Reached first: the peer may have heard of the very last commit.
 func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 	if seen.Generation != r.Own().Generation || seen.Incarnation == 0 {
 		return r.Err() // the peer knows no start of this directory

@@ -133,7 +133,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestFileOutlivesAKill: recorded starts and the reverted flag reach the disk without a call of Save, and damage is reported.
+// TestFileOutlivesAKill: recorded starts and the reverted flag reach the disk without a call of
+// Save, and damage is reported.
 func TestFileOutlivesAKill(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var problems error

@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absences knows since when each node has been unreachable from this one. Its zero value is ready for use. It is not safe for concurrent use.
+// Absences knows since when each node has been unreachable from this one. Its zero value is ready
+// for use. It is not safe for concurrent use.
 type Absences struct {
 	down map[wire.NodeID]absence
 	// early has the nodes that are back from an outage before the others that it took down.
@@ -18,7 +19,8 @@ type Absences struct {
 }
 
 type absence struct {
-	// since is when the node was first missed. The time for its replacement runs from counted, which is later if it was exempt meanwhile.
+	// since is when the node was first missed. The time for its replacement runs from counted,
+	// which is later if it was exempt meanwhile.
 	since, counted time.Time
 }
 
@@ -27,8 +29,8 @@ type earlyRestart struct {
 	others []wire.NodeID
 }
 
-// Observe returns the conditions at the time now. While this node reaches no quorum of group 0, it may be the one that is partitioned,
-// so that time counts against nobody.
+// Observe returns the conditions at the time now. While this node reaches no quorum of group 0, it
+// may be the one that is partitioned, so that time counts against nobody.
 func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
 	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
@@ -65,9 +67,11 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	return c
 }
 
-// handleRestarts forgets the absences that have ended. The nodes of a zone never restart at the same moment, and the first ends the exemption
-// of the others (placement.Conditions.Held). So the time for which they were down together does not count towards their replacement.
-// Their time is not simply started again, or a neighbour in a crash loop would put off the replacement of a dead node forever.
+// handleRestarts forgets the absences that have ended. The nodes of a zone never restart at the
+// same moment, and the first ends the exemption of the others (placement.Conditions.Held). So the
+// time for which they were down together does not count towards their replacement. Their time is
+// not simply started again, or a neighbour in a crash loop would put off the replacement of a dead
+// node forever.
 func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {

@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outageObserver returns a function that observes five nodes at a given second. Nodes 2 and 3 are not replaced while both are down.
+// outageObserver returns a function that observes five nodes at a given second. Nodes 2 and 3 are
+// not replaced while both are down.
 func outageObserver() func(second int64, down ...wire.NodeID) placement.Conditions {
 	v, a := fiveNodes(), Absences{}
 	v.Groups[0].Wishes.ReplaceAfter = 100

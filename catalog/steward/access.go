@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// KeyspaceAccess returns who may access a keyspace besides the holders of the cluster's certificates. It sees every change that
-// was acknowledged before the call.
+// KeyspaceAccess returns who may access a keyspace besides the holders of the cluster's
+// certificates. It sees every change that was acknowledged before the call.
 func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access, error) {
 	id, err := a.FindKeyspace(ctx, name)
 	if err != nil {
@@ -25,11 +25,13 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 	return g.Access, nil
 }
 
-// TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port. pki.ParseAuthorities reads them
-// from a file. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older, and such nodes
-// cannot take part afterwards.
+// TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port.
+// pki.ParseAuthorities reads them from a file. The call is safe to repeat. It is refused with
+// CodeConflict while a node may run version 0.2 or older, and such nodes cannot take part
+// afterwards.
 //
-// Clients that name no keyspace land in this one only if no other has trusted their CA before. MoveClients changes that.
+// Clients that name no keyspace land in this one only if no other has trusted their CA before.
+// MoveClients changes that.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.Certificate) error {
 	if len(cas) == 0 || len(cas) > catalog.MaxAuthorities {
 		return badRequest("%d CAs were given, but a keyspace can trust 1 to %d", len(cas), catalog.MaxAuthorities)
@@ -63,8 +65,9 @@ func (a *Admin) validateCA(c *x509.Certificate) error {
 	return nil
 }
 
-// DistrustAuthorities withdraws a keyspace's trust in the CAs with these fingerprints, or in all if none is given. Each node closes
-// the connections concerned when it learns of it. The call is safe to repeat.
+// DistrustAuthorities withdraws a keyspace's trust in the CAs with these fingerprints, or in all if
+// none is given. Each node closes the connections concerned when it learns of it. The call is safe
+// to repeat.
 func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	if len(fingerprints) > catalog.MaxAuthorities {
 		return badRequest("%d CAs: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
@@ -77,8 +80,9 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 	}, property.Trust)
 }
 
-// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Only ports that accept such
-// callers are concerned. Opening is refused like TrustAuthorities, and closing drops connections like DistrustAuthorities.
+// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth
+// off. Only ports that accept such callers are concerned. Opening is refused like TrustAuthorities,
+// and closing drops connections like DistrustAuthorities.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {
@@ -88,8 +92,8 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 	}, property.Open)
 }
 
-// changeAccess proposes what decide returns for a keyspace. If that is nil, the cluster stays open to older versions.
-// The properties named in settles are no longer missing afterwards.
+// changeAccess proposes what decide returns for a keyspace. If that is nil, the cluster stays open
+// to older versions. The properties named in settles are no longer missing afterwards.
 func (a *Admin) changeAccess(
 	ctx context.Context,
 	name string,

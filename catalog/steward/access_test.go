@@ -16,7 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// someKeyspaces stands for a program that has keyspaces. Changes of access call none of its methods.
+// someKeyspaces stands for a program that has keyspaces. Changes of access call none of its
+// methods.
 type someKeyspaces struct{ KeyspaceHost }
 
 // A command that version 0.2 cannot read would stop group 0 at such a node.
@@ -75,7 +76,8 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	}
 }
 
-// A cluster that has not finalized its upgrade has only the list of revocations. A later one has the revoked names too.
+// A cluster that has not finalized its upgrade has only the list of revocations. A later one has
+// the revoked names too.
 func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
 	crowded := make([]catalog.Revocation, catalog.MaxRevocations-reservedRevocations)
 	for i := range crowded {

@@ -16,18 +16,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Admin administers the cluster from any node. If a method returns nil, the change is in group 0's log and takes effect even if
-// this node fails. Repeating a change is harmless, but each CreateGroup and JoinToken creates a new group or token.
+// Admin administers the cluster from any node. If a method returns nil, the change is in group 0's
+// log and takes effect even if this node fails. Repeating a change is harmless, but each
+// CreateGroup and JoinToken creates a new group or token.
 //
-// A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is retryable. Other errors are
-// *wire.Error.
+// A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is
+// retryable. Other errors are *wire.Error.
 type Admin struct{ s *Steward }
 
 // Admin returns the administration of s's cluster.
 func (s *Steward) Admin() *Admin { return &Admin{s} }
 
-// AddNode announces a node and its address before it joins. This is optional: a joining node announces itself. It fails with
-// CodeConflict if the node is known at another address (use MoveNode), or if another node is running at addr.
+// AddNode announces a node and its address before it joins. This is optional: a joining node
+// announces itself. It fails with CodeConflict if the node is known at another address (use
+// MoveNode), or if another node is running at addr.
 func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
 	if err := dialable(addr); err != nil {
 		return err
@@ -45,9 +47,9 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 
 // RemoveNode takes a node out of the cluster permanently; its id is never reused.
 //
-// With Gently, the node is "leaving" until its replicas have moved away, which continues after the call returns. If a group
-// would lose its majority, the error is CodeUnsafe. With Force, the node is out at once, and such a group stays without a
-// majority.
+// With Gently, the node is "leaving" until its replicas have moved away, which continues after the
+// call returns. If a group would lose its majority, the error is CodeUnsafe. With Force, the node
+// is out at once, and such a group stays without a majority.
 func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		n, err := findNode(v, id)
@@ -88,7 +90,8 @@ const (
 	Force
 )
 
-// DrainNode moves leaderships and replicas away from a node, which stays a member. It refuses a node that is being removed.
+// DrainNode moves leaderships and replicas away from a node, which stays a member. It refuses a
+// node that is being removed.
 func (a *Admin) DrainNode(ctx context.Context, id wire.NodeID) error {
 	return a.setState(ctx, id, catalog.NodeDraining)
 }
@@ -122,7 +125,8 @@ func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.Node
 	})
 }
 
-// MoveNode changes the address at which a node is dialled. It fails if another node is running there.
+// MoveNode changes the address at which a node is dialled. It fails if another node is
+// running there.
 func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
 	if err := dialable(addr); err != nil {
 		return err
@@ -132,7 +136,8 @@ func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error
 	})
 }
 
-// checkAddrFree fails if a node other than id is running at addr. The address of a node that is down may go to its replacement.
+// checkAddrFree fails if a node other than id is running at addr. The address of a node that is
+// down may go to its replacement.
 func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) error {
 	alive := a.s.alive()
 	for _, n := range v.Topology.Nodes {
@@ -143,12 +148,14 @@ func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) erro
 	return nil
 }
 
-// PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the topology's present version, the
-// error is CodeConflict. The planner moves replicas off nodes that must not have any, and does not move them back. It also
-// keeps the number of voters at the replication factor, and spreads them over zones and nodes.
+// PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the
+// topology's present version, the error is CodeConflict. The planner moves replicas off nodes that
+// must not have any, and does not move them back. It also keeps the number of voters at the
+// replication factor, and spreads them over zones and nodes.
 //
-// The learners of a data group are read replicas: they stay, serve reads and never vote. Like a setting, they are refused with
-// CodeConflict while a node may run version 0.2 or older, and such nodes cannot take part afterwards.
+// The learners of a data group are read replicas: they stay, serve reads and never vote. Like a
+// setting, they are refused with CodeConflict while a node may run version 0.2 or older, and such
+// nodes cannot take part afterwards.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
@@ -204,7 +211,8 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 	return a.decideAndPropose(ctx, decide)
 }
 
-// dryRun returns the error with which decideAndPropose would fail on the present catalog, and changes nothing.
+// dryRun returns the error with which decideAndPropose would fail on the present catalog, and
+// changes nothing.
 func (a *Admin) dryRun(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
 	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
 		change, err := decide(v)
@@ -220,9 +228,9 @@ func (a *Admin) dryRun(ctx context.Context, decide func(*catalog.View) (catalog.
 	return err
 }
 
-// TransferLeader hands a group's leadership to another voter. That voter stays preferred as long as leaderships are spread
-// evenly enough. If the preference is recorded and the handover fails, the error is CodeUnknownOutcome: placement may still
-// complete it.
+// TransferLeader hands a group's leadership to another voter. That voter stays preferred as long as
+// leaderships are spread evenly enough. If the preference is recorded and the handover fails, the
+// error is CodeUnknownOutcome: placement may still complete it.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	recorded := false
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
@@ -254,8 +262,8 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 	return err
 }
 
-// transfer waits out a hand-over that is under way, for about an election timeout. The group's leader may have begun this very one
-// by itself, as soon as it saw the new preference.
+// transfer waits out a hand-over that is under way, for about an election timeout. The group's
+// leader may have begun this very one by itself, as soon as it saw the new preference.
 func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay *= 2 {
 		err := a.s.cfg.Engine.Transfer(ctx, id, to)
@@ -268,8 +276,8 @@ func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) e
 	}
 }
 
-// JoinToken returns a secret that lets one node without a certificate join within ten minutes. It fails unless this node has
-// the certificate authority's key.
+// JoinToken returns a secret that lets one node without a certificate join within ten minutes. It
+// fails unless this node has the certificate authority's key.
 func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	ca, err := a.s.cfg.Authority()
 	if err != nil {
@@ -293,8 +301,8 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	return token.Text(), err
 }
 
-// decideAndPropose proposes the change that decide derives from the catalog. If the catalog changed meanwhile, it calls decide again. A
-// nil change with a nil error is a success.
+// decideAndPropose proposes the change that decide derives from the catalog. If the catalog changed
+// meanwhile, it calls decide again. A nil change with a nil error is a success.
 func (a *Admin) decideAndPropose(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
 	return a.decideAndProposeResult(ctx, decide, func(catalog.Result) {})
 }
@@ -331,8 +339,8 @@ func (a *Admin) decideAndProposeResult(
 	return nil
 }
 
-// decideCurrent calls decide. Group 0 checks a change when it applies it, but nothing checks a refusal or "nothing to do". So
-// these are decided again after this node has caught up.
+// decideCurrent calls decide. Group 0 checks a change when it applies it, but nothing checks a
+// refusal or "nothing to do". So these are decided again after this node has caught up.
 func (a *Admin) decideCurrent(
 	ctx context.Context,
 	decide func(*catalog.View) (catalog.Change, error),
@@ -346,7 +354,8 @@ func (a *Admin) decideCurrent(
 	defer cancel()
 	behind := a.s.cfg.Meta.CatchUp(ctx)
 	change, err = decide(a.s.cfg.Meta.View())
-	// If group 0 has no majority, a leader can still be transferred, and CodeUnsafe says more than a timeout.
+	// If group 0 has no majority, a leader can still be transferred, and CodeUnsafe says more than
+	// a timeout.
 	if behind != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
 		return nil, &wire.Error{
 			Code:   wire.CodeOf(behind),

@@ -71,7 +71,8 @@ func TestRefusedAdministration(t *testing.T) {
 	}
 }
 
-// Similar requests that do make sense succeed: a repetition, or the address of a node that is down or was removed.
+// Similar requests that do make sense succeed: a repetition, or the address of a node that is down
+// or was removed.
 func TestAdministrationThatIsFine(t *testing.T) {
 	s, m := fourNodeSteward(t)
 	a, ctx := s.Admin(), t.Context()

@@ -12,8 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// HandleJoin serves a joiner's request. from is the node in its certificate. A joiner without one is NoNode, and may only ask for
-// a certificate. A join is safe to repeat. Errors are *wire.Error; a retryable one may be retried at any member.
+// HandleJoin serves a joiner's request. from is the node in its certificate. A joiner without one
+// is NoNode, and may only ask for a certificate. A join is safe to repeat. Errors are *wire.Error;
+// a retryable one may be retried at any member.
 func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	q, err := readRequest(request)
 	if err != nil {
@@ -41,7 +42,8 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "join request of an unknown kind"}
 }
 
-// handleAdmit admits a node, waits until the leader of group 0 has added it as a member, and returns the reply.
+// handleAdmit admits a node, waits until the leader of group 0 has added it as a member, and
+// returns the reply.
 func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitRequest) ([]byte, error) {
 	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 {
 		return nil, &wire.Error{
@@ -81,7 +83,8 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitReq
 	}
 }
 
-// admit registers q's data directory for its node. It does not replace a directory that is still connected.
+// admit registers q's data directory for its node. It does not replace a directory that is still
+// connected.
 func (s *Steward) admit(ctx context.Context, q *admitRequest) error {
 	for range maxAttempts {
 		c, err := Admission(s.cfg.Meta.View(), q.Node, q.Generation, q.Addr, q.Version)
@@ -107,7 +110,8 @@ func (s *Steward) admit(ctx context.Context, q *admitRequest) error {
 	}
 }
 
-// Admission returns the command that registers generation as the data directory of node id. It fails if the cluster is full.
+// Admission returns the command that registers generation as the data directory of node id. It
+// fails if the cluster is full.
 func Admission(
 	view *catalog.View,
 	id wire.NodeID,
@@ -126,8 +130,9 @@ func Admission(
 	return c, checkCapacity(view, id)
 }
 
-// Admitted reports whether the command from Admission has admitted node id. An error is a final refusal.
-// False without an error means that another directory of the node was admitted meanwhile: call Admission again.
+// Admitted reports whether the command from Admission has admitted node id. An error is a final
+// refusal. False without an error means that another directory of the node was admitted meanwhile:
+// call Admission again.
 func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 	switch {
 	case outcome == catalog.RefusedRemoved:
@@ -149,8 +154,9 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 	return true, nil
 }
 
-// awaitDisconnected waits until node id is not connected from the data directory old. The connection of a killed process stands until its
-// silence is noticed, so only one that outlasts that several times shows a running node.
+// awaitDisconnected waits until node id is not connected from the data directory old. The
+// connection of a killed process stands until its silence is noticed, so only one that outlasts
+// that several times shows a running node.
 func (s *Steward) awaitDisconnected(ctx context.Context, id wire.NodeID, old wire.Generation) error {
 	// Polls are counted instead of time: while this process is suspended, it notices no silence.
 	for left := alivePeerTimeouts * s.cfg.Silence; ; left -= joinPoll {
@@ -192,8 +198,9 @@ func checkCapacity(v *catalog.View, id wire.NodeID) error {
 	}
 }
 
-// Welcome returns the reply to an admitted node: the catalog and the start of its log of group 0. It returns nil until the node
-// is a reported member of group 0 and baseOf (see Config.Base) succeeds. The caller then tries again with a newer view.
+// Welcome returns the reply to an admitted node: the catalog and the start of its log of group 0.
+// It returns nil until the node is a reported member of group 0 and baseOf (see Config.Base)
+// succeeds. The caller then tries again with a newer view.
 func Welcome(
 	view *catalog.View,
 	id wire.NodeID,
@@ -228,8 +235,8 @@ var errNoToken = &wire.Error{
 	Detail: "the join token is unknown, used or expired (an attempt whose answer was lost also uses it up): get a new one with 'flotilla member token'",
 }
 
-// tokenKnown reports whether a token is in the catalog. It waits briefly, as another member may just have created the token.
-// Checking before proposing keeps guessed tokens out of group 0's log.
+// tokenKnown reports whether a token is in the catalog. It waits briefly, as another member may
+// just have created the token. Checking before proposing keeps guessed tokens out of group 0's log.
 func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
@@ -243,7 +250,8 @@ func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 	return true
 }
 
-// certify trades a token for a certificate. The certificate is returned only after group 0 has marked the token as spent.
+// certify trades a token for a certificate. The certificate is returned only after group 0 has
+// marked the token as spent.
 func (s *Steward) certify(ctx context.Context, q *certifyRequest) ([]byte, error) {
 	hash := pki.HashSecret(q.Secret)
 	// first: callers without a token learn nothing else of the cluster

@@ -92,8 +92,8 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 	return key.WriteDir(t.TempDir()+"/tls", tok, got.Certificate, got.Authority)
 }
 
-// A caller without a token writes nothing to group 0's log. With a token it gets one certificate, even if another member has
-// just made the token, but does not become a member.
+// A caller without a token writes nothing to group 0's log. With a token it gets one certificate,
+// even if another member has just made the token, but does not become a member.
 func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s, m := newTestSteward(t)
@@ -145,7 +145,8 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 	})
 }
 
-// A joiner states its address. That is shown on terminals and in logs, so it has to be an address and nothing else.
+// A joiner states its address. That is shown on terminals and in logs, so it has to be an address
+// and nothing else.
 func TestAddressesOfJoiners(t *testing.T) {
 	for _, addr := range []string{
 		"", "n", "n:", ":7", "n:0", "n:65536", "n:seven", "0.0.0.0:7", "[::]:7", "n\x1b[2J:7", "n\r\n:7",
@@ -164,7 +165,8 @@ func TestAddressesOfJoiners(t *testing.T) {
 	}
 }
 
-// A cluster has MaxNodes nodes at most. A further node is refused with that reason, while a known one is still admitted.
+// A cluster has MaxNodes nodes at most. A further node is refused with that reason, while a known
+// one is still admitted.
 func TestNodesThatAClusterCanHave(t *testing.T) {
 	s, m := newTestSteward(t)
 	for id := wire.NodeID(2); id <= MaxNodes; id++ {

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Agenda is the work queue of the groups that Decide examines, so that a group that is stable costs nothing. It is not safe for concurrent use.
+// Agenda is the work queue of the groups that Decide examines, so that a group that is stable costs
+// nothing. It is not safe for concurrent use.
 type Agenda struct {
 	queued   []wire.GroupID // oldest first
 	isQueued map[wire.GroupID]bool

@@ -20,8 +20,9 @@ var errBindingsFull = conflictError(
 	makeRoom,
 )
 
-// MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name no keyspace land in this one
-// from then on, wherever they landed before. The call is safe to repeat.
+// MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name
+// no keyspace land in this one from then on, wherever they landed before. The call is safe
+// to repeat.
 func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certificate) error {
 	if err := a.TrustAuthorities(ctx, name, cas...); err != nil {
 		return err
@@ -43,8 +44,9 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 	return nil
 }
 
-// ForgetKeyspaceName ends the refusal of clients that dial the host name of a deleted keyspace. They then land where they would if it
-// had never existed, which may be in another keyspace. Revocations stay. The call is safe to repeat.
+// ForgetKeyspaceName ends the refusal of clients that dial the host name of a deleted keyspace.
+// They then land where they would if it had never existed, which may be in another keyspace.
+// Revocations stay. The call is safe to repeat.
 func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return badRequest("%v", err)
@@ -61,8 +63,8 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Forget(v, name) })
 }
 
-// bind proposes, in order, the changes that plan returns for the current catalog. Revocations that follow each other go in batches,
-// because a new standby copies those of all past tenants.
+// bind proposes, in order, the changes that plan returns for the current catalog. Revocations that
+// follow each other go in batches, because a new standby copies those of all past tenants.
 func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
@@ -108,7 +110,8 @@ func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Ce
 	return nil
 }
 
-// pinClients comes before a keyspace is deleted or withdraws trust. The caller has caught up with group 0.
+// pinClients comes before a keyspace is deleted or withdraws trust. The caller has caught up with
+// group 0.
 func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	plan := func(v *catalog.View) []catalog.Change {
 		g, _ := v.FindGroup(id)
@@ -120,7 +123,8 @@ func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	return a.bind(ctx, plan)
 }
 
-// beforeDelete is pinClients, and also records whether the keyspace is in use. A full list of revocations does not stop the deletion for that.
+// beforeDelete is pinClients, and also records whether the keyspace is in use. A full list of
+// revocations does not stop the deletion for that.
 func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	if err := a.pinClients(ctx, id); err != nil {
 		return err
@@ -139,7 +143,8 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	return nil
 }
 
-// hostOfKeyspace returns a host that this node's certificate spells out and that selects the keyspace of this name, or "".
+// hostOfKeyspace returns a host that this node's certificate spells out and that selects the
+// keyspace of this name, or "".
 func (a *Admin) hostOfKeyspace(name string) string {
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
 	for _, host := range hosts {

@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// precedence records the commands that bulk plans yield to, and until when. Bulk placements require no topology version, so the
-// leader of group 0 checks them as they enter its log (ADR 0012).
+// precedence records the commands that bulk plans yield to, and until when. Bulk placements require
+// no topology version, so the leader of group 0 checks them as they enter its log (ADR 0012).
 type precedence struct {
 	mu     sync.Mutex
 	groups map[wire.GroupID]time.Time // placements that may not be applied yet
@@ -22,8 +22,8 @@ type precedence struct {
 	nodes time.Time
 }
 
-// Vet validates a command of group 0 (catalog.VetChange), refuses one that some node could not read,
-// and makes bulk plans yield to it. Call it before a command is queued for group 0's log.
+// Vet validates a command of group 0 (catalog.VetChange), refuses one that some node could not
+// read, and makes bulk plans yield to it. Call it before a command is queued for group 0's log.
 func (s *Steward) Vet(command []byte) error {
 	change, err := catalog.ParseChange(command)
 	if err != nil {
@@ -92,7 +92,8 @@ func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	return nil
 }
 
-// submit queues the placements that override no other. It holds the lock, so a command that has not been validated comes after them.
+// submit queues the placements that override no other. It holds the lock, so a command that has not
+// been validated comes after them.
 func (s *Steward) submit(ctx context.Context, a PlaceAll) (waits []func() error) {
 	p := &s.precedence
 	p.mu.Lock()

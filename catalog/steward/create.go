@@ -11,9 +11,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateGroup creates a group and returns its id once the creation is in the log. kind names the state machine, "" for the
-// default; an unknown kind is CodeBadRequest. If voters is empty, nodes are chosen that are up, in different zones and have
-// few replicas, up to the replication factor. If too few are up for a majority, the error is CodeConflict. Placement may move the
+// CreateGroup creates a group and returns its id once the creation is in the log. kind names the
+// state machine, "" for the default; an unknown kind is CodeBadRequest. If voters is empty, nodes
+// are chosen that are up, in different zones and have few replicas, up to the replication factor.
+// If too few are up for a majority, the error is CodeConflict. Placement may move the
 // replicas later.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
@@ -37,10 +38,12 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	return made, err
 }
 
-// CreateGroups creates n groups of a kind, hundreds in one commit, and returns their sorted ids. Replicas and preferred leaders
-// are spread over the nodes. If the cluster has no space for n more, the error is CodeConflict.
+// CreateGroups creates n groups of a kind, hundreds in one commit, and returns their sorted ids.
+// Replicas and preferred leaders are spread over the nodes. If the cluster has no space for n more,
+// the error is CodeConflict.
 //
-// It is not atomic. With an error it returns the groups that were created. After CodeUnknownOutcome there may be more.
+// It is not atomic. With an error it returns the groups that were created. After CodeUnknownOutcome
+// there may be more.
 func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.GroupID, error) {
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -83,7 +86,8 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	return made, err
 }
 
-// sharedChooser lets overlapping calls that create groups share a chooser. Otherwise each would count all groups, and choose the same nodes.
+// sharedChooser lets overlapping calls that create groups share a chooser. Otherwise each would
+// count all groups, and choose the same nodes.
 type sharedChooser struct {
 	mu      sync.Mutex
 	calls   int
@@ -113,8 +117,9 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 	return b.chooser.Next(kind)
 }
 
-// newGroup chooses the members of a new group, and refuses one that could elect no leader. If this node does not even reach a majority of
-// group 0, it may be the one that is partitioned, and leaves the answer to its proposal.
+// newGroup chooses the members of a new group, and refuses one that could elect no leader. If this
+// node does not even reach a majority of group 0, it may be the one that is partitioned, and leaves
+// the answer to its proposal.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
 	conditions := placement.Conditions{
 		Down:  placement.Down(v, s.alive()),

@@ -13,12 +13,14 @@ import (
 type Observation struct {
 	Self wire.NodeID
 	View *catalog.View
-	// Groups are those to decide on, sorted; nil means all. Replicas and the orphans need to cover only these.
+	// Groups are those to decide on, sorted; nil means all. Replicas and the orphans need to cover
+	// only these.
 	Groups   []wire.GroupID
 	Replicas []Replica
 	// Alive reports whether a node is connected.
 	Alive func(wire.NodeID) bool
-	// Importing reports whether this process is running the import with a token. If it is nil, no import is cancelled.
+	// Importing reports whether this process is running the import with a token. If it is nil, no
+	// import is cancelled.
 	Importing func(token uint64) bool
 	// Strays are the orphans: groups that have snapshots on this node but no replica.
 	Strays []wire.GroupID
@@ -26,7 +28,8 @@ type Observation struct {
 	RunningImports int
 	// CanReplaceDisk says that the node can perform ReplaceDisk.
 	CanReplaceDisk bool
-	// Planning says that no plan is wanted now, for example because the task with PlanKey is running.
+	// Planning says that no plan is wanted now, for example because the task with PlanKey is
+	// running.
 	Planning bool
 	// Bulk says when to plan in bulk.
 	Bulk placement.Bulk
@@ -34,24 +37,28 @@ type Observation struct {
 	Conditions placement.Conditions
 	// Balanced is the previous Decision.Balanced, or 0 if the Conditions have changed since.
 	Balanced uint64
-	// Weighed says that the nodes have reported their load since the last Decision that evaluated it.
+	// Weighed says that the nodes have reported their load since the last Decision that
+	// evaluated it.
 	Weighed bool
 }
 
 // Decision is what a node has to do now.
 type Decision struct {
-	// Tasks are in order of priority. Of several with the same key, a Schedule starts only the first.
+	// Tasks are in order of priority. Of several with the same key, a Schedule starts only
+	// the first.
 	Tasks []Task
-	// Waiting are groups to requeue: they may need a task later, even if nothing that the work queue (Agenda) watches changes.
+	// Waiting are groups to requeue: they may need a task later, even if nothing that the work
+	// queue (Agenda) watches changes.
 	Waiting []wire.GroupID
-	// Balanced is the latest version of the topology that needed no new placements. It saves planning that version again.
+	// Balanced is the latest version of the topology that needed no new placements. It saves
+	// planning that version again.
 	Balanced uint64
 	// Weighed says that the load was evaluated.
 	Weighed bool
 }
 
-// Decide returns everything that a node has to do to match the catalog. It has no side effects and reads no clock.
-// Steward.Run and the host simulator both carry out its tasks.
+// Decide returns everything that a node has to do to match the catalog. It has no side effects and
+// reads no clock. Steward.Run and the host simulator both carry out its tasks.
 func Decide(o *Observation) Decision {
 	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
 	// requeue the orphans of deleted groups until their files are removed
@@ -82,7 +89,8 @@ func Decide(o *Observation) Decision {
 	return d
 }
 
-// plan adds to d what the leader of group 0 has to propose. Load comes last, when the groups have all else that they need.
+// plan adds to d what the leader of group 0 has to propose. Load comes last, when the groups have
+// all else that they need.
 func (o *Observation) plan(d *Decision) {
 	placeAll := func(what string, a Action) {
 		d.Tasks = append(d.Tasks, Task{
@@ -112,7 +120,8 @@ func (o *Observation) plan(d *Decision) {
 	}
 }
 
-// isConverging reports whether a group that is led here has yet to converge to its wanted members or its preferred leader.
+// isConverging reports whether a group that is led here has yet to converge to its wanted members
+// or its preferred leader.
 func (o *Observation) isConverging(r *Replica) bool {
 	g, _ := o.View.FindGroup(r.Group)
 	return !g.Settled() || g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader)
@@ -151,8 +160,9 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	return tasks
 }
 
-// repairTasks report corrupt replicas to group 0. Their groups then remove this node and add it again with an empty replica.
-// If group 0 itself is corrupt, the node would hear of none of that, so its whole disk is replaced instead.
+// repairTasks report corrupt replicas to group 0. Their groups then remove this node and add it
+// again with an empty replica. If group 0 itself is corrupt, the node would hear of none of that,
+// so its whole disk is replaced instead.
 func (o *Observation) repairTasks() (tasks []Task) {
 	var corrupt []wire.GroupID
 	for i := range o.Replicas {
@@ -197,8 +207,9 @@ func (o *Observation) importTasks() (tasks []Task) {
 		tasks = append(tasks, groupTask(c.ID, "roll back an interrupted import", Propose{c}))
 	}
 	if o.RunningImports > 0 {
-		// An import stores its snapshot first and its log second, even if the group was deleted meanwhile. Orphans are found by
-		// their snapshots, so a removal between the two steps would leave a log that nothing removes.
+		// An import stores its snapshot first and its log second, even if the group was deleted
+		// meanwhile. Orphans are found by their snapshots, so a removal between the two steps would
+		// leave a log that nothing removes.
 		return tasks
 	}
 	for _, id := range placement.Leftovers(o.View, o.Strays) {
@@ -220,13 +231,15 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 	})
 	switch step.Kind {
 	case placement.Report:
-		// The barrier puts the commit index of the change on the disks of a majority. Without it, a removed node could
-		// destroy its replica while the others, after a restart, still need its vote (ADR 0006).
+		// The barrier puts the commit index of the change on the disks of a majority. Without it, a
+		// removed node could destroy its replica while the others, after a restart, still need its
+		// vote (ADR 0006).
 		report := catalog.ReportMembers{ID: r.Group, Members: r.Members}
 		return []Task{groupTask(r.Group, "report the members", Barrier{}, Propose{report})}
 	case placement.Change:
 		if g, _ := o.View.FindGroup(r.Group); len(g.Lost) > 0 {
-			// Another voter may have failed a moment ago. The barrier shows a majority before a removal goes into the log.
+			// Another voter may have failed a moment ago. The barrier shows a majority before a
+			// removal goes into the log.
 			return []Task{groupTask(r.Group, "change the members", Barrier{}, ChangeMembers{step.Changes})}
 		}
 		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}

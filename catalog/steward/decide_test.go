@@ -77,7 +77,8 @@ func TestSchedule(t *testing.T) {
 	}
 }
 
-// A running import may be between storing its snapshot and its log. It delays the removal of leftovers and nothing else.
+// A running import may be between storing its snapshot and its log. It delays the removal of
+// leftovers and nothing else.
 func TestRunningImportsDelayOnlyLeftovers(t *testing.T) {
 	const orphan, deleted, cutOff = 3, 4, 5
 	view := &catalog.View{

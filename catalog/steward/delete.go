@@ -11,26 +11,31 @@ import (
 	"flotilla/raft/wire"
 )
 
-// DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails while keys are routed to the group.
+// DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails
+// while keys are routed to the group.
 //
-// The group is first closed through its own log, so that it acknowledges nothing after the call. That takes a majority of its
-// voters. Without one the error is CodeUnsafe, or CodeUnknownOutcome if the group may still close. The replicas of a closed group
-// finish the deletion by themselves; until then a node with such a replica answers a repeated call with CodeUnknownOutcome too.
-// A group that is out of service on a majority needs no closing.
+// The group is first closed through its own log, so that it acknowledges nothing after the call.
+// That takes a majority of its voters. Without one the error is CodeUnsafe, or CodeUnknownOutcome
+// if the group may still close. The replicas of a closed group finish the deletion by themselves;
+// until then a node with such a replica answers a repeated call with CodeUnknownOutcome too. A
+// group that is out of service on a majority needs no closing.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Gently))
 }
 
-// ForceDeleteGroup is DeleteGroup for a group without a majority: it does not close the group. Replicas that run but are partitioned
-// from group 0 may go on acknowledging writes, and these are lost.
+// ForceDeleteGroup is DeleteGroup for a group without a majority: it does not close the group.
+// Replicas that run but are partitioned from group 0 may go on acknowledging writes, and these
+// are lost.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Force))
 }
 
-// ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns that one's id. It then deletes the
-// old group with all its data, as ForceDeleteGroup does. It is meant for a group that has no replica left.
+// ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
+// that one's id. It then deletes the old group with all its data, as ForceDeleteGroup does. It is
+// meant for a group that has no replica left.
 //
-// It is not atomic. After CodeUnknownOutcome one of the two groups may be left without shards, and can be deleted.
+// It is not atomic. After CodeUnknownOutcome one of the two groups may be left without shards, and
+// can be deleted.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
 	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) {
 		return a.CreateGroup(ctx, kind, nil)
@@ -100,7 +105,8 @@ func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, err
 	return change, nil
 }
 
-// DeleteKeyspace deletes a keyspace as DeleteGroup does, or cancels its import. The name is free again afterwards.
+// DeleteKeyspace deletes a keyspace as DeleteGroup does, or cancels its import. The name is free
+// again afterwards.
 func (a *Admin) DeleteKeyspace(ctx context.Context, name string) error {
 	return a.deleteKeyspace(ctx, name, Gently)
 }
@@ -121,8 +127,8 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 	return err
 }
 
-// unlessClosed returns the error of a deletion, unless the replica here has seen an earlier one close the group. A refusal would
-// then suggest that the group still exists.
+// unlessClosed returns the error of a deletion, unless the replica here has seen an earlier one
+// close the group. A refusal would then suggest that the group still exists.
 func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
 		return err
@@ -136,7 +142,8 @@ func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	return err
 }
 
-// closedNotDeleted is the error of a deletion whose group is closed, but which group 0 has not taken because of cause.
+// closedNotDeleted is the error of a deletion whose group is closed, but which group 0 has not
+// taken because of cause.
 func closedNotDeleted(id wire.GroupID, cause error) error {
 	return &wire.Error{
 		Code:   wire.CodeUnknownOutcome,
@@ -160,7 +167,8 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
-	// Closing cannot be undone, so it is not begun on an old catalog or while group 0 could not finish the deletion.
+	// Closing cannot be undone, so it is not begun on an old catalog or while group 0 could not
+	// finish the deletion.
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}

@@ -15,7 +15,8 @@ func tableOf(g *catalog.Group) map[string]setting {
 	return keyspaceSettings
 }
 
-// SettingsOf returns the settings of g by name. g is group 0, which stands for the cluster, or a keyspace. It need not be part of v.
+// SettingsOf returns the settings of g by name. g is group 0, which stands for the cluster, or a
+// keyspace. It need not be part of v.
 func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 	values := map[string]string{}
 	for name, s := range tableOf(g) {
@@ -24,7 +25,8 @@ func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 	return values
 }
 
-// TrySetting runs the checks of Admin.Set or Admin.SetKeyspace, and proposes nothing. It returns g with the new value.
+// TrySetting runs the checks of Admin.Set or Admin.SetKeyspace, and proposes nothing. It returns g
+// with the new value.
 func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.Group, error) {
 	s, found := tableOf(&g)[name]
 	if !found {

@@ -16,7 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Certify trades a join token for a certificate and writes it to tlsDir. It does nothing if tlsDir has one.
+// Certify trades a join token for a certificate and writes it to tlsDir. It does nothing if tlsDir
+// has one.
 func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	if _, err := os.Stat(filepath.Join(tlsDir, pki.NodeFile)); !errors.Is(err, fs.ErrNotExist) {
 		return nil // loading it will report what is wrong with it
@@ -36,7 +37,8 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 		return err
 	}
 	if u, err := url.Parse(j.EtcdAddr); err == nil && u.Hostname() != "" && u.Hostname() != host {
-		// A host that no certificate can have must not keep the node out. The etcd port warns that it is missing.
+		// A host that no certificate can have must not keep the node out. The etcd port warns that
+		// it is missing.
 		if wider, err := pki.NewRequest(j.Cluster, j.Node, []string{host, u.Hostname()}); err == nil {
 			key = wider
 		}
@@ -52,8 +54,9 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	return key.WriteDir(tlsDir, t, c.Certificate, c.Authority)
 }
 
-// Enter asks a member to admit the node. It then writes the log of group 0 and, last, the catalog in one transaction, so a crash
-// leaves no half-joined node. Logs of earlier attempts are deleted, because the cluster counts them as lost.
+// Enter asks a member to admit the node. It then writes the log of group 0 and, last, the catalog
+// in one transaction, so a crash leaves no half-joined node. Logs of earlier attempts are deleted,
+// because the cluster counts them as lost.
 func (j *Joiner) Enter(
 	ctx context.Context,
 	tls *pki.Source,

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes with CodeBadRequest, and
-// Error.Detail names the cause.
+// ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes with
+// CodeBadRequest, and Error.Detail names the cause.
 var ErrBadFile = wire.NewVerdict("nothing was imported")
 
 var errNoEtcdFiles = &wire.Error{
@@ -27,15 +27,18 @@ type EtcdFiles interface {
 type Imported struct {
 	Group    wire.GroupID
 	Revision int64
-	// Notes are for the operator: what was left out, could not be checked, or is not replicated yet.
+	// Notes are for the operator: what was left out, could not be checked, or is not
+	// replicated yet.
 	Notes []string
 }
 
-// ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions, history and leases. quota is in
-// bytes, 0 for the default. The call waits until the voters that are up have the data.
+// ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions,
+// history and leases. quota is in bytes, 0 for the default. The call waits until the voters that
+// are up have the data.
 //
-// After an error there is no new keyspace, except perhaps with CodeUnknownOutcome. Errors are ErrBadFile, CodeTooLarge if the
-// data exceeds the quota, and those of r, ImportGroup and CreateKeyspace.
+// After an error there is no new keyspace, except perhaps with CodeUnknownOutcome. Errors are
+// ErrBadFile, CodeTooLarge if the data exceeds the quota, and those of r, ImportGroup and
+// CreateKeyspace.
 func (a *Admin) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
 	switch {
 	case a.s.cfg.EtcdFiles == nil:
@@ -49,8 +52,9 @@ func (a *Admin) ImportKeyspace(ctx context.Context, name string, r io.Reader, qu
 	return a.s.cfg.EtcdFiles.Import(ctx, name, r, quota)
 }
 
-// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The file has every write that was
-// acknowledged before the call. This node needs no replica. After an error, discard the output.
+// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
+// file has every write that was acknowledged before the call. This node needs no replica. After an
+// error, discard the output.
 func (a *Admin) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	if a.s.cfg.EtcdFiles == nil {
 		return 0, errNoEtcdFiles

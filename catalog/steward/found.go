@@ -15,14 +15,16 @@ import (
 // errAlreadyCreated cancels an import because another one has created the group meanwhile.
 var errAlreadyCreated = errors.New("the group has been founded")
 
-// FoundGroup returns the group of the given kind, and first bootstraps it from an application's existing state if the cluster has none.
-// The kind is a name in Config.Kinds that is used for this group alone. write writes the state as the machine's Restore reads it.
-// A node that does not have the state passes nil, and waits until another one has bootstrapped the group.
+// FoundGroup returns the group of the given kind, and first bootstraps it from an application's
+// existing state if the cluster has none. The kind is a name in Config.Kinds that is used for this
+// group alone. write writes the state as the machine's Restore reads it. A node that does not have
+// the state passes nil, and waits until another one has bootstrapped the group.
 //
-// Call it on every node at every start, once the node is ready. If the group exists, write is not called. After an error or a
-// crash there is the whole group or none, so the call can be repeated. If several nodes offer a state at once, one of them is taken.
-// When the call succeeds, the state no longer depends on one disk, unless the group is to have a single voter. Errors are those
-// of ImportGroup.
+// Call it on every node at every start, once the node is ready. If the group exists, write is not
+// called. After an error or a crash there is the whole group or none, so the call can be repeated.
+// If several nodes offer a state at once, one of them is taken. When the call succeeds, the state
+// no longer depends on one disk, unless the group is to have a single voter. Errors are those of
+// ImportGroup.
 func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Writer) error) (wire.GroupID, error) {
 	s := a.s
 	if kind == "" {
@@ -102,8 +104,9 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 // onlyOfKind marks a state that may become a group only if there is none of its kind.
 type onlyOfKind struct{ Staged }
 
-// awaitTurn waits until no import of the kind has an id below id. It returns errAlreadyCreated if there is a group of the kind.
-// Group 0 reserves ids in rising order, so of two imports the later one sees the earlier one, or the group that it has become.
+// awaitTurn waits until no import of the kind has an id below id. It returns errAlreadyCreated if
+// there is a group of the kind. Group 0 reserves ids in rising order, so of two imports the later
+// one sees the earlier one, or the group that it has become.
 func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) error {
 	if err := s.retry(ctx, func() error { return s.cfg.Meta.CatchUp(ctx) }); err != nil {
 		return err

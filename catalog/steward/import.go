@@ -19,10 +19,12 @@ import (
 type Importer interface {
 	// Knows returns an error if this node cannot create a group of that kind.
 	Knows(kind string) error
-	// Stage reads an export to its end and keeps its state, verified, with this node as the only member.
+	// Stage reads an export to its end and keeps its state, verified, with this node as the
+	// only member.
 	Stage(ctx context.Context, r io.Reader) (Staged, error)
-	// Make creates this node's replica of a group that is being imported. It returns when log and machine hold the state. After
-	// an error, orphaned files are removed once the group has a tombstone.
+	// Make creates this node's replica of a group that is being imported. It returns when log and
+	// machine hold the state. After an error, orphaned files are removed once the group has a
+	// tombstone.
 	Make(ctx context.Context, i *catalog.Import, state Staged) error
 }
 
@@ -34,18 +36,23 @@ type Staged interface {
 	Discard() error
 }
 
-// ImportGroup creates a group from the output of Group.Export, from this or another cluster, and returns its id. kind is as in
-// CreateGroup, and the machine must be a Snapshotter. This node reads and verifies all of r before it proposes anything, and then
-// creates the first replica. The call returns when the state has reached all wanted voters.
+// ImportGroup creates a group from the output of Group.Export, from this or another cluster, and
+// returns its id. kind is as in CreateGroup, and the machine must be a Snapshotter. This node reads
+// and verifies all of r before it proposes anything, and then creates the first replica. The call
+// returns when the state has reached all wanted voters.
 //
-// An error with an id means that the group exists and serves, but ctx ended before it had all its voters.
+// An error with an id means that the group exists and serves, but ctx ended before it had all
+// its voters.
 //
-// An error with id 0 means that the import is undone, even after a crash, and leaves at most a tombstone. The one exception is
-// CodeUnknownOutcome. Errors of r are returned unchanged. The codes are:
-//   - CodeBadRequest: r is no export, is damaged or truncated, is an export of group 0, or the machine cannot restore it.
+// An error with id 0 means that the import is undone, even after a crash, and leaves at most a
+// tombstone. The one exception is CodeUnknownOutcome. Errors of r are returned unchanged. The
+// codes are:
+//   - CodeBadRequest: r is no export, is damaged or truncated, is an export of group 0, or the
+//     machine cannot restore it.
 //   - CodeStorage: the disk has no space for it.
 //   - CodeConflict: the import was refused, or the group was deleted meanwhile.
-//   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the group exists.
+//   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the
+//     group exists.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return 0, err
@@ -62,7 +69,8 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	})
 }
 
-// importStaged creates a group from state, with i's kind and name, and until as in catalog.EndImport. Once it exists, await is called.
+// importStaged creates a group from state, with i's kind and name, and until as in
+// catalog.EndImport. Once it exists, await is called.
 func (a *Admin) importStaged(
 	ctx context.Context,
 	i catalog.Import,
@@ -104,7 +112,8 @@ func stageError(err error) error {
 	return err
 }
 
-// setImportRunning records whether this process is running an import. Decide cancels an unfinished import that is no longer running.
+// setImportRunning records whether this process is running an import. Decide cancels an unfinished
+// import that is no longer running.
 func (s *Steward) setImportRunning(token uint64, on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -122,7 +131,8 @@ func (s *Steward) isImportRunning(token uint64) bool {
 	return s.mu.imports[token]
 }
 
-// importState reserves an id, creates the replica, waits until it leads, and registers the group in the catalog.
+// importState reserves an id, creates the replica, waits until it leads, and registers the group in
+// the catalog.
 func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int64, state Staged) error {
 	crashpoint.Here(crashpoint.ImportStaged)
 	begun, err := s.proposeUntilDone(ctx, catalog.BeginImport{
@@ -184,8 +194,9 @@ func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 	return wire.GroupID(r.Value), nil
 }
 
-// ImportEnded turns the result of catalog.EndImport into the result of the import. view must be taken after the command.
-// A refusal counts as success if the group exists: an earlier attempt was applied and its answer was lost.
+// ImportEnded turns the result of catalog.EndImport into the result of the import. view must be
+// taken after the command. A refusal counts as success if the group exists: an earlier attempt was
+// applied and its answer was lost.
 func ImportEnded(view *catalog.View, id wire.GroupID, r catalog.Result, err error) error {
 	if err != nil {
 		return &wire.Error{
@@ -241,7 +252,8 @@ func (s *Steward) proposeUntilDone(ctx context.Context, c catalog.Change) (r cat
 	return r, err
 }
 
-// retry repeats do while ImportRetries allows it, until ctx ends or the reconciler stops. It returns the last error.
+// retry repeats do while ImportRetries allows it, until ctx ends or the reconciler stops. It
+// returns the last error.
 func (s *Steward) retry(ctx context.Context, do func() error) error {
 	backoff := time.NewTicker(ImportPause)
 	defer backoff.Stop()
@@ -260,8 +272,8 @@ func (s *Steward) retry(ctx context.Context, do func() error) error {
 	}
 }
 
-// Gate wraps validate, which may be nil, so that it refuses all commands until the import of group id has finished.
-// An unfinished import can be cancelled, which would lose acknowledged commands.
+// Gate wraps validate, which may be nil, so that it refuses all commands until the import of group
+// id has finished. An unfinished import can be cancelled, which would lose acknowledged commands.
 func Gate(view func() *catalog.View, id wire.GroupID, validate func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		if !placement.Open(view(), id) {

@@ -21,8 +21,8 @@ func (o fixedMeta) SubmitHere(context.Context, []byte) func() error { return nil
 
 func (o fixedMeta) ProposeMeta(context.Context, []byte) ([]byte, error) { return nil, nil }
 
-// The replica of an import leads before its group exists. It must accept no command, because the import may be cancelled, which would lose
-// acknowledged commands.
+// The replica of an import leads before its group exists. It must accept no command, because the
+// import may be cancelled, which would lose acknowledged commands.
 func TestGateOpensForGroups(t *testing.T) {
 	wrong := errors.New("wrong")
 	v := &catalog.View{

@@ -17,7 +17,8 @@ import (
 // joinBackoff is how long a joiner waits after it has failed at all members.
 const joinBackoff = 500 * time.Millisecond
 
-// Joiner is a node that asks to be admitted to a cluster: first Certify, if it has no certificate, then Enter.
+// Joiner is a node that asks to be admitted to a cluster: first Certify, if it has no certificate,
+// then Enter.
 type Joiner struct {
 	Node       wire.NodeID
 	Cluster    string
@@ -30,11 +31,14 @@ type Joiner struct {
 	Keyspaces bool
 	// Members are the addresses to ask, in turn; the node's own may be among them.
 	Members []string
-	// Conn is the socket that the node will serve on. Requests are sent from it. The caller closes it.
+	// Conn is the socket that the node will serve on. Requests are sent from it. The caller
+	// closes it.
 	Conn net.PacketConn
-	// Ask sends one request and returns the reply. A refusal is a *wire.Error; any other error is the network's.
+	// Ask sends one request and returns the reply. A refusal is a *wire.Error; any other error is
+	// the network's.
 	Ask func(ctx context.Context, addr string, request []byte) ([]byte, error)
-	// Tell is a callback that receives the error of a failed attempt, unless it repeats the last one from that address. May be nil.
+	// Tell is a callback that receives the error of a failed attempt, unless it repeats the last
+	// one from that address. May be nil.
 	Tell func(addr string, err error)
 }
 
@@ -117,8 +121,9 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyRepl
 	return c, nil
 }
 
-// try asks the members in rounds until one succeeds, or until all answers of a round are final refusals. One refusal is not
-// enough: another member may hold the CA's key, or know a token that was just created.
+// try asks the members in rounds until one succeeds, or until all answers of a round are final
+// refusals. One refusal is not enough: another member may hold the CA's key, or know a token that
+// was just created.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	var last error
 	reported := map[string]string{}
@@ -133,7 +138,8 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			// A member's answer explains more than another's silence, and a call that the end of ctx has interrupted explains nothing.
+			// A member's answer explains more than another's silence, and a call that the end of
+			// ctx has interrupted explains nothing.
 			if ctx.Err() == nil && (wire.CodeOf(err) != 0 || wire.CodeOf(last) == 0) {
 				last = err
 			}
@@ -161,7 +167,8 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	}
 }
 
-// dialable refuses an address that others cannot dial, and one that would garble the terminals and logs on which it is shown.
+// dialable refuses an address that others cannot dial, and one that would garble the terminals and
+// logs on which it is shown.
 func dialable(addr string) error {
 	host, text, err := net.SplitHostPort(addr)
 	ip, _ := netip.ParseAddr(host)

@@ -17,7 +17,8 @@ var (
 	ErrKeyspaceExists = wire.NewVerdict("the keyspace exists")
 )
 
-// errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Joiners compare the detail, so it never changes.
+// errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Joiners compare the
+// detail, so it never changes.
 var errNeedsKeyspaces = &wire.Error{
 	Code:   wire.CodeConflict,
 	Detail: "the cluster uses keyspaces: join with a program that has them",
@@ -27,7 +28,8 @@ var errNeedsKeyspaces = &wire.Error{
 type KeyspaceHost interface {
 	// HostsKeyspaces reports whether n is known to run a program with keyspaces.
 	HostsKeyspaces(n catalog.Node) bool
-	// AwaitLeader returns when a group takes commands through this node, or when that has taken longer than an election.
+	// AwaitLeader returns when a group takes commands through this node, or when that has taken
+	// longer than an election.
 	AwaitLeader(ctx context.Context, id wire.GroupID)
 	// StageState is Importer.Stage for a machine's bare state.
 	StageState(ctx context.Context, state io.Reader) (Staged, error)
@@ -35,11 +37,12 @@ type KeyspaceHost interface {
 	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
 }
 
-// CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the first leader, so that a write can follow.
-// Concurrent calls share the commits of group 0.
+// CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the first
+// leader, so that a write can follow. Concurrent calls share the commits of group 0.
 //
-// If the name is taken, the error is ErrKeyspaceExists, so a call with an unknown outcome is safe to repeat. The first keyspace of a
-// cluster is refused with CodeConflict until every node is known to run a program with keyspaces.
+// If the name is taken, the error is ErrKeyspaceExists, so a call with an unknown outcome is safe
+// to repeat. The first keyspace of a cluster is refused with CodeConflict until every node is known
+// to run a program with keyspaces.
 func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
 	if err := a.admitName(ctx, name); err != nil {
 		return 0, err
@@ -70,8 +73,8 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	return wire.GroupID(r.Value), nil
 }
 
-// firstUp returns the first of nodes that is connected or this one, or NoNode. A new group whose preferred leader is down would
-// wait for an election timeout.
+// firstUp returns the first of nodes that is connected or this one, or NoNode. A new group whose
+// preferred leader is down would wait for an election timeout.
 func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
 	if i := slices.IndexFunc(nodes, s.alive()); i >= 0 {
 		return nodes[i]
@@ -79,9 +82,10 @@ func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
 	return wire.NoNode
 }
 
-// ImportKeyspaceState creates a keyspace from the stream that its machine's Restore reads. The name leads to the keyspace only when
-// the state is complete. Commands get CodeNotApplied until a majority of its voters has the state.
-// Results and errors are those of ImportGroup and CreateKeyspace.
+// ImportKeyspaceState creates a keyspace from the stream that its machine's Restore reads. The name
+// leads to the keyspace only when the state is complete. Commands get CodeNotApplied until a
+// majority of its voters has the state. Results and errors are those of ImportGroup and
+// CreateKeyspace.
 func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.Reader) (wire.GroupID, error) {
 	if err := a.admitName(ctx, name); err != nil {
 		return 0, err
@@ -99,7 +103,8 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 	)
 }
 
-// Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged before the call.
+// Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged
+// before the call.
 func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -107,7 +112,8 @@ func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
 	return slices.Clone(a.s.cfg.Meta.View().Keyspaces()), nil
 }
 
-// FindKeyspace returns the group of a keyspace, or ErrNoKeyspace. It sees every change that was acknowledged before the call.
+// FindKeyspace returns the group of a keyspace, or ErrNoKeyspace. It sees every change that was
+// acknowledged before the call.
 func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
 	return a.find(ctx, name, (*catalog.View).Keyspace)
 }
@@ -191,8 +197,9 @@ func nameTaken(name string, holder wire.GroupID) error {
 	}
 }
 
-// allHostKeyspaces returns an error that names the nodes which might not read a command with a name. Such a command would stop
-// group 0 there. Once the cluster uses keyspaces, no such node can join it.
+// allHostKeyspaces returns an error that names the nodes which might not read a command with a
+// name. Such a command would stop group 0 there. Once the cluster uses keyspaces, no such node can
+// join it.
 func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil
@@ -210,7 +217,8 @@ func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	}
 }
 
-// validateName repeats allHostKeyspaces at the leader of group 0, because a node may have joined while the command was on its way.
+// validateName repeats allHostKeyspaces at the leader of group 0, because a node may have joined
+// while the command was on its way.
 func (s *Steward) validateName(name string) error {
 	if name == "" {
 		return nil

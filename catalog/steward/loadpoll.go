@@ -17,7 +17,8 @@ import (
 type Gauge interface {
 	// TakeWork returns the requests that each group has had at this node since the last call.
 	TakeWork() map[wire.GroupID]int64
-	// Room returns the free space (by how many bytes this node's files may grow), and the sizes of its replicas.
+	// Room returns the free space (by how many bytes this node's files may grow), and the sizes of
+	// its replicas.
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 	// Ask has Steward.ServeWeighing of a node, which may be this one, answer a request.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
@@ -25,8 +26,8 @@ type Gauge interface {
 	Relieved(placement.Relief)
 }
 
-// loadRequest is the request for a node's placement.Reading. It carries what every node needs to know of the last round: to place new
-// groups, and to go on if it becomes the leader of group 0.
+// loadRequest is the request for a node's placement.Reading. It carries what every node needs to
+// know of the last round: to place new groups, and to go on if it becomes the leader of group 0.
 type loadRequest struct {
 	Tight  []wire.NodeID
 	Shifts []placement.Shift
@@ -36,8 +37,8 @@ type loadRequest struct {
 
 var loadCodec record.Codec
 
-// loadService answers a loadRequest with a reading, unless that is UpdateOnly. It has no name here, because the node
-// connects Gauge.Ask to ServeWeighing.
+// loadService answers a loadRequest with a reading, unless that is UpdateOnly. It has no name here,
+// because the node connects Gauge.Ask to ServeWeighing.
 var loadService = peerrpc.NewService(
 	"",
 	peerrpc.Record[loadRequest](&loadCodec),
@@ -48,13 +49,16 @@ var loadService = peerrpc.NewService(
 type loadState struct {
 	mu sync.Mutex
 	loadRequest
-	// load is nil unless this node leads group 0. loadReported says that no rebalancing has been planned since it was measured.
+	// load is nil unless this node leads group 0. loadReported says that no rebalancing has been
+	// planned since it was measured.
 	load         *placement.Load
 	loadReported bool
-	// readAt is when this node last read its request counters, and filling what it found on its disk then.
+	// readAt is when this node last read its request counters, and filling what it found on its
+	// disk then.
 	readAt  time.Time
 	filling bool
-	// measuring is held while this node measures its disk, so that one which hangs costs one goroutine.
+	// measuring is held while this node measures its disk, so that one which hangs costs one
+	// goroutine.
 	measuring sync.Mutex
 }
 
@@ -80,15 +84,16 @@ func (w *loadState) observe(o *Observation) {
 	o.Weighed = w.loadReported
 }
 
-// Filling reports whether this node's disk had too little space for the size of its replicas at the last reading.
+// Filling reports whether this node's disk had too little space for the size of its replicas at the
+// last reading.
 func (s *Steward) Filling() bool {
 	s.loadState.mu.Lock()
 	defer s.loadState.mu.Unlock()
 	return s.loadState.filling
 }
 
-// rebalance proposes one round of rebalancing moves, and sends all nodes the shifts that result from them. It runs as the plan's task,
-// so no plan sees the moves without their shifts.
+// rebalance proposes one round of rebalancing moves, and sends all nodes the shifts that result
+// from them. It runs as the plan's task, so no plan sees the moves without their shifts.
 func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 	err := s.placeAll(ctx, a.PlaceAll)
 	if err == nil {
@@ -121,7 +126,8 @@ func (s *Steward) pollLoad(ctx context.Context) {
 	}
 }
 
-// gatherReadings returns the readings of the nodes that are up, and whether all of them gave one. A node of version 0.2 or older gives none.
+// gatherReadings returns the readings of the nodes that are up, and whether all of them gave one. A
+// node of version 0.2 or older gives none.
 func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]placement.Reading, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, WeighEvery/2)
 	defer cancel()
@@ -150,7 +156,8 @@ func (s *Steward) askAll(
 	return loadService.Gather(ctx, gaugeCaller{s}, up, update), len(up)
 }
 
-// gaugeCaller is Gauge.Ask as a peerrpc.Caller. A call returns when its context ends, even one to this node, whose disk may hang.
+// gaugeCaller is Gauge.Ask as a peerrpc.Caller. A call returns when its context ends, even one to
+// this node, whose disk may hang.
 type gaugeCaller struct{ s *Steward }
 
 func (c gaugeCaller) Call(ctx context.Context, to wire.NodeID, _ string, request []byte) ([]byte, error) {

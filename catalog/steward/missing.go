@@ -9,9 +9,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// NoteMissing records that a restore has not brought back some properties of a keyspace, or of the cluster if the name is empty.
-// Status reports them until they are set. It first removes the records of the properties named in back. It needs upgrade level 5,
-// and is exported for flotilla's own packages, as are the next two functions.
+// NoteMissing records that a restore has not brought back some properties of a keyspace, or of the
+// cluster if the name is empty. Status reports them until they are set. It first removes the
+// records of the properties named in back. It needs upgrade level 5, and is exported for flotilla's
+// own packages, as are the next two functions.
 func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []catalog.Missing, back ...string) error {
 	if err := catalog.CheckKeyspaceName(keyspace); err != nil && keyspace != "" {
 		return badRequest("%v", err)
@@ -33,8 +34,8 @@ func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []cata
 	})
 }
 
-// SettleMissing is called after an operator has set the named properties, even to the values that they had. They are then no longer
-// missing. If none was, nothing is proposed.
+// SettleMissing is called after an operator has set the named properties, even to the values that
+// they had. They are then no longer missing. If none was, nothing is proposed.
 func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...string) error {
 	meta, _ := a.s.cfg.Meta.View().FindGroup(wire.MetadataGroup)
 	if !slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
@@ -45,8 +46,8 @@ func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...str
 	return a.NoteMissing(ctx, keyspace, nil, names...)
 }
 
-// SettingOf returns the value that Admin.SetKeyspace takes to give a keyspace the setting name as it is in w. It is empty if
-// there is no such setting.
+// SettingOf returns the value that Admin.SetKeyspace takes to give a keyspace the setting name as
+// it is in w. It is empty if there is no such setting.
 func SettingOf(w catalog.Wishes, name string) string {
 	s, found := keyspaceSettings[name]
 	if !found {

@@ -15,7 +15,8 @@ func (noTransfers) Transfer(context.Context, wire.GroupID, wire.NodeID) error {
 	return &wire.Error{Code: wire.CodeNoLeader}
 }
 
-// A transfer that has recorded its preference may still happen. One that has recorded nothing is simply refused.
+// A transfer that has recorded its preference may still happen. One that has recorded nothing is
+// simply refused.
 func TestHalfDoneTransferIsUnknown(t *testing.T) {
 	s, m := fourNodeSteward(t)
 	s.cfg.Engine = noTransfers{}

@@ -8,10 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// probation finds the peers that keep failing. Each leadership that such a node gets ends in an election, and each new leader resets
-// the TTLs of the leases. So a peer that has failed twice must stay up for a while before this node hands it a leadership.
+// probation finds the peers that keep failing. Each leadership that such a node gets ends in an
+// election, and each new leader resets the TTLs of the leases. So a peer that has failed twice must
+// stay up for a while before this node hands it a leadership.
 //
-// Every node judges by what it sees itself, so this needs no group 0. It is safe for concurrent use.
+// Every node judges by what it sees itself, so this needs no group 0. It is safe for
+// concurrent use.
 type probation struct {
 	mu    sync.Mutex
 	peers map[wire.NodeID]*peerHistory
@@ -22,14 +24,16 @@ type peerHistory struct {
 	incarnation wire.Incarnation
 	up          bool
 	upSince     time.Time
-	// mayBeLocal says that this node has reached no peer at all since it lost this one. The failure may then have been its own.
+	// mayBeLocal says that this node has reached no peer at all since it lost this one. The failure
+	// may then have been its own.
 	mayBeLocal bool
 	// failures counts the restarts and lost connections since the peer last stayed up for long.
 	failures int
 	flapping bool
 }
 
-// observe records which peers are connected at the time now, and returns those that are on probation, sorted.
+// observe records which peers are connected at the time now, and returns those that are on
+// probation, sorted.
 func (p *probation) observe(
 	connected map[wire.NodeID]wire.Incarnation,
 	peerTimeout time.Duration,
@@ -84,7 +88,8 @@ func (c *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duration {
 	return min((firstProbation*peerTimeout)<<min(c.failures-2, enoughDoublings), maxProbation*peerTimeout)
 }
 
-// Flapping returns the peers that are on probation after three failures or more, sorted. Two may well be an operator's restarts.
+// Flapping returns the peers that are on probation after three failures or more, sorted. Two may
+// well be an operator's restarts.
 func (s *Steward) Flapping() (nodes []wire.NodeID) {
 	s.probation.mu.Lock()
 	defer s.probation.mu.Unlock()

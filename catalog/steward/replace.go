@@ -12,9 +12,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replace admits a new disk for a node that has lost its log of group 0. The node asks for this itself, so it may still be
-// connected. All its replicas are discarded, so every group needs a quorum without it. That is checked twice: here against
-// the connected nodes, and by group 0 against the lost replicas when it applies the command.
+// replace admits a new disk for a node that has lost its log of group 0. The node asks for this
+// itself, so it may still be connected. All its replicas are discarded, so every group needs a
+// quorum without it. That is checked twice: here against the connected nodes, and by group 0
+// against the lost replicas when it applies the command.
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(q.Node)
@@ -71,7 +72,8 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceReque
 	return done, nil
 }
 
-// canReplace is placement.CanReplace, and also counts the damage that node self knows of and the catalog does not yet.
+// canReplace is placement.CanReplace, and also counts the damage that node self knows of and the
+// catalog does not yet.
 func canReplace(
 	v *catalog.View,
 	n, self wire.NodeID,
@@ -100,9 +102,10 @@ func canReplace(
 	return nil
 }
 
-// Replace asks the members in view to admit j.Generation in place of the damaged directory dir. It then marks dir, so that the
-// next start empties it and joins. Nothing changes before the cluster has agreed, and the call is safe to repeat. A running node
-// sets j.Ask, because its transport owns the socket.
+// Replace asks the members in view to admit j.Generation in place of the damaged directory dir. It
+// then marks dir, so that the next start empties it and joins. Nothing changes before the cluster
+// has agreed, and the call is safe to repeat. A running node sets j.Ask, because its transport owns
+// the socket.
 func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.View, dir string) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	j.Addr, j.Members = self.Addr, nil
@@ -134,8 +137,8 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	return nil
 }
 
-// withAddressOf returns view with the node's registered address from the reply to a replace, if the reply has one. A view from
-// before a move would have the node join under its old address.
+// withAddressOf returns view with the node's registered address from the reply to a replace, if the
+// reply has one. A view from before a move would have the node join under its old address.
 func withAddressOf(reply []byte, view *catalog.View) *catalog.View {
 	var answer replaceReply
 	if codec.Unmarshal(reply, &answer, joinVersion) != nil || dialable(answer.Addr) != nil {

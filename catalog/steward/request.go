@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinVersion is the first value of every request and reply. To add a field, add a new kind or version.
+// joinVersion is the first value of every request and reply. To add a field, add a new kind or
+// version.
 const joinVersion = 1
 
 // The kinds of requests of a joiner. Values never change.
@@ -14,7 +15,8 @@ const (
 	kindAdmit   = 1
 	kindCertify = 2
 	kindReplace = 3
-	// kindAdmitWithKeyspaces is sent only after errNeedsKeyspaces, because other members may not know it.
+	// kindAdmitWithKeyspaces is sent only after errNeedsKeyspaces, because other members may not
+	// know it.
 	kindAdmitWithKeyspaces = 4
 )
 
@@ -29,7 +31,8 @@ type admitRequest struct {
 	Keyspaces bool `record:"-"`
 }
 
-// replaceRequest asks that the disk with Generation replace a partly readable one. The reply comes as soon as the disk is admitted.
+// replaceRequest asks that the disk with Generation replace a partly readable one. The reply comes
+// as soon as the disk is admitted.
 type replaceRequest admitRequest
 
 // certifyRequest asks for a certificate of Node by a token's secret.

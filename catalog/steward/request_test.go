@@ -36,7 +36,8 @@ func someView(t testing.TB) catalog.View {
 	return *c.View()
 }
 
-// The messages of a join survive a round trip. Truncated ones, and those with trailing bytes, are refused.
+// The messages of a join survive a round trip. Truncated ones, and those with trailing bytes, are
+// refused.
 func TestJoinRequestsRoundTrip(t *testing.T) {
 	for name, b := range someRequests() {
 		q, err := readRequest(b)

@@ -30,23 +30,28 @@ const (
 type RestoreOptions struct {
 	// State says that the input is a stream of package mvcc/state, and no snapshot of etcd.
 	State bool
-	// Quota is in bytes. With 0, a state keeps its own, and a snapshot of etcd gets that of the keyspace which it replaces, or the default.
+	// Quota is in bytes. With 0, a state keeps its own, and a snapshot of etcd gets that of the
+	// keyspace which it replaces, or the default.
 	Quota int64
 	// Bump is added to the revision, and the history is then compacted there.
 	Bump int64
-	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
-	// rises above every revision that the name has had, so every watcher has to list again.
+	// Replace lets the result take the place of the keyspace with that name, whether that has a
+	// majority, or exists at all. The revision rises above every revision that the name has had, so
+	// every watcher has to list again.
 	Replace bool
-	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
-	// then falls even with Replace, so all clients of the keyspace must be restarted.
+	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter
+	// ones in the same order. The revision then falls even with Replace, so all clients of the
+	// keyspace must be restarted.
 	Renumber bool
-	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that the cluster no longer knows. The keyspace
-	// then keeps the saved link. If it follows a source, it keeps its revisions too. It needs State and Replace. The group
-	// that had the name must have lost voters for good, and is deleted.
+	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that the
+	// cluster no longer knows. The keyspace then keeps the saved link. If it follows a source, it
+	// keeps its revisions too. It needs State and Replace. The group that had the name must have
+	// lost voters for good, and is deleted.
 	Recover bool
 }
 
-// Restorer is implemented by the EtcdFiles of package server/keyspaces. It carries out the methods of Admin with these names.
+// Restorer is implemented by the EtcdFiles of package server/keyspaces. It carries out the methods
+// of Admin with these names.
 type Restorer interface {
 	RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error)
 	CopyKeyspace(ctx context.Context, from wire.GroupID, name string, revision int64) (Imported, error)
@@ -54,7 +59,8 @@ type Restorer interface {
 	HashKeyspace(ctx context.Context, id wire.GroupID) (StateHash, error)
 }
 
-// StateHash is the SHA-256 of a keyspace's whole state, with its history, leases and users, after the command at Index.
+// StateHash is the SHA-256 of a keyspace's whole state, with its history, leases and users, after
+// the command at Index.
 type StateHash struct {
 	Group wire.GroupID
 	Index wire.Index
@@ -68,9 +74,11 @@ func (a *Admin) restorer() (Restorer, error) {
 	return a.s.restorer, nil
 }
 
-// RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the new one is on its voters. The name then moves
-// in one step, and the old one is kept for a day, suspended, under a name that Imported.Notes gives. That needs every node to run a version after
-// 0.2, and such nodes cannot take part afterwards. An old keyspace whose majority cannot be notified is kept until it is deleted.
+// RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the
+// new one is on its voters. The name then moves in one step, and the old one is kept for a day,
+// suspended, under a name that Imported.Notes gives. That needs every node to run a version after
+// 0.2, and such nodes cannot take part afterwards. An old keyspace whose majority cannot be
+// notified is kept until it is deleted.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	restorer, err := a.restorer()
 	switch {
@@ -92,8 +100,9 @@ func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o
 	return restorer.RestoreKeyspace(ctx, name, r, o)
 }
 
-// CopyKeyspace creates the keyspace name with all that the keyspace from has: keys, history, leases, users and quota. With a revision
-// other than 0, keys and history are as of then, and leases and users as of now. Errors are those of ImportKeyspace and ExportKeyspace.
+// CopyKeyspace creates the keyspace name with all that the keyspace from has: keys, history,
+// leases, users and quota. With a revision other than 0, keys and history are as of then, and
+// leases and users as of now. Errors are those of ImportKeyspace and ExportKeyspace.
 func (a *Admin) CopyKeyspace(ctx context.Context, from, name string, revision int64) (Imported, error) {
 	restorer, err := a.restorer()
 	if err != nil {
@@ -109,8 +118,9 @@ func (a *Admin) CopyKeyspace(ctx context.Context, from, name string, revision in
 	return restorer.CopyKeyspace(ctx, id, name, revision)
 }
 
-// ExportRemains is ExportKeyspace for a keyspace without a majority, even if group 0 has none either. It takes the most up-to-date replica
-// that is reachable, which may lack writes that were acknowledged.
+// ExportRemains is ExportKeyspace for a keyspace without a majority, even if group 0 has none
+// either. It takes the most up-to-date replica that is reachable, which may lack writes that were
+// acknowledged.
 func (a *Admin) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	restorer, err := a.restorer()
 	if err != nil {
@@ -123,7 +133,8 @@ func (a *Admin) ExportRemains(ctx context.Context, name string, w io.Writer) (re
 	return restorer.ExportRemains(ctx, id, w)
 }
 
-// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be compared with it. It does not wake the keyspace.
+// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be compared with
+// it. It does not wake the keyspace.
 func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error) {
 	restorer, err := a.restorer()
 	if err != nil {
@@ -136,7 +147,8 @@ func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error
 	return restorer.HashKeyspace(ctx, id)
 }
 
-// SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package server/backup, which calls this.
+// SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package
+// server/backup, which calls this.
 func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
 	err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
 		return catalog.SetBackup{Backup: b}, nil
@@ -157,8 +169,9 @@ func successorName(name string) string {
 	return derivedName(name, "-restoring-"+strings.ToLower(rand.Text()[:6]))
 }
 
-// ReplaceKeyspaceState is ImportKeyspaceState for a name that may be taken; see RestoreOptions.Replace. It returns the new group, and the
-// name under which the old one is kept, if there was one. After an error the name is as it was, except perhaps with CodeUnknownOutcome.
+// ReplaceKeyspaceState is ImportKeyspaceState for a name that may be taken; see
+// RestoreOptions.Replace. It returns the new group, and the name under which the old one is kept,
+// if there was one. After an error the name is as it was, except perhaps with CodeUnknownOutcome.
 func (a *Admin) ReplaceKeyspaceState(
 	ctx context.Context,
 	name string,
@@ -170,8 +183,9 @@ func (a *Admin) ReplaceKeyspaceState(
 	})
 }
 
-// SucceedKeyspace is ReplaceKeyspaceState, but takes the name only from the group old, and only if confirm agrees once the successor
-// is ready. It is exported for package server/keyspaces, as is DiscardKeyspace.
+// SucceedKeyspace is ReplaceKeyspaceState, but takes the name only from the group old, and only if
+// confirm agrees once the successor is ready. It is exported for package server/keyspaces, as is
+// DiscardKeyspace.
 func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.GroupID, state io.Reader,
 	confirm func(ctx context.Context, successor wire.GroupID) error,
 ) (wire.GroupID, error) {
@@ -193,7 +207,8 @@ func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.Group
 	return id, err
 }
 
-// DiscardKeyspace deletes a keyspace that was replaced, or a successor that has not got its name yet. It refuses any other.
+// DiscardKeyspace deletes a keyspace that was replaced, or a successor that has not got its name
+// yet. It refuses any other.
 func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	if _, err := a.Settings(ctx); err != nil { // this brings the catalog here up to date
 		return err
@@ -213,8 +228,8 @@ func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	return err
 }
 
-// SetTenant gives a keyspace a tenant id. Below upgrade level 5 none is stored, and it does nothing. It is exported for flotilla's
-// own packages.
+// SetTenant gives a keyspace a tenant id. Below upgrade level 5 none is stored, and it does
+// nothing. It is exported for flotilla's own packages.
 func (a *Admin) SetTenant(ctx context.Context, id wire.GroupID, tenant uint64) error {
 	if a.s.cfg.Meta.View().Level() < level.Version05 {
 		return nil
@@ -273,7 +288,8 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	return id, oldName, nil
 }
 
-// prepareSwap gives the successor id the settings of a keyspace, and waits until it is on all its voters that are up, and those are a majority.
+// prepareSwap gives the successor id the settings of a keyspace, and waits until it is on all its
+// voters that are up, and those are a majority.
 func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
 	_, err := s.proposeUntilDone(ctx, catalog.PrepareSwap{ID: id, Name: name})
 	if err == nil {
@@ -298,7 +314,8 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 	return nil
 }
 
-// swap moves a name from old, which may be 0, to the successor id. It returns the name that old has then.
+// swap moves a name from old, which may be 0, to the successor id. It returns the name that old
+// has then.
 func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (oldName string, _ error) {
 	oldName = derivedName(name, catalog.ReplacedSuffix(old))
 	r, err := s.proposeUntilDone(ctx, catalog.Swap{
@@ -327,8 +344,8 @@ func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (
 	return oldName, nil
 }
 
-// expireLoop deletes the keyspaces whose catalog.Group.Until has passed, while this node leads group 0. They are suspended, so
-// they need no closing.
+// expireLoop deletes the keyspaces whose catalog.Group.Until has passed, while this node leads
+// group 0. They are suspended, so they need no closing.
 func (s *Steward) expireLoop(ctx context.Context) {
 	for syncutil.Sleep(ctx, expireInterval) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
@@ -344,8 +361,9 @@ func (s *Steward) expireLoop(ctx context.Context) {
 	}
 }
 
-// mayHaveLaterWrites reports whether c would delete a keyspace that a restore has replaced and is not known to have retired. Its
-// majority may have been partitioned, and have acknowledged writes that are nowhere else. Only an operator deletes those.
+// mayHaveLaterWrites reports whether c would delete a keyspace that a restore has replaced and is
+// not known to have retired. Its majority may have been partitioned, and have acknowledged writes
+// that are nowhere else. Only an operator deletes those.
 func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) bool {
 	if !catalog.IsReplaced(c.Name, c.ID) {
 		return false

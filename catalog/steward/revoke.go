@@ -17,8 +17,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that have shown it. It may be one of the
-// cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
+// RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that
+// have shown it. It may be one of the cluster, or of a CA that a keyspace trusts. See Revoke for
+// the errors.
 func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
 	if c.IsCA {
 		return badRequest("%.100q is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA", c.Subject)
@@ -26,18 +27,21 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 	return a.Revoke(ctx, certauth.RevocationOf(c))
 }
 
-// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got so far. Give r.Kind and r.Name.
-// A zero Until is the expiry of the cluster's CA. A certificate that is issued after the call has returned is not concerned.
+// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got
+// so far. Give r.Kind and r.Name. A zero Until is the expiry of the cluster's CA. A certificate
+// that is issued after the call has returned is not concerned.
 //
-// Peers do not check revocations, so the certificate of a node that is not removed is refused with CodeUnsafe, if it is known as
-// such. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older.
+// Peers do not check revocations, so the certificate of a node that is not removed is refused with
+// CodeUnsafe, if it is known as such. The call is safe to repeat. It is refused with CodeConflict
+// while a node may run version 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	r.At = math.MaxUint64
 	return a.RepeatRevocation(ctx, r)
 }
 
-// RepeatRevocation is Revoke for a revocation from a backup. It keeps r.At, so the certificates that a keyspace has got since then stay
-// valid. A time in the future counts as now. It is exported for flotilla's own packages.
+// RepeatRevocation is Revoke for a revocation from a backup. It keeps r.At, so the certificates
+// that a keyspace has got since then stay valid. A time in the future counts as now. It is exported
+// for flotilla's own packages.
 func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) error {
 	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
@@ -96,7 +100,8 @@ func checkSpareRevocations(v *catalog.View) error {
 	return nil
 }
 
-// checkRoomForPastTenant refuses to delete a keyspace with a revocation that would take what is kept for emergencies.
+// checkRoomForPastTenant refuses to delete a keyspace with a revocation that would take what is
+// kept for emergencies.
 func checkRoomForPastTenant(v *catalog.View, name string) error {
 	if _, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
 		return nil
@@ -161,7 +166,8 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	return a.bind(ctx, func(*catalog.View) []catalog.Change { return keepName })
 }
 
-// Revocations returns those whose certificates have not expired, sorted. It sees every change that was acknowledged before the call.
+// Revocations returns those whose certificates have not expired, sorted. It sees every change that
+// was acknowledged before the call.
 func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -169,8 +175,8 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	return reported(slices.Clone(a.s.cfg.Meta.View().Revocations())), nil
 }
 
-// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the named ones. So its cost does not grow with
-// past tenants.
+// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the
+// named ones. So its cost does not grow with past tenants.
 func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -202,8 +208,9 @@ func reported(list []catalog.Revocation) []catalog.Revocation {
 	return list
 }
 
-// SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do
-// not expire. They get their full time when it resumes. Suspending is refused like TrustAuthorities.
+// SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses
+// all its clients, and its leases do not expire. They get their full time when it resumes.
+// Suspending is refused like TrustAuthorities.
 func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Suspended == suspended {
@@ -213,9 +220,10 @@ func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended
 	}, property.Suspension, property.Terms)
 }
 
-// DeleteKeyspaceAndRevoke is DeleteKeyspace, or ForceDeleteKeyspace, and then revokes all certificates that the name has got so far.
-// If only the deletion succeeds, the error is CodeUnknownOutcome, and says so. Near the limit on revocations it deletes nothing,
-// and the error is CodeConflict.
+// DeleteKeyspaceAndRevoke is DeleteKeyspace, or ForceDeleteKeyspace, and then revokes all
+// certificates that the name has got so far. If only the deletion succeeds, the error is
+// CodeUnknownOutcome, and says so. Near the limit on revocations it deletes nothing, and the error
+// is CodeConflict.
 func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Removal) error {
 	if _, err := a.find(ctx, name, (*catalog.View).NameHolder); err != nil {
 		return err
@@ -243,7 +251,8 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 	return nil
 }
 
-// NameWarning returns what the creator of a keyspace should know of earlier uses of its name, or "".
+// NameWarning returns what the creator of a keyspace should know of earlier uses of its name,
+// or "".
 func (a *Admin) NameWarning(name string) string {
 	v := a.s.cfg.Meta.View()
 	var all []string

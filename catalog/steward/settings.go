@@ -14,13 +14,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Limits of settings. With them and checkLength, all settings as text fit one reply of the client protocol.
+// Limits of settings. With them and checkLength, all settings as text fit one reply of the client
+// protocol.
 const (
 	// maxReplication is that of a cluster's first start: larger quorums only add cost.
 	maxReplication  = 9
 	maxReadReplicas = 9
 	maxMaintenance  = 8
-	// minReplaceAfter keeps a pause or a restart from being mistaken for a dead node. maxReplaceAfter is a year.
+	// minReplaceAfter keeps a pause or a restart from being mistaken for a dead node.
+	// maxReplaceAfter is a year.
 	minReplaceAfter = 5 * time.Second
 	maxReplaceAfter = 365 * 24 * time.Hour
 )
@@ -34,7 +36,8 @@ const (
 	wordUnset   = "unset"   // the cluster leaves it to the flags of each node
 )
 
-// setting turns one stored setting, a field of catalog.Wishes, into text and back. g is group 0 or a keyspace.
+// setting turns one stored setting, a field of catalog.Wishes, into text and back. g is group 0 or
+// a keyspace.
 type setting struct {
 	show func(v *catalog.View, g *catalog.Group) string
 	// set changes g.Wishes, or says why the value is wrong or cannot be met.
@@ -63,7 +66,8 @@ var (
 	}
 )
 
-// Settings returns the settings of the cluster by name, as Set takes them. It sees every change that was acknowledged before the call.
+// Settings returns the settings of the cluster by name, as Set takes them. It sees every change
+// that was acknowledged before the call.
 func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -71,7 +75,8 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 	return a.show(wire.MetadataGroup, clusterSettings), nil
 }
 
-// Set changes a setting of the cluster. Replicas and leaders move after it has returned. The names and values are:
+// Set changes a setting of the cluster. Replicas and leaders move after it has returned. The names
+// and values are:
 //
 //	replication    the voters of each data group, 1 to 9
 //	leader-zones   up to four zones whose nodes are to lead, with commas between them, or none
@@ -80,8 +85,9 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 //	balance        load, to even out measured work and bytes too, or count
 //	compaction     the history that keyspaces keep: a duration, a number of revisions, off for all, or unset for the nodes' flags
 //
-// A wrong name or value is CodeBadRequest, and one that the present nodes cannot meet is CodeConflict. So is any change while a node may
-// run version 0.2 or older, and such nodes cannot take part afterwards.
+// A wrong name or value is CodeBadRequest, and one that the present nodes cannot meet is
+// CodeConflict. So is any change while a node may run version 0.2 or older, and such nodes cannot
+// take part afterwards.
 func (a *Admin) Set(ctx context.Context, name, value string) error {
 	return a.set(ctx, wire.MetadataGroup, clusterSettings, name, value)
 }
@@ -95,9 +101,10 @@ func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[stri
 	return a.show(id, keyspaceSettings), nil
 }
 
-// SetKeyspace is Set for one keyspace. It has replication, leader-zones and compaction, where the value default stands for the cluster's, and
-// read-replicas: the number of its replicas that serve reads and watches and never vote, 0 to 9.
-// With audit-writes on, the nodes put its writes into their audit logs.
+// SetKeyspace is Set for one keyspace. It has replication, leader-zones and compaction, where the
+// value default stands for the cluster's, and read-replicas: the number of its replicas that serve
+// reads and watches and never vote, 0 to 9. With audit-writes on, the nodes put its writes into
+// their audit logs.
 func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
@@ -121,7 +128,8 @@ func (a *Admin) show(id wire.GroupID, table map[string]setting) map[string]strin
 	return values
 }
 
-// set proposes only a value that is right and changes something, since a proposal may raise the upgrade level.
+// set proposes only a value that is right and changes something, since a proposal may raise the
+// upgrade level.
 func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setting, name, value string) error {
 	s, found := table[name]
 	if !found {
@@ -145,7 +153,8 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 	})
 }
 
-// checkLength refuses settings that a client could not read back. That takes nearly the longest value of every one of them.
+// checkLength refuses settings that a client could not read back. That takes nearly the longest
+// value of every one of them.
 func checkLength(v *catalog.View, g *catalog.Group, table map[string]setting) error {
 	size := 0
 	for name, s := range table {
@@ -336,7 +345,8 @@ func setCompaction(_ *catalog.View, g *catalog.Group, value string) error {
 	return nil
 }
 
-// boolSetting returns the setting for a boolean field. Users write the word no for false, which is the default, and the word yes for true.
+// boolSetting returns the setting for a boolean field. Users write the word no for false, which is
+// the default, and the word yes for true.
 func boolSetting(name, no, yes string, field func(*catalog.Wishes) *bool) setting {
 	return setting{
 		show: func(_ *catalog.View, g *catalog.Group) string {

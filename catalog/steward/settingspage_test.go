@@ -12,7 +12,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// settingMeanings has what the reference page says of each setting. The rest of its row comes from the tables of settings and levels.
+// settingMeanings has what the reference page says of each setting. The rest of its row comes from
+// the tables of settings and levels.
 var settingMeanings = map[string]string{
 	"replication": fmt.Sprintf("the [voters](placement.md#settings) of a group, 1 to %d", maxReplication),
 	"leader-zones": fmt.Sprintf("up to %d [zones](placement.md#zones) whose nodes are to lead, with commas between them",

@@ -10,10 +10,11 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// The methods of this file serve a cluster that is the standby of another. They are exported for flotilla's own packages, and need
-// upgrade level 5.
+// The methods of this file serve a cluster that is the standby of another. They are exported for
+// flotilla's own packages, and need upgrade level 5.
 
-// ChangeStandby replaces the cluster's declaration by what edit makes of it. edit may be called several times.
+// ChangeStandby replaces the cluster's declaration by what edit makes of it. edit may be called
+// several times.
 func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) catalog.Standby) error {
 	err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		next := edit(v.Standby())

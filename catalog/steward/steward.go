@@ -22,20 +22,24 @@ type Config struct {
 	Meta   Meta
 	// Peers returns the connected nodes with the generations of their data directories.
 	Peers func() map[wire.NodeID]wire.Generation
-	// Incarnations returns the connected nodes with the numbers of their starts. If it is nil, no node is put on probation.
+	// Incarnations returns the connected nodes with the numbers of their starts. If it is nil, no
+	// node is put on probation.
 	Incarnations func() map[wire.NodeID]wire.Incarnation
 	// Silence is the peer timeout: how long the connection of a dead peer may stay open.
 	Silence time.Duration
-	// Administrable returns an error if this node must not act for the cluster, because its epoch is behind.
+	// Administrable returns an error if this node must not act for the cluster, because its epoch
+	// is behind.
 	Administrable func() error
-	// Base returns the start of a log of group 0 that continues from view. It fails if the log was compacted beyond view or the
-	// membership is changing.
+	// Base returns the start of a log of group 0 that continues from view. It fails if the log was
+	// compacted beyond view or the membership is changing.
 	Base func(view *catalog.View) (Base, error)
 	// TLS holds this node's credentials.
 	TLS *pki.Source
-	// Authority returns the cluster's certificate authority, for nodes that come with a token. It fails if this node lacks the key.
+	// Authority returns the cluster's certificate authority, for nodes that come with a token. It
+	// fails if this node lacks the key.
 	Authority func() (*pki.Authority, error)
-	// Replace asks the cluster to replace this node's disk, after it has lost the log of group 0. May be nil.
+	// Replace asks the cluster to replace this node's disk, after it has lost the log of group 0.
+	// May be nil.
 	Replace func(context.Context) error
 	// Imports creates groups from exported states.
 	Imports Importer
@@ -45,23 +49,30 @@ type Config struct {
 	Events func(StepFailed)
 	// Keyspaces is nil if the program has none.
 	Keyspaces KeyspaceHost
-	// Upgraded reports whether a node, which may be this one, said at its last connection that it is later than version 0.2. May be nil.
+	// Upgraded reports whether a node, which may be this one, said at its last connection that it
+	// is later than version 0.2. May be nil.
 	Upgraded func(catalog.Node) bool
-	// TopLevel returns the highest upgrade level that such a node said it knows, or 0 if it named none. May be nil.
+	// TopLevel returns the highest upgrade level that such a node said it knows, or 0 if it named
+	// none. May be nil.
 	TopLevel func(catalog.Node) catalog.Level
-	// Raised is called when a request at this node has raised the cluster's upgrade level. It must not block. May be nil.
+	// Raised is called when a request at this node has raised the cluster's upgrade level. It must
+	// not block. May be nil.
 	Raised func(to catalog.Level, cause string)
-	// NodeOfSerial returns the running node whose certificate has a serial, in hexadecimal, or NoNode. It may be nil.
+	// NodeOfSerial returns the running node whose certificate has a serial, in hexadecimal, or
+	// NoNode. It may be nil.
 	NodeOfSerial func(serial string) wire.NodeID
 	// EtcdFiles may be nil.
 	EtcdFiles EtcdFiles
-	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May be nil.
+	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May
+	// be nil.
 	Close func(context.Context, wire.GroupID) error
 	// AdmitKeyspace returns an error if the disks have no space for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
-	// Overdue is called for a node that has just been down for catalog.View.ReplaceAfter. It must not block. May be nil.
+	// Overdue is called for a node that has just been down for catalog.View.ReplaceAfter. It must
+	// not block. May be nil.
 	Overdue func(wire.NodeID)
-	// Full returns the nodes that had no space for a new replica when they were last asked, sorted. It must not block. May be nil.
+	// Full returns the nodes that had no space for a new replica when they were last asked, sorted.
+	// It must not block. May be nil.
 	Full func() []wire.NodeID
 	// Gauge may be nil. Nothing moves for load or disk space then.
 	Gauge Gauge
@@ -75,7 +86,8 @@ type StepFailed struct {
 	Err  error
 }
 
-// Steward is the reconciler of one node: it runs the tasks that make the node match the catalog. Its methods are safe for concurrent use.
+// Steward is the reconciler of one node: it runs the tasks that make the node match the catalog.
+// Its methods are safe for concurrent use.
 type Steward struct {
 	cfg        Config
 	restorer   Restorer // nil unless cfg.EtcdFiles is one
@@ -86,11 +98,13 @@ type Steward struct {
 	precedence precedence
 	loadState  loadState
 	probation  probation
-	// balanced is the last Decision.Balanced, and conditions are those under which it was found. Only Run uses them, and absences.
+	// balanced is the last Decision.Balanced, and conditions are those under which it was found.
+	// Only Run uses them, and absences.
 	balanced   uint64
 	conditions placement.Conditions
 	absences   Absences
-	// queue and planned belong to Run too. planned says that a large cluster has had its plan for this poll interval.
+	// queue and planned belong to Run too. planned says that a large cluster has had its plan for
+	// this poll interval.
 	queue   *Agenda
 	planned bool
 
@@ -241,8 +255,8 @@ func (s *Steward) observe() *Observation {
 	return o
 }
 
-// start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended since the pass began, t may repeat
-// its work, so the group is left to the next pass.
+// start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended
+// since the pass began, t may repeat its work, so the group is left to the next pass.
 func (s *Steward) start(ctx context.Context, t *Task) {
 	s.mu.Lock()
 	begun := !s.mu.touched[t.Key.Group] && s.mu.schedule.Begin(t, time.Now())
@@ -315,8 +329,9 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 	return catalog.ParseResult(reply)
 }
 
-// proposeAll proposes commands in batches, in no order within one, and stops after a batch with an error. A command that failed
-// or was not proposed has the zero result. If any outcome is unknown, the error says so.
+// proposeAll proposes commands in batches, in no order within one, and stops after a batch with an
+// error. A command that failed or was not proposed has the zero result. If any outcome is unknown,
+// the error says so.
 func (s *Steward) proposeAll(ctx context.Context, commands []catalog.Change) (results []catalog.Result, err error) {
 	results = make([]catalog.Result, len(commands))
 	for first := 0; first < len(commands) && err == nil; first += maxProposing {

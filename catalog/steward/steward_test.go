@@ -13,7 +13,8 @@ import (
 
 var must = testenv.Must
 
-// A task that times out is reported like any failure. A task that is cancelled because the node stops is not.
+// A task that times out is reported like any failure. A task that is cancelled because the node
+// stops is not.
 func TestStuckStepsAreReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var reported []StepFailed
@@ -64,7 +65,8 @@ func (n *slowCreate) Create(context.Context, *catalog.Group) error {
 	return nil
 }
 
-// Each Create makes a state machine. A second one would open the files of the first, and never be closed.
+// Each Create makes a state machine. A second one would open the files of the first, and never
+// be closed.
 func TestTaskThatEndsDuringAPassIsNotRepeated(t *testing.T) {
 	n := &slowCreate{finish: make(chan struct{}), observed: func() {}}
 	view := &catalog.View{Groups: []catalog.Group{catalog.Group{ID: 1, Voters: []wire.NodeID{1}}.Founded()}}

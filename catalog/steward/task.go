@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Task is a list of actions that are performed in order, until one fails or group 0 refuses a command.
+// Task is a list of actions that are performed in order, until one fails or group 0 refuses a
+// command.
 type Task struct {
 	Key TaskKey
 	// What describes the task in StepFailed.
@@ -25,7 +26,8 @@ func groupTask(id wire.GroupID, what string, actions ...Action) Task {
 	return Task{Key: TaskKey{Group: id}, What: what, Actions: actions, backoff: backoffAfterError}
 }
 
-// Stops reports whether the result of an action ends the task, and with what error. r is zero except after Propose.
+// Stops reports whether the result of an action ends the task, and with what error. r is zero
+// except after Propose.
 func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
 	if err == nil && r.Outcome.Refused() && t.refusal != nil {
 		return true, t.refusal(r.Outcome)
@@ -66,12 +68,14 @@ type (
 	Transfer struct{ To wire.NodeID }
 	// Propose calls Meta.ProposeMeta.
 	Propose struct{ Command catalog.Change }
-	// PlaceAll proposes placements at once, so that they share entries and commits. Their order and refusals do not matter.
+	// PlaceAll proposes placements at once, so that they share entries and commits. Their order and
+	// refusals do not matter.
 	PlaceAll struct {
 		From     *catalog.View // what they were planned on
 		Commands []catalog.PlaceGroup
 	}
-	// Relieve is PlaceAll for one round of rebalancing. Its shifts are then those of the next Conditions, whatever the outcome.
+	// Relieve is PlaceAll for one round of rebalancing. Its shifts are then those of the next
+	// Conditions, whatever the outcome.
 	Relieve struct {
 		PlaceAll
 		Relief *placement.Relief
@@ -89,8 +93,8 @@ func (Propose) action()       {}
 func (PlaceAll) action()      {}
 func (ReplaceDisk) action()   {}
 
-// Schedule decides which tasks may start. It queues nothing, because Decide returns a task again for as long as it is needed.
-// It is not safe for concurrent use.
+// Schedule decides which tasks may start. It queues nothing, because Decide returns a task again
+// for as long as it is needed. It is not safe for concurrent use.
 type Schedule struct {
 	running     map[TaskKey]bool
 	notBefore   map[TaskKey]time.Time
@@ -106,7 +110,8 @@ func NewSchedule() *Schedule {
 	}
 }
 
-// Begin marks t as running. It returns false if t's key is in use or is backing off after a failure, or if too many tasks run.
+// Begin marks t as running. It returns false if t's key is in use or is backing off after a
+// failure, or if too many tasks run.
 func (s *Schedule) Begin(t *Task, now time.Time) bool {
 	if s.running[t.Key] || now.Before(s.notBefore[t.Key]) || len(s.running) == maxTasks {
 		return false
@@ -140,5 +145,6 @@ func (s *Schedule) forget(gone func(wire.GroupID) bool) {
 // Running reports whether a task with key is running.
 func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
 
-// Room returns the free capacity: for how many data groups a task can start. It leaves slots for group 0 and the plan.
+// Room returns the free capacity: for how many data groups a task can start. It leaves slots for
+// group 0 and the plan.
 func (s *Schedule) Room() int { return max(maxTasks-2-len(s.running), 0) }

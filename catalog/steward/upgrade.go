@@ -11,11 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A cluster's upgrade level rises in three ways, all in this file: the operator finalizes an upgrade, the initial members of a new cluster
-// agree on the top level, or a feature of level 3 is used for the first time. levelcheck.go blocks what needs a higher level.
+// A cluster's upgrade level rises in three ways, all in this file: the operator finalizes an
+// upgrade, the initial members of a new cluster agree on the top level, or a feature of level 3 is
+// used for the first time. levelcheck.go blocks what needs a higher level.
 
-// bootstrapPeerTimeouts is for how many peer timeouts (Config.Silence) an initial member that has restarted waits to meet the others again.
-// One attempt to raise the level may take as long.
+// bootstrapPeerTimeouts is for how many peer timeouts (Config.Silence) an initial member that has
+// restarted waits to meet the others again. One attempt to raise the level may take as long.
 const bootstrapPeerTimeouts = 3
 
 // UpgradeStatus says how far an upgrade of the cluster has got.
@@ -30,7 +31,8 @@ type UpgradeStatus struct {
 type NodeVersion struct {
 	ID      wire.NodeID
 	Version string
-	// Level is the highest upgrade level that the program knows, or 0 if the node has never reported it.
+	// Level is the highest upgrade level that the program knows, or 0 if the node has never
+	// reported it.
 	Level catalog.Level
 	// Up says that the answering node is connected to it.
 	Up bool
@@ -38,7 +40,8 @@ type NodeVersion struct {
 
 // Obstacle returns the blocker: the reason why FinalizeUpgrade would be refused now, or "".
 //
-// A node that is down blocks the upgrade whatever it ran last, because it may be downgrading to the older version.
+// A node that is down blocks the upgrade whatever it ran last, because it may be downgrading to the
+// older version.
 func (u UpgradeStatus) Obstacle() string {
 	var old, down []wire.NodeID
 	for _, n := range u.Nodes {
@@ -58,7 +61,8 @@ func (u UpgradeStatus) Obstacle() string {
 	return ""
 }
 
-// UpgradeStatus returns what this node knows. It asks no other, so it also works while group 0 has no quorum.
+// UpgradeStatus returns what this node knows. It asks no other, so it also works while group 0 has
+// no quorum.
 func (a *Admin) UpgradeStatus() UpgradeStatus { return a.s.upgradeStatus(a.s.cfg.Meta.View()) }
 
 func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
@@ -78,9 +82,10 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 	return u
 }
 
-// FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns the new features on. That
-// cannot be undone: older versions can neither take part nor open the data afterwards. It is safe to repeat. Unless every node is
-// running and knows that level, the error names the others and has CodeConflict.
+// FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns
+// the new features on. That cannot be undone: older versions can neither take part nor open the
+// data afterwards. It is safe to repeat. Unless every node is running and knows that level, the
+// error names the others and has CodeConflict.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	return a.s.raise(
 		ctx,
@@ -96,10 +101,12 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	)
 }
 
-// BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each one calls it before it registers,
-// so no request is served at a lower level. In any other cluster it does nothing. It fails only if ctx ends.
+// BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each one
+// calls it before it registers, so no request is served at a lower level. In any other cluster it
+// does nothing. It fails only if ctx ends.
 //
-// The level cannot be part of the catalog that initial members bootstrap with, because they may run different versions.
+// The level cannot be part of the catalog that initial members bootstrap with, because they may run
+// different versions.
 func (s *Steward) BeginAtTop(ctx context.Context) error {
 	timeout := bootstrapPeerTimeouts * s.cfg.Silence
 	for s.isBootstrapping() {
@@ -125,11 +132,13 @@ func (s *Steward) isBootstrapping() bool {
 	return birth.IsNew(v) && v.Level() < level.Top
 }
 
-// proposeTop is one attempt of BeginAtTop. It returns the initial members that have not said that they know the top level.
+// proposeTop is one attempt of BeginAtTop. It returns the initial members that have not said that
+// they know the top level.
 func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, bootstrapPeerTimeouts*s.cfg.Silence)
 	defer cancel()
-	// A newly bootstrapped node hears from a leader only after it has met all initial members. If it is late, the others may be serving by then.
+	// A newly bootstrapped node hears from a leader only after it has met all initial members. If
+	// it is late, the others may be serving by then.
 	if err := s.cfg.Meta.CatchUp(ctx); err != nil || !s.isBootstrapping() {
 		return nil, err
 	}
@@ -151,10 +160,12 @@ func (s *Steward) RequireUpgraded(ctx context.Context) error {
 	return s.Admin().RequireLevel(ctx, level.Tenants, "a feature of version 0.3")
 }
 
-// RequireLevel returns nil once this node knows the cluster to be at an upgrade level. what names the feature that needs it.
+// RequireLevel returns nil once this node knows the cluster to be at an upgrade level. what names
+// the feature that needs it.
 //
-// Up to level 3 it raises the cluster if need be. That cannot be undone, so call it only after every other check of a request. If
-// nodes are too old, or the level is one that only FinalizeUpgrade reaches, the error has CodeConflict and names the next step.
+// Up to level 3 it raises the cluster if need be. That cannot be undone, so call it only after
+// every other check of a request. If nodes are too old, or the level is one that only
+// FinalizeUpgrade reaches, the error has CodeConflict and names the next step.
 func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what string) error {
 	return a.s.raise(ctx, needed, "first use of "+what, func(v *catalog.View) (catalog.Change, error) {
 		if err := v.Require(needed, what); err != nil {
@@ -164,12 +175,14 @@ func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what str
 	})
 }
 
-// decideLevel3 returns the command that takes the cluster to level 3. A node that is down counts with the version that it last ran.
+// decideLevel3 returns the command that takes the cluster to level 3. A node that is down counts
+// with the version that it last ran.
 func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	var c catalog.Upgrade
 	alive := s.alive()
 	old := v.Doubtful(func(n catalog.Node) bool {
-		// What a running node says is newer than what it has registered. An initial member may not have registered at all yet.
+		// What a running node says is newer than what it has registered. An initial member may not
+		// have registered at all yet.
 		if !alive(n.ID) && n.Generation != 0 {
 			return n.Upgraded
 		}
@@ -208,8 +221,9 @@ func (s *Steward) raise(
 	})
 }
 
-// validateRaise lets a rise to level to into group 0's log only if it will take effect, because an older node cannot even read one that is
-// refused. The leader asks, since the proposer may be partitioned from such a node. Like that of validateLevel, the refusal is transient.
+// validateRaise lets a rise to level to into group 0's log only if it will take effect, because an
+// older node cannot even read one that is refused. The leader asks, since the proposer may be
+// partitioned from such a node. Like that of validateLevel, the refusal is transient.
 func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	v := s.cfg.Meta.View()
 	if v.Level() >= to {
@@ -239,7 +253,8 @@ func (s *Steward) runningBelow(l catalog.Level) []wire.NodeID {
 	})
 }
 
-// advertisedLevel returns the highest level that n knew when it last connected. One that has not connected counts as the oldest.
+// advertisedLevel returns the highest level that n knew when it last connected. One that has not
+// connected counts as the oldest.
 func (s *Steward) advertisedLevel(n catalog.Node) catalog.Level {
 	advertised := catalog.Node{Upgraded: s.cfg.Upgraded != nil && s.cfg.Upgraded(n)}
 	if s.cfg.TopLevel != nil {

@@ -16,7 +16,8 @@ func TestRequireUpgraded(t *testing.T) {
 	node := func(id wire.NodeID, upgraded bool) catalog.Node {
 		return catalog.Node{ID: id, Addr: "a:1", Generation: 5, State: catalog.NodeActive, Upgraded: upgraded}
 	}
-	// Node 2 is down. Node 3 runs an older version again, and has not registered that yet. Node 4 is down and old.
+	// Node 2 is down. Node 3 runs an older version again, and has not registered that yet. Node 4
+	// is down and old.
 	m.view.Topology.Nodes = []catalog.Node{node(1, false), node(2, true), node(3, true), node(4, false)}
 	peers := map[wire.NodeID]wire.Generation{3: 5}
 	s.cfg.Peers = func() map[wire.NodeID]wire.Generation { return peers }
@@ -114,7 +115,8 @@ func TestEverySettingNamesItsLevel(t *testing.T) {
 	}
 }
 
-// An older node cannot read a rise, so one that group 0 would refuse or ignore harms it too, even if it is down meanwhile.
+// An older node cannot read a rise, so one that group 0 would refuse or ignore harms it too, even
+// if it is down meanwhile.
 func TestRiseThatWouldNotTakeEffectStaysOutOfTheLog(t *testing.T) {
 	s, m := atLevel2(t)
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{

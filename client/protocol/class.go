@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Class sorts errors by what a caller can do about them. Its number is the exit code of the command line.
+// Class sorts errors by what a caller can do about them. Its number is the exit code of the
+// command line.
 type Class uint8
 
 // The classes. docs/reference/interfaces.md lists them as exit codes.

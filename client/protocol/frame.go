@@ -37,8 +37,9 @@ func NewFrameReader(r io.Reader) *FrameReader {
 	return &FrameReader{r: bufio.NewReaderSize(r, readBufferBytes)}
 }
 
-// Next returns the body of the next frame, valid until the next call. At the end of the stream between two frames
-// it returns io.EOF, within one io.ErrUnexpectedEOF, for a length out of bounds ErrFrame.
+// Next returns the body of the next frame, valid until the next call. At the end of the stream
+// between two frames it returns io.EOF, within one io.ErrUnexpectedEOF, for a length out of bounds
+// ErrFrame.
 func (f *FrameReader) Next() ([]byte, error) {
 	_, _ = f.r.Discard(f.used) // cannot fail: used bytes are buffered
 	reusable := f.reusable
@@ -69,14 +70,16 @@ func (f *FrameReader) Next() ([]byte, error) {
 	return whole[headerBytes:], nil
 }
 
-// Reuse lets the next frame have the memory of body, which Next has just returned. Call it if more large frames follow.
+// Reuse lets the next frame have the memory of body, which Next has just returned. Call it if more
+// large frames follow.
 func (f *FrameReader) Reuse(body []byte) {
 	if f.used == 0 {
 		f.reusable = body
 	}
 }
 
-// unexpectedEOF turns an end of the stream into an unexpected one when part of a frame has been seen.
+// unexpectedEOF turns an end of the stream into an unexpected one when part of a frame has
+// been seen.
 func unexpectedEOF(err error, seen int) error {
 	if errors.Is(err, io.EOF) && seen > 0 {
 		return io.ErrUnexpectedEOF

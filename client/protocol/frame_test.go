@@ -54,7 +54,8 @@ func TestFramesComeBackWhole(t *testing.T) {
 	}
 }
 
-// A length out of bounds is refused. For one within bounds, memory is allocated only as the bytes arrive.
+// A length out of bounds is refused. For one within bounds, memory is allocated only as the
+// bytes arrive.
 func TestDeclaredLengthsAreNotTrusted(t *testing.T) {
 	for _, n := range []uint32{0, MaxFrameBytes + 1, 1 << 31, 1<<32 - 1} {
 		_, err := NewFrameReader(bytes.NewReader(binary.BigEndian.AppendUint32(nil, n))).Next()
@@ -159,8 +160,8 @@ func TestWriterIsBounded(t *testing.T) {
 	}
 }
 
-// A caller that waits in Below continues after the first Write that shrinks the backlog enough. It also returns when the writer closes or
-// its own context ends.
+// A caller that waits in Below continues after the first Write that shrinks the backlog enough. It
+// also returns when the writer closes or its own context ends.
 func TestWriterBelow(t *testing.T) {
 	w := NewWriter(1<<20, time.Second)
 	g := &gate{make(chan []byte), make(chan error)}

@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// statusOfVersion returns a status in which every field that version v knows is set, each to another value.
+// statusOfVersion returns a status in which every field that version v knows is set, each to
+// another value.
 func statusOfVersion(v Version) *Status {
 	s := &Status{
 		Cluster: "alpha", ClusterID: strings.Repeat("a", 32), Epoch: math.MaxUint64, Node: 200,

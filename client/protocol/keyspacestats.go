@@ -10,11 +10,13 @@ import (
 // AlarmNoSpace is the alarm of a keyspace that has reached its quota.
 const AlarmNoSpace = "NOSPACE"
 
-// KeyspaceStatus has the statistics of one keyspace: those of one node in a report, those of the cluster in a survey.
+// KeyspaceStatus has the statistics of one keyspace: those of one node in a report, those of the
+// cluster in a survey.
 type KeyspaceStatus struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
-	// State is that of its group, or says why it refuses clients. In a report it is "", GroupFenced, GroupAlarmed or GroupDisksFull.
+	// State is that of its group, or says why it refuses clients. In a report it is "",
+	// GroupFenced, GroupAlarmed or GroupDisksFull.
 	State string `json:"state"`
 	// Watches counts the open watches of clients.
 	Watches int64 `json:"watches"`
@@ -25,7 +27,8 @@ type KeyspaceStatus struct {
 	QuotaBytes int64 `json:"quota_bytes"`
 	Keys       int64 `json:"keys"`
 	Revision   int64 `json:"revision"`
-	// WritesPerSecond is the mean number of new revisions over the last ten seconds, to one decimal.
+	// WritesPerSecond is the mean number of new revisions over the last ten seconds, to one
+	// decimal.
 	WritesPerSecond float64 `json:"writes_per_second"`
 	// Leases and the three fields after it need VersionAccess.
 	Leases int64 `json:"leases"`
@@ -37,8 +40,9 @@ type KeyspaceStatus struct {
 	History *KeyspaceHistory `json:"history,omitzero"`
 	// Alarm is AlarmNoSpace or "".
 	Alarm string `json:"alarm"`
-	// Open says that callers without a certificate are admitted while Auth is off. Authorities counts the CAs that the keyspace
-	// trusts. Only the answer to KeyspaceList has these two, from VersionAccess on.
+	// Open says that callers without a certificate are admitted while Auth is off. Authorities
+	// counts the CAs that the keyspace trusts. Only the answer to KeyspaceList has these two, from
+	// VersionAccess on.
 	Open        bool  `json:"open,omitzero"`
 	Authorities int64 `json:"authorities,omitzero"`
 	// Link is nil unless the keyspace has a source. It needs VersionCommands.
@@ -57,8 +61,9 @@ type KeyspaceTotals struct {
 	Alarms          int64   `json:"alarms"`
 }
 
-// appendKeyspaceStats appends the totals and up to limit keyspaces of s. No struct has this layout: a field in the middle of the totals
-// comes and goes, and decides on the length of every row. The records of usage follow, as far as dst stays within end bytes.
+// appendKeyspaceStats appends the totals and up to limit keyspaces of s. No struct has this layout:
+// a field in the middle of the totals comes and goes, and decides on the length of every row. The
+// records of usage follow, as far as dst stays within end bytes.
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11

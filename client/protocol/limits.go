@@ -10,14 +10,18 @@ import (
 const (
 	// MaxFrameBytes bounds one frame: a value of 1 MiB and its key fit twice.
 	MaxFrameBytes = 2 << 20
-	// MaxPieceBytes bounds the snapshot chunk in one reply. It is small enough to share a slow link and large enough to fill a fast one.
+	// MaxPieceBytes bounds the snapshot chunk in one reply. It is small enough to share a slow link
+	// and large enough to fill a fast one.
 	MaxPieceBytes = 256 << 10
-	// MaxTimeout bounds how long a server works on one request, so that abandoned requests do not pile up.
+	// MaxTimeout bounds how long a server works on one request, so that abandoned requests do not
+	// pile up.
 	MaxTimeout = 30 * time.Second
-	// MaxNodes and MaxGroups bound status and routes: twice what is tested (64 nodes, 10,000 groups and group 0).
+	// MaxNodes and MaxGroups bound status and routes: twice what is tested (64 nodes, 10,000 groups
+	// and group 0).
 	MaxNodes  = 128
 	MaxGroups = 20_002
-	// MaxTransfers bounds the snapshot transfers listed in a status. A node runs only a few at a time.
+	// MaxTransfers bounds the snapshot transfers listed in a status. A node runs only a few at
+	// a time.
 	MaxTransfers = 1024
 	// MaxFindings bounds the findings of a status, and maxSeconds its traffic.
 	MaxFindings = 128
@@ -27,11 +31,13 @@ const (
 	// MaxTextBytes bounds every address, version, state, name and detail.
 	MaxTextBytes = 512
 
-	// readBufferBytes is the buffer of a FrameReader: frames within it are handed out without a copy.
+	// readBufferBytes is the buffer of a FrameReader: frames within it are handed out without
+	// a copy.
 	readBufferBytes = 64 << 10
 	// growBytes is how much memory a longer frame gets at a time, as its bytes really arrive.
 	growBytes = 256 << 10
-	// writeStep bounds one Write to the stream. Each has its own timeout, because a slow link could not take a whole batch in time.
+	// writeStep bounds one Write to the stream. Each has its own timeout, because a slow link could
+	// not take a whole batch in time.
 	writeStep = 1 << 20
 	// maxReusedBytes bounds the buffers a Writer keeps for the next batch.
 	maxReusedBytes = 1 << 20

@@ -25,20 +25,24 @@ const (
 	ReplyError Kind = 70
 	// ReplyAdmin answers an administrative operation: Group, Text.
 	ReplyAdmin Kind = 71
-	// ReplyExport answers an export with the next chunk of a snapshot's bytes: Value, and More unless it was the last one. An
-	// empty chunk with More says that the node is still working.
+	// ReplyExport answers an export with the next chunk of a snapshot's bytes: Value, and More
+	// unless it was the last one. An empty chunk with More says that the node is still working.
 	ReplyExport Kind = 72
-	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More. OutcomeNotFound and OutcomeConflict
-	// are about the name. With OutcomeInvalid, Text says what is wrong with the file; otherwise it has one note a line.
+	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More.
+	// OutcomeNotFound and OutcomeConflict are about the name. With OutcomeInvalid, Text says what
+	// is wrong with the file; otherwise it has one note a line.
 	ReplyKeyspace Kind = 73
-	// ReplyAccess says who may access a keyspace: Open, Suspended, and in Value its CAs as in KeyspaceTrust.
+	// ReplyAccess says who may access a keyspace: Open, Suspended, and in Value its CAs as in
+	// KeyspaceTrust.
 	ReplyAccess Kind = 74
-	// ReplyCommand answers a command: Outcome, and with OutcomeOK the record of its result in Value. OutcomeNotFound and OutcomeConflict
-	// are about the name of a keyspace. OutcomeInvalid says that the node is too old for the command, and has done nothing.
+	// ReplyCommand answers a command: Outcome, and with OutcomeOK the record of its result in
+	// Value. OutcomeNotFound and OutcomeConflict are about the name of a keyspace. OutcomeInvalid
+	// says that the node is too old for the command, and has done nothing.
 	ReplyCommand Kind = 75
 )
 
-// Reply is a server's answer to the request of the same ID. Which fields a kind uses is documented at the kinds.
+// Reply is a server's answer to the request of the same ID. Which fields a kind uses is documented
+// at the kinds.
 type Reply struct {
 	Kind     Kind
 	ID       uint64
@@ -115,8 +119,8 @@ func appendError(dst []byte, e *wire.Error) []byte {
 	return wire.AppendString(dst, cut(e.Detail))
 }
 
-// DecodeReply overwrites p with the body of a frame, reusing the capacity of p.Items. Byte slices alias body. Errors are
-// *wire.DecodeError.
+// DecodeReply overwrites p with the body of a frame, reusing the capacity of p.Items. Byte slices
+// alias body. Errors are *wire.DecodeError.
 func DecodeReply(body []byte, p *Reply) error {
 	var r wire.Reader
 	r.Reset(body)
@@ -195,7 +199,8 @@ func readOutcome(r *wire.Reader) Outcome {
 	return o
 }
 
-// readError reads what appendError wrote. It replaces an unknown code by a known one that suits the error's class.
+// readError reads what appendError wrote. It replaces an unknown code by a known one that suits the
+// error's class.
 func readError(r *wire.Reader) *wire.Error {
 	class := Class(r.UintMax(math.MaxUint8))
 	e := &wire.Error{Code: wire.Code(r.UintMax(math.MaxUint8))}

@@ -12,7 +12,8 @@ import (
 // Kind says what a Request asks or what a Reply holds.
 type Kind uint8
 
-// The kinds of requests. Numbers never change; 20 to 31 are reserved for members and groups. 0 is the hello.
+// The kinds of requests. Numbers never change; 20 to 31 are reserved for members and groups. 0 is
+// the hello.
 const (
 	KindPut          Kind = 1
 	KindGet          Kind = 2
@@ -22,19 +23,21 @@ const (
 	KindOpenSession  Kind = 6
 	KindCloseSession Kind = 7
 	KindRoutes       Kind = 8
-	// KindReport asks for all that the node knows by itself, and KindSurvey for the merged reports of all nodes. ReplyStatus answers both.
+	// KindReport asks for all that the node knows by itself, and KindSurvey for the merged reports
+	// of all nodes. ReplyStatus answers both.
 	KindReport Kind = 9
 	KindSurvey Kind = 10
-	// KindCommand asks for the administrative command that Command names, with the record of its arguments in Value.
+	// KindCommand asks for the administrative command that Command names, with the record of its
+	// arguments in Value.
 	KindCommand Kind = 15
 	KindAdmin   Kind = 16
-	// KindExport asks for a snapshot of Group, which arrives as a series of ReplyExport. Timeout is ignored: the export runs as
-	// long as the client reads.
+	// KindExport asks for a snapshot of Group, which arrives as a series of ReplyExport. Timeout is
+	// ignored: the export runs as long as the client reads.
 	KindExport Kind = 17
 	// KindKeyspace asks for the operation in Keyspace.
 	KindKeyspace Kind = 18
-	// KindPiece carries, in Value, the next chunk of the file for the import of the same ID. An empty chunk ends the file.
-	// It gets no reply.
+	// KindPiece carries, in Value, the next chunk of the file for the import of the same ID. An
+	// empty chunk ends the file. It gets no reply.
 	KindPiece Kind = 19
 )
 
@@ -45,10 +48,12 @@ type Request struct {
 	ID uint64
 	// Timeout is how long the client waits, in whole milliseconds on the wire. 0 means MaxTimeout.
 	Timeout time.Duration
-	// Group is the group the client believes the key to be in: writes with a session, scans, sessions. A write
-	// whose key is routed elsewhere by now is refused, because its session lives in Group.
+	// Group is the group the client believes the key to be in: writes with a session, scans,
+	// sessions. A write whose key is routed elsewhere by now is refused, because its session lives
+	// in Group.
 	Group wire.GroupID
-	// Session, Sequence and Acked make a put or a delete happen exactly once; CloseSession uses Session.
+	// Session, Sequence and Acked make a put or a delete happen exactly once; CloseSession uses
+	// Session.
 	Session  SessionID
 	Sequence Sequence
 	Acked    Sequence
@@ -60,7 +65,8 @@ type Request struct {
 	Key []byte
 	// Value is the value of a put.
 	Value []byte
-	// After and Limit page through a scan: keys after After, Limit at most, 0 for the server's choice.
+	// After and Limit page through a scan: keys after After, Limit at most, 0 for the
+	// server's choice.
 	After []byte
 	Limit int
 	// Admin is the operation of a KindAdmin request.
@@ -69,7 +75,8 @@ type Request struct {
 	Keyspace Keyspace
 	// Command is the name in a KindCommand request.
 	Command string
-	// Encoded holds the fields of a put or a delete from Session on, as they arrived. DecodeRequest sets it; AppendRequest ignores it.
+	// Encoded holds the fields of a put or a delete from Session on, as they arrived. DecodeRequest
+	// sets it; AppendRequest ignores it.
 	Encoded []byte
 }
 
@@ -140,9 +147,10 @@ func (q *Request) length() int {
 	return requestLengths[q.Kind]
 }
 
-// DecodeRequest reads the body of a frame into q, which it overwrites; q's byte slices alias body. Sizes of keys and
-// values are left to the server, whose refusal is typed; only MaxFrameBytes bounds them here. When the head
-// could be read, q.Kind and q.ID are set even if the rest could not. Errors are *wire.DecodeError.
+// DecodeRequest reads the body of a frame into q, which it overwrites; q's byte slices alias body.
+// Sizes of keys and values are left to the server, whose refusal is typed; only MaxFrameBytes
+// bounds them here. When the head could be read, q.Kind and q.ID are set even if the rest could
+// not. Errors are *wire.DecodeError.
 func DecodeRequest(body []byte, q *Request) error {
 	var r wire.Reader
 	r.Reset(body)
@@ -192,8 +200,8 @@ func DecodeRequest(body []byte, q *Request) error {
 	return r.Done()
 }
 
-// readFields reads the n fields of a T. The codec gets a copy, here and in AppendRequest, because a pointer into the Request would
-// move every Request to the heap.
+// readFields reads the n fields of a T. The codec gets a copy, here and in AppendRequest, because a
+// pointer into the Request would move every Request to the heap.
 func readFields[T any](r *wire.Reader, n int) (v T) {
 	codec.ReadFields(r, &v, n)
 	return v

@@ -25,7 +25,8 @@ func ParseRestoring(b []byte) (r Restoring, err error) {
 	return r, err
 }
 
-// StateHash is the SHA-256 of a keyspace's whole state, with its history, leases and users, after the command at Index.
+// StateHash is the SHA-256 of a keyspace's whole state, with its history, leases and users, after
+// the command at Index.
 type StateHash struct {
 	Group wire.GroupID `json:"group,string"`
 	Index wire.Index   `json:"index,string"`

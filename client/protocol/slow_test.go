@@ -34,8 +34,8 @@ func (s *slowStream) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// The write timeout is for a reader that takes nothing. A reader on a slow link receives the whole backlog, however large. One that
-// has nearly stopped reading does not.
+// The write timeout is for a reader that takes nothing. A reader on a slow link receives the whole
+// backlog, however large. One that has nearly stopped reading does not.
 func TestSlowReaderIsServed(t *testing.T) {
 	for rate, want := range map[int]error{1 << 20: nil, 1 << 10: os.ErrDeadlineExceeded} {
 		testenv.Bubble(t, func(t *testing.T) {

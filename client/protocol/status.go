@@ -5,32 +5,37 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Status describes a cluster. Its JSON is that of GET /v1/status and of "flotilla status -o json"; slices are never null there.
+// Status describes a cluster. Its JSON is that of GET /v1/status and of "flotilla status -o json";
+// slices are never null there.
 //
-// A survey merges the reports of all reachable nodes. A plain status is what one node knows, and lacks the fields tagged
-// omitzero. In both, Epoch, Node and Transfers are those of the node that answered.
+// A survey merges the reports of all reachable nodes. A plain status is what one node knows, and
+// lacks the fields tagged omitzero. In both, Epoch, Node and Transfers are those of the node that
+// answered.
 type Status struct {
 	Cluster   string `json:"cluster" cut:"text"`
 	ClusterID string `json:"cluster_id" cut:"text"`
 	Epoch     uint64 `json:"epoch"`
 	// Node is the node that answered.
 	Node wire.NodeID `json:"node"`
-	// Verdict is the overall health. It follows from the Findings, which are sorted worst first. It is "" in a plain status.
+	// Verdict is the overall health. It follows from the Findings, which are sorted worst first. It
+	// is "" in a plain status.
 	Verdict  string        `json:"verdict,omitzero" record:"-"`
 	Findings []Finding     `json:"findings,omitzero" record:"-"`
 	Summary  Summary       `json:"summary,omitzero" record:"-"`
 	Nodes    []NodeStatus  `json:"nodes" max:"nodes"`
 	Groups   []GroupStatus `json:"groups" max:"groups"`
-	// Keyspaces are sorted by name. The native protocol cuts the list short if the status would not fit a frame.
-	// Both fields are encoded only if the totals count a keyspace, which needs VersionKeyspaces.
+	// Keyspaces are sorted by name. The native protocol cuts the list short if the status would not
+	// fit a frame. Both fields are encoded only if the totals count a keyspace, which needs
+	// VersionKeyspaces.
 	Keyspaces      []KeyspaceStatus `json:"keyspaces,omitzero" record:"-"`
 	KeyspaceTotals KeyspaceTotals   `json:"keyspace_totals,omitzero" record:"-"`
-	// Traffic has the last two minutes, oldest second first. A survey has it only at /v1/status?traffic.
+	// Traffic has the last two minutes, oldest second first. A survey has it only at
+	// /v1/status?traffic.
 	Traffic []Second `json:"traffic,omitzero" record:"-"`
 	// AllTransfers are the transfers between any nodes, each once.
 	AllTransfers []NodeTransfer `json:"all_transfers,omitzero" record:"-"`
-	// Transfers are the snapshots that Node is sending or receiving. If nil, the field is not encoded, as clients below
-	// VersionTransfers require.
+	// Transfers are the snapshots that Node is sending or receiving. If nil, the field is not
+	// encoded, as clients below VersionTransfers require.
 	Transfers []TransferStatus `json:"transfers" record:"-"`
 }
 
@@ -40,7 +45,8 @@ type NodeStatus struct {
 	Address string      `json:"address" cut:"text"`
 	State   string      `json:"state" cut:"text"`
 	Version string      `json:"version" cut:"text"`
-	// Replicas counts the groups with a member on this node. Leads counts those it leads, as far as the answering node knows.
+	// Replicas counts the groups with a member on this node. Leads counts those it leads, as far as
+	// the answering node knows.
 	Replicas int `json:"replicas" max:"hosted"`
 	Leads    int `json:"leads" max:"hosted"`
 	// IDText is ID in decimal, for readers of JSON that round numbers above 2^53.
@@ -49,14 +55,15 @@ type NodeStatus struct {
 	HTTP string `json:"http,omitzero" record:"-"`
 	// Reached says that some node is connected to it, whatever its State.
 	Reached bool `json:"reached,omitzero" record:"-"`
-	// Zone is "" for a node without one. It is encoded only if it is set, which needs VersionAccess.
+	// Zone is "" for a node without one. It is encoded only if it is set, which needs
+	// VersionAccess.
 	Zone string `json:"zone,omitzero" record:"-"`
 	// Report is nil if the node gave none, or is too old to give one.
 	Report *NodeReport `json:"report,omitzero" record:"-"`
 }
 
-// GroupStatus describes one group; Leader is 0 when none is known. If the answering node is a member, Commit and Applied are those
-// of its replica. Otherwise a survey has the highest ones.
+// GroupStatus describes one group; Leader is 0 when none is known. If the answering node is a
+// member, Commit and Applied are those of its replica. Otherwise a survey has the highest ones.
 type GroupStatus struct {
 	ID       wire.GroupID  `json:"id"`
 	Leader   wire.NodeID   `json:"leader"`
@@ -67,7 +74,8 @@ type GroupStatus struct {
 	Learners []wire.NodeID `json:"learners" max:"replicas"`
 	// Kind names the state machine, "" for the default one.
 	Kind string `json:"kind" cut:"text"`
-	// WantedVoters and WantedLearners are where placement wants replicas, Preferred the voter that is to lead, 0 for any.
+	// WantedVoters and WantedLearners are where placement wants replicas, Preferred the voter that
+	// is to lead, 0 for any.
 	WantedVoters   []wire.NodeID `json:"wanted_voters" max:"replicas"`
 	WantedLearners []wire.NodeID `json:"wanted_learners" max:"replicas"`
 	Preferred      wire.NodeID   `json:"preferred"`
@@ -79,10 +87,12 @@ type GroupStatus struct {
 	Keyspace string `json:"keyspace,omitzero" record:"-"`
 	// State is GroupOK or says what is wrong.
 	State string `json:"state,omitzero" record:"-"`
-	// VotersDue is how many working voters the group should have, and Short how many of them it lacks.
+	// VotersDue is how many working voters the group should have, and Short how many of them
+	// it lacks.
 	VotersDue int `json:"voters_due,omitzero" record:"-"`
 	Short     int `json:"short,omitzero" record:"-"`
-	// Replicas has the voters, then the learners. The native protocol leaves them out if the status would not fit a frame.
+	// Replicas has the voters, then the learners. The native protocol leaves them out if the status
+	// would not fit a frame.
 	Replicas []ReplicaStatus `json:"replicas,omitzero" record:"-"`
 }
 
@@ -93,15 +103,16 @@ type TransferStatus struct {
 	// Direction is "out" on the way to Peer, "in" on the way from it.
 	Direction string     `json:"direction" cut:"text"`
 	Index     wire.Index `json:"index"`
-	// BytesDone is how much is durable at the receiver. BytesBefore is how much was when the transfer began, ElapsedMS milliseconds
-	// ago. BytesTotal is 0 while unknown.
+	// BytesDone is how much is durable at the receiver. BytesBefore is how much was when the
+	// transfer began, ElapsedMS milliseconds ago. BytesTotal is 0 while unknown.
 	BytesDone   uint64 `json:"bytes_done"`
 	BytesBefore uint64 `json:"bytes_before"`
 	BytesTotal  uint64 `json:"bytes_total"`
 	ElapsedMS   uint64 `json:"elapsed_ms"`
 }
 
-// Led reports whether the node that answered knows a leader of group 0. If it does not, the status may be out of date.
+// Led reports whether the node that answered knows a leader of group 0. If it does not, the status
+// may be out of date.
 func (s *Status) Led() bool {
 	for i := range s.Groups {
 		if s.Groups[i].ID == wire.MetadataGroup {
@@ -111,7 +122,8 @@ func (s *Status) Led() bool {
 	return false
 }
 
-// Normalize makes nil slices empty ones, so that JSON has [] and never null. In a survey it also spells out the ids.
+// Normalize makes nil slices empty ones, so that JSON has [] and never null. In a survey it also
+// spells out the ids.
 func (s *Status) Normalize() {
 	if s.Verdict != "" {
 		s.Findings, s.AllTransfers = orEmpty(s.Findings), orEmpty(s.AllTransfers)
@@ -133,7 +145,8 @@ func (s *Status) Normalize() {
 	}
 }
 
-// Names returns a function that gives the name of a group, or "" if s does not list it as a keyspace.
+// Names returns a function that gives the name of a group, or "" if s does not list it as a
+// keyspace.
 func (s *Status) Names() func(wire.GroupID) string {
 	names := make(map[wire.GroupID]string, len(s.Keyspaces))
 	for i := range s.Keyspaces {
@@ -150,8 +163,8 @@ func orEmpty[T any](list []T) []T {
 	return list
 }
 
-// appendStatus appends the fields of version 1, which are those without the tag record:"-", and then what later versions have
-// added: transfers, survey and keyspace statistics.
+// appendStatus appends the fields of version 1, which are those without the tag record:"-", and
+// then what later versions have added: transfers, survey and keyspace statistics.
 func appendStatus(dst []byte, s *Status) []byte {
 	start, size := len(dst), 6
 	switch {
@@ -172,7 +185,8 @@ func appendStatus(dst []byte, s *Status) []byte {
 	}
 
 	const replyHead = 16 // array, kind, id
-	// If the frame is too small, the replicas go first, then the usage of the least busy keyspaces, then keyspaces.
+	// If the frame is too small, the replicas go first, then the usage of the least busy keyspaces,
+	// then keyspaces.
 	for replicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; replicas = false {
 		whole := appendSurvey(dst, s, replicas)
 		if size > 8 {
@@ -217,7 +231,8 @@ func cut(s string) string { return s[:min(len(s), MaxTextBytes)] }
 
 // Routes tells a client where to send what.
 type Routes struct {
-	// Version rises with each change of shards, nodes and groups: routes with a lower one are older.
+	// Version rises with each change of shards, nodes and groups: routes with a lower one
+	// are older.
 	Version uint64
 	// Shards maps each shard to its group.
 	Shards [wire.Shards]wire.GroupID

@@ -42,13 +42,17 @@ const (
 	// GroupLagging has a replica that is far behind, stuck or out of service.
 	GroupLagging = "lagging"
 	GroupOK      = "ok"
-	// GroupSuspended takes the place of GroupOK, GroupLagging or GroupShort for a suspended keyspace. Its group keeps that state.
+	// GroupSuspended takes the place of GroupOK, GroupLagging or GroupShort for a suspended
+	// keyspace. Its group keeps that state.
 	GroupSuspended = "suspended"
-	// GroupFenced does so for a keyspace that refuses writes because another has taken over from it, unless it is suspended too.
+	// GroupFenced does so for a keyspace that refuses writes because another has taken over from
+	// it, unless it is suspended too.
 	GroupFenced = "fenced"
-	// GroupAlarmed does so for one with the alarm CORRUPT of replicas that disagree, or with a NOSPACE that a client has raised.
+	// GroupAlarmed does so for one with the alarm CORRUPT of replicas that disagree, or with a
+	// NOSPACE that a client has raised.
 	GroupAlarmed = "alarmed"
-	// GroupDisksFull does so for one that takes no puts because too few of its replicas have free disk space.
+	// GroupDisksFull does so for one that takes no puts because too few of its replicas have free
+	// disk space.
 	GroupDisksFull = "disks_full"
 )
 
@@ -66,10 +70,12 @@ const (
 	ReplicaUnknown = "unknown"
 )
 
-// ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service while it fetches its lost state from a peer.
+// ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service while it fetches
+// its lost state from a peer.
 const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
 
-// ReasonLeftClosed is the ReplicaStatus.Reason of a replica that is out of service because the operator has asked for it.
+// ReasonLeftClosed is the ReplicaStatus.Reason of a replica that is out of service because the
+// operator has asked for it.
 const ReasonLeftClosed = "it is left closed (--leave-closed)"
 
 // The position in these lists is a state's number on the wire. An unknown number reads as "".
@@ -84,7 +90,8 @@ var (
 	}
 )
 
-// Finding is one thing that an operator should know. Code is for programs; Text and the optional Next step are for people.
+// Finding is one thing that an operator should know. Code is for programs; Text and the optional
+// Next step are for people.
 type Finding struct {
 	Level string `json:"level" cut:"text"`
 	Code  string `json:"code" cut:"text"`
@@ -92,12 +99,14 @@ type Finding struct {
 	Next  string `json:"next" cut:"text"`
 	// Node is set if a node found this on itself.
 	Node wire.NodeID `json:"node,string,omitzero"`
-	// From and To are the ends of a link that is down, the lower id first. They travel from VersionAccess on.
+	// From and To are the ends of a link that is down, the lower id first. They travel from
+	// VersionAccess on.
 	From wire.NodeID `json:"from,string,omitzero" record:",optional"`
 	To   wire.NodeID `json:"to,string,omitzero" record:",optional"`
 }
 
-// MarshalJSON adds the field "runbook", the link to the finding's entry in the manual. It is relative to a node's HTTP address.
+// MarshalJSON adds the field "runbook", the link to the finding's entry in the manual. It is
+// relative to a node's HTTP address.
 func (f Finding) MarshalJSON() ([]byte, error) {
 	type fields Finding // without this method
 	return json.Marshal(struct {
@@ -131,14 +140,17 @@ type NodeReport struct {
 	DiskFreeBytes int64 `json:"disk_free_bytes"`
 }
 
-// ReplicaStatus describes one member of a group. In JSON its node is a string, like NodeStatus.IDText.
+// ReplicaStatus describes one member of a group. In JSON its node is a string, like
+// NodeStatus.IDText.
 type ReplicaStatus struct {
 	Node  wire.NodeID `json:"node,string"`
 	State string      `json:"state"`
-	// Lag is the distance from Applied to the highest commit index reported. Both are 0 unless the node has reported the replica.
+	// Lag is the distance from Applied to the highest commit index reported. Both are 0 unless the
+	// node has reported the replica.
 	Applied wire.Index `json:"applied"`
 	Lag     uint64     `json:"lag"`
-	// Reason says why it is stuck or out of service. A node gives reasons only for its first few such replicas.
+	// Reason says why it is stuck or out of service. A node gives reasons only for its first few
+	// such replicas.
 	Reason string `json:"reason,omitzero"`
 }
 
@@ -161,8 +173,9 @@ func surveyOf(s *Status) *surveyRecord {
 	return &surveyRecord{&s.Verdict, &s.Summary, &s.Findings, &s.Traffic, &s.AllTransfers}
 }
 
-// appendSurvey appends the fields of s that VersionSurvey has added. Nodes and groups follow the order of the status. Their rows are
-// written by hand, because they hold states and times as numbers and continue structs that the status has begun.
+// appendSurvey appends the fields of s that VersionSurvey has added. Nodes and groups follow the
+// order of the status. Their rows are written by hand, because they hold states and times as
+// numbers and continue structs that the status has begun.
 func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
 	zoned := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" })

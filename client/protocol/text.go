@@ -5,7 +5,8 @@ import (
 	"unicode/utf8"
 )
 
-// AsText returns b as it stands in JSON: itself when it is UTF-8, else in base64; EncodingOf says which.
+// AsText returns b as it stands in JSON: itself when it is UTF-8, else in base64; EncodingOf
+// says which.
 func AsText(b []byte) string {
 	if utf8.Valid(b) {
 		return string(b)

@@ -11,14 +11,16 @@ const (
 	VersionMax Version = 6
 	// VersionTransfers is the first one in which a status may have transfers.
 	VersionTransfers Version = 2
-	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an error.
-	// An older server closes the connection, which would leave the outcome of every request on it unknown.
+	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an
+	// error. An older server closes the connection, which would leave the outcome of every request
+	// on it unknown.
 	VersionOpenAdmin Version = 3
 	// VersionSurvey is the first version with KindReport and KindSurvey.
 	VersionSurvey Version = 3
 	// VersionKeyspaces is the first version with keyspaces.
 	VersionKeyspaces Version = 4
-	// VersionAccess is the first version that can read and change who may access a keyspace. It also has settings and zones.
+	// VersionAccess is the first version that can read and change who may access a keyspace. It
+	// also has settings and zones.
 	VersionAccess Version = 5
 	// VersionCommands is the first version with KindCommand.
 	VersionCommands Version = ops.CommandsSince

@@ -17,7 +17,8 @@ const (
 	StepSeconds = 2
 )
 
-// KeyspaceUsage says how the clients of a keyspace use it: at one node in a report, and at all nodes in a survey.
+// KeyspaceUsage says how the clients of a keyspace use it: at one node in a report, and at all
+// nodes in a survey.
 type KeyspaceUsage struct {
 	// Connections counts the open connections whose certificate or latest call is for the keyspace.
 	Connections int64 `json:"connections"`
@@ -25,13 +26,15 @@ type KeyspaceUsage struct {
 	Recent Load `json:"last_10s"`
 	// Refused counts since the start of each node.
 	Refused Refusals `json:"refused"`
-	// Total counts since the start of this node. It is for the node's own metrics, and is never sent.
+	// Total counts since the start of this node. It is for the node's own metrics, and is
+	// never sent.
 	Total Load `json:"-" record:"-"`
 }
 
 // Load sums up what the clients of a keyspace have asked for in some span of time.
 type Load struct {
-	// Reads counts ranges and transactions that change nothing. Writes counts all that is proposed, also the renewal of leases.
+	// Reads counts ranges and transactions that change nothing. Writes counts all that is proposed,
+	// also the renewal of leases.
 	Reads  int64 `json:"reads"`
 	Writes int64 `json:"writes"`
 	// ReadUS and WriteUS are the microseconds that those took together.
@@ -56,13 +59,15 @@ func (l *Load) Add(o Load) {
 	}
 }
 
-// Refusals counts what each limit has refused. docs/reference/status.md names the flag or setting behind each.
+// Refusals counts what each limit has refused. docs/reference/status.md names the flag or setting
+// behind each.
 type Refusals struct {
 	Connections int64 `json:"connections,omitzero"`
 	Requests    int64 `json:"requests,omitzero"`
 	Streams     int64 `json:"streams,omitzero"`
 	Watches     int64 `json:"watches,omitzero"`
-	// Bytes is the limit on requests under way and on unread answers. Size is that on a single request or answer.
+	// Bytes is the limit on requests under way and on unread answers. Size is that on a single
+	// request or answer.
 	Bytes  int64 `json:"bytes,omitzero"`
 	Size   int64 `json:"size,omitzero"`
 	Memory int64 `json:"memory,omitzero"`
@@ -107,15 +112,18 @@ type KeyspaceBackup struct {
 	Revision int64 `json:"revision"`
 	// BehindSeconds is the age of the oldest change that is not yet there, or 0 if there is none.
 	BehindSeconds float64 `json:"behind_seconds"`
-	// Shipped is when the last change went there. It is zero if the leader's process has shipped nothing.
+	// Shipped is when the last change went there. It is zero if the leader's process has shipped
+	// nothing.
 	Shipped time.Time `json:"shipped,omitzero"`
 	// Error says why shipping fails, or is empty.
 	Error string `json:"error,omitzero"`
-	// Whole is when the bucket was last verified to have all that the keyspace's newest state needs, or zero. It needs VersionCommands.
+	// Whole is when the bucket was last verified to have all that the keyspace's newest state
+	// needs, or zero. It needs VersionCommands.
 	Whole time.Time `json:"whole,omitzero"`
 }
 
-// KeyspaceHistory is the recent past of a keyspace, as far as the reachable nodes remember it. They keep it in memory only.
+// KeyspaceHistory is the recent past of a keyspace, as far as the reachable nodes remember it. They
+// keep it in memory only.
 type KeyspaceHistory struct {
 	// Steps has the load of the last two minutes, oldest first.
 	Steps []Load `json:"steps"`
@@ -123,7 +131,8 @@ type KeyspaceHistory struct {
 	Events []KeyspaceEvent `json:"events"`
 }
 
-// KeyspaceEvent is something that has happened to a keyspace. Code is for programs, and Text for people.
+// KeyspaceEvent is something that has happened to a keyspace. Code is for programs, and Text
+// for people.
 type KeyspaceEvent struct {
 	// UnixMS is when a node noticed it, in milliseconds since 1970.
 	UnixMS int64  `json:"unix_ms"`
@@ -131,7 +140,8 @@ type KeyspaceEvent struct {
 	Text   string `json:"text"`
 }
 
-// usageRecord has what VersionAccess has added to the statistics of one keyspace. A keyspace without any of it has no record.
+// usageRecord has what VersionAccess has added to the statistics of one keyspace. A keyspace
+// without any of it has no record.
 type usageRecord struct {
 	// Row is the keyspace's position in the list.
 	Row    int `max:"groups"`

@@ -13,7 +13,8 @@ import (
 
 // Errors from adding a frame to a Writer.
 var (
-	// ErrBacklog says that too many bytes wait to be written: the other side does not read. Nothing was added.
+	// ErrBacklog says that too many bytes wait to be written: the other side does not read. Nothing
+	// was added.
 	ErrBacklog = errors.New("too many bytes wait to be written")
 	// ErrWriterClosed says that the Writer has ended. Nothing was added.
 	ErrWriterClosed = errors.New("writer closed")
@@ -25,8 +26,8 @@ type Stream interface {
 	SetWriteDeadline(t time.Time) error
 }
 
-// Writer collects frames from many goroutines and writes them in batches. Adding never blocks. One goroutine calls Run to do
-// the writing.
+// Writer collects frames from many goroutines and writes them in batches. Adding never blocks. One
+// goroutine calls Run to do the writing.
 type Writer struct {
 	limit   int
 	timeout time.Duration
@@ -36,15 +37,18 @@ type Writer struct {
 		sync.Mutex
 		pending  []byte
 		reusable []byte
-		// writing is the size of the batch being written. It counts as backlog until the whole batch is out.
+		// writing is the size of the batch being written. It counts as backlog until the whole
+		// batch is out.
 		writing int
 		closed  bool
-		// progressed is closed when a batch has been written or the Writer closes. It is nil while no goroutine waits in Below.
+		// progressed is closed when a batch has been written or the Writer closes. It is nil while
+		// no goroutine waits in Below.
 		progressed chan struct{}
 	}
 }
 
-// NewWriter returns a Writer that accepts frames until limitBytes are waiting. It ends if one write takes longer than timeout.
+// NewWriter returns a Writer that accepts frames until limitBytes are waiting. It ends if one write
+// takes longer than timeout.
 func NewWriter(limitBytes int, timeout time.Duration) *Writer {
 	return &Writer{limit: limitBytes, timeout: timeout, wake: make(chan struct{}, 1)}
 }
@@ -80,8 +84,8 @@ func (w *Writer) Backlog() int {
 	return len(w.mu.pending) + w.mu.writing
 }
 
-// Below waits until the backlog is less than bytes, so that a bulk sender can bound its memory. It fails with ErrWriterClosed
-// or the cause of ctx.
+// Below waits until the backlog is less than bytes, so that a bulk sender can bound its memory. It
+// fails with ErrWriterClosed or the cause of ctx.
 func (w *Writer) Below(ctx context.Context, bytes int) error {
 	for {
 		w.mu.Lock()
@@ -115,7 +119,8 @@ func (w *Writer) notify() {
 	}
 }
 
-// Run writes to s what is added, until Close or the first error of s, which it returns. After it nothing can be added.
+// Run writes to s what is added, until Close or the first error of s, which it returns. After it
+// nothing can be added.
 func (w *Writer) Run(s Stream) error {
 	for range w.wake {
 		batch, closed := w.take()

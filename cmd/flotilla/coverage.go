@@ -10,12 +10,13 @@ import (
 	"time"
 )
 
-// Go writes the counters of coverage when a program exits, which a killed node never does. So the build of scripts/chaos.sh --cover
-// writes them every second too.
+// Go writes the counters of coverage when a program exits, which a killed node never does. So the
+// build of scripts/chaos.sh --cover writes them every second too.
 var _ = time.AfterFunc(time.Second, writeCounters)
 
-// writeCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it is written elsewhere and renamed to the first.
-// After an error, functions can only seem not to have been entered.
+// writeCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it
+// is written elsewhere and renamed to the first. After an error, functions can only seem not to
+// have been entered.
 func writeCounters() {
 	dir, name := os.Getenv("GOCOVERDIR"), ""
 	if dir == "" {

@@ -6,7 +6,8 @@ import (
 	"flotilla/cmd/flotilla/internal/app"
 )
 
-// version is what the program reports. A release build overrides it: -ldflags "-X main.version=v1.2.3".
+// version is what the program reports. A release build overrides it: -ldflags "-X
+// main.version=v1.2.3".
 var version = app.Release
 
 func main() { os.Exit(app.Main(version)) }

@@ -1,6 +1,8 @@
-// Command flotilla-controller turns Keyspace resources into keyspaces and Secrets. The Helm chart runs it.
+// Command flotilla-controller turns Keyspace resources into keyspaces and Secrets. The Helm chart
+// runs it.
 //
-// It is a module of its own, so that neither the node nor a program that embeds flotilla compiles the libraries of Kubernetes.
+// It is a module of its own, so that neither the node nor a program that embeds flotilla compiles
+// the libraries of Kubernetes.
 package main
 
 import (
@@ -30,7 +32,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// A leader that is stopped hands its Lease over at once. One that is killed is replaced after leaseDuration.
+// A leader that is stopped hands its Lease over at once. One that is killed is replaced after
+// leaseDuration.
 const (
 	leaseDuration = 12 * time.Second
 	renewDeadline = 9 * time.Second
@@ -113,7 +116,8 @@ func run(ctx context.Context, o *options) error {
 	}
 
 	o.renewal.release.Revoked = c.Revocations
-	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod while the nodes still start.
+	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod
+	// while the nodes still start.
 	if err := errors.Join(
 		c.AddTo(m), access.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping),
 	); err != nil {
@@ -122,7 +126,8 @@ func run(ctx context.Context, o *options) error {
 	return m.Start(ctx)
 }
 
-// cacheOptions limits the watches of Secrets and Services to those that this release's controller has written.
+// cacheOptions limits the watches of Secrets and Services to those that this release's controller
+// has written.
 func cacheOptions(o *options) cache.Options {
 	all := cache.Options{DefaultTransform: cache.TransformStripManagedFields()}
 	secrets := cache.ByObject{Label: labels.SelectorFromSet(o.Release.Labels())}

@@ -21,8 +21,9 @@ const (
 	renewalTimeout = 5 * time.Minute
 )
 
-// renewal keeps the release's own certificates valid: those of the nodes, the administrator, the metrics and the chart's value
-// "keyspaces". It asks the nodes only for revocations, so it also helps a cluster whose certificates have expired.
+// renewal keeps the release's own certificates valid: those of the nodes, the administrator, the
+// metrics and the chart's value "keyspaces". It asks the nodes only for revocations, so it also
+// helps a cluster whose certificates have expired.
 type renewal struct{ release helm.Release }
 
 func (r *renewal) addFlags(f *flag.FlagSet) {

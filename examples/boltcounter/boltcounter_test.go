@@ -30,7 +30,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// storeOf opens a new file with what the file of db holds now, which is what a kill would leave. For nil it is empty.
+// storeOf opens a new file with what the file of db holds now, which is what a kill would leave.
+// For nil it is empty.
 func storeOf(t testing.TB, db *bbolt.DB) *Store {
 	path := filepath.Join(t.TempDir(), "counters.db")
 	if db != nil {

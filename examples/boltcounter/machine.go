@@ -1,5 +1,6 @@
-// Package boltcounter is a state machine that keeps named counters in a bbolt file. It takes over the data of an earlier program,
-// and counts a command once however often it is sent. docs/reference/from-hashicorp-raft.md explains it.
+// Package boltcounter is a state machine that keeps named counters in a bbolt file. It takes over
+// the data of an earlier program, and counts a command once however often it is sent.
+// docs/reference/from-hashicorp-raft.md explains it.
 package boltcounter
 
 import (
@@ -15,12 +16,14 @@ import (
 	"flotilla"
 )
 
-// Store is the file of one node, with a bucket for each group. Open it before the node, and close it afterwards.
+// Store is the file of one node, with a bucket for each group. Open it before the node, and close
+// it afterwards.
 type Store struct{ db *bbolt.DB }
 
 // Open opens or creates the file at path.
 func Open(path string) (*Store, error) {
-	// To grow its memory map, bbolt waits for all readers, and a snapshot is one. So map more than the file will need.
+	// To grow its memory map, bbolt waits for all readers, and a snapshot is one. So map more than
+	// the file will need.
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, InitialMmapSize: 1 << 30})
 	if err != nil {
 		return nil, err
@@ -32,7 +35,8 @@ func Open(path string) (*Store, error) {
 // Close closes the file.
 func (s *Store) Close() error { return s.db.Close() }
 
-// Machine is the state of one group: a bucket of numbers. The bucket's sequence is the applied index.
+// Machine is the state of one group: a bucket of numbers. The bucket's sequence is the
+// applied index.
 type Machine struct {
 	db       *bbolt.DB
 	bucket   []byte
@@ -67,7 +71,8 @@ func (m *Machine) Applied() flotilla.Index { return m.applied }
 // HasState lets the node refuse data that has no applied index, instead of writing over it.
 func (m *Machine) HasState() bool { return m.hasState }
 
-// Increment is the command: it adds one to a counter. A client sends one at a time, with a Serial that rises from 1.
+// Increment is the command: it adds one to a counter. A client sends one at a time, with a Serial
+// that rises from 1.
 type Increment struct {
 	Counter, Client string
 	Serial          uint64
@@ -102,7 +107,8 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	})
 }
 
-// execute applies one command. A bad command gets a result, and only a failure of the store is an error.
+// execute applies one command. A bad command gets a result, and only a failure of the store is
+// an error.
 func execute(b *bbolt.Bucket, command []byte) ([]byte, error) {
 	c, err := parse(command)
 	if err != nil {
@@ -122,7 +128,8 @@ func execute(b *bbolt.Bucket, command []byte) ([]byte, error) {
 	return strconv.AppendUint(nil, get(b, answerKey+c.Client), 10), err
 }
 
-// Query returns the value of the named counter. The answer is a copy, because bbolt's bytes end with their transaction.
+// Query returns the value of the named counter. The answer is a copy, because bbolt's bytes end
+// with their transaction.
 func (m *Machine) Query(name []byte) ([]byte, error) {
 	var n uint64
 	err := m.db.View(func(tx *bbolt.Tx) error {
@@ -134,7 +141,8 @@ func (m *Machine) Query(name []byte) ([]byte, error) {
 	return strconv.AppendUint(nil, n, 10), err
 }
 
-// Close removes the group's state. The node calls it when the replica leaves this node, and not when the node stops.
+// Close removes the group's state. The node calls it when the replica leaves this node, and not
+// when the node stops.
 func (m *Machine) Close() error { return m.db.Update(m.erase) }
 
 func (m *Machine) erase(tx *bbolt.Tx) error {

@@ -27,8 +27,9 @@ func (s *Store) Config() flotilla.Config {
 	}
 }
 
-// Group returns the group of the counters. Every node calls it at every start. oldFile is the earlier program's file at the node
-// that brings the data in, and empty at the others. It is read only if the group does not exist yet.
+// Group returns the group of the counters. Every node calls it at every start. oldFile is the
+// earlier program's file at the node that brings the data in, and empty at the others. It is read
+// only if the group does not exist yet.
 func Group(ctx context.Context, node *flotilla.Host, oldFile string) (*flotilla.Group, error) {
 	if err := node.WaitReady(ctx); err != nil {
 		return nil, err
@@ -61,7 +62,8 @@ func writeOld(w io.Writer, path string) error {
 	})
 }
 
-// Send has c applied once, and returns the counter's new value. After an error, send the same c again, at any node.
+// Send has c applied once, and returns the counter's new value. After an error, send the same c
+// again, at any node.
 func Send(ctx context.Context, group *flotilla.Group, c Increment) (uint64, error) {
 	command, err := json.Marshal(c)
 	if err != nil {

@@ -11,13 +11,15 @@ import (
 	"flotilla"
 )
 
-// pair is one line of a snapshot. The last line has only End, so that a snapshot which is cut off can be distinguished from a complete one.
+// pair is one line of a snapshot. The last line has only End, so that a snapshot which is cut off
+// can be distinguished from a complete one.
 type pair struct {
 	Key, Value []byte
 	End        bool `json:",omitempty"`
 }
 
-// Freeze begins a read transaction, which later commands do not change. All earlier transactions are on disk already.
+// Freeze begins a read transaction, which later commands do not change. All earlier transactions
+// are on disk already.
 func (m *Machine) Freeze() (flotilla.Frozen, error) {
 	tx, err := m.db.Begin(false)
 	if err != nil {
@@ -37,8 +39,8 @@ func (f frozen) WriteTo(w io.Writer) (int64, error) {
 
 func (f frozen) Close() error { return f.tx.Rollback() }
 
-// writePairs writes a snapshot of b, which may be nil, with prefix before each key. A copy of the file would not do, because
-// its pages differ between replicas.
+// writePairs writes a snapshot of b, which may be nil, with prefix before each key. A copy of the
+// file would not do, because its pages differ between replicas.
 func writePairs(w io.Writer, prefix string, b *bbolt.Bucket) (written int64, err error) {
 	write := func(p pair) error {
 		line, err := json.Marshal(p)
@@ -60,8 +62,9 @@ func writePairs(w io.Writer, prefix string, b *bbolt.Bucket) (written int64, err
 	return written, err
 }
 
-// Restore replaces state and index in one transaction, so an error or a crash changes nothing. bbolt holds a transaction in
-// memory. For a state that is too large for that, see package kv/ledger.
+// Restore replaces state and index in one transaction, so an error or a crash changes nothing.
+// bbolt holds a transaction in memory. For a state that is too large for that, see package
+// kv/ledger.
 func (m *Machine) Restore(at flotilla.Index, state io.Reader) error {
 	return m.db.Update(func(tx *bbolt.Tx) error {
 		if err := m.erase(tx); err != nil {

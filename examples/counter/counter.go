@@ -1,6 +1,7 @@
 // Package counter is the state machine of the examples: a set of named counters.
 //
-// A command is a counter's name, and adds one to it. A query is a name too. Both are answered with the counter's value in decimal.
+// A command is a counter's name, and adds one to it. A query is a name too. Both are answered with
+// the counter's value in decimal.
 package counter
 
 import (
@@ -20,7 +21,8 @@ var _ flotilla.Snapshotter = (*Machine)(nil)
 // New returns an empty machine. It fits flotilla.Config.NewMachine.
 func New(flotilla.GroupID) flotilla.StateMachine { return &Machine{counts: map[string]int64{}} }
 
-// Apply runs on every replica with the same commands in the same order, so it must depend on nothing else.
+// Apply runs on every replica with the same commands in the same order, so it must depend on
+// nothing else.
 func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	results := make([][]byte, len(batch))
 	for i, command := range batch {
@@ -36,10 +38,12 @@ func (m *Machine) Query(name []byte) ([]byte, error) {
 	return strconv.AppendInt(nil, m.counts[key(name)], 10), nil
 }
 
-// key makes any bytes fit for JSON, which would otherwise change a name that is not UTF-8 on its way through a snapshot.
+// key makes any bytes fit for JSON, which would otherwise change a name that is not UTF-8 on its
+// way through a snapshot.
 func key(name []byte) string { return strconv.Quote(string(name)) }
 
-// Freeze copies the state. flotilla writes the copy to a snapshot while Apply goes on, and then drops the log before it.
+// Freeze copies the state. flotilla writes the copy to a snapshot while Apply goes on, and then
+// drops the log before it.
 func (m *Machine) Freeze() (flotilla.Frozen, error) { return frozen(maps.Clone(m.counts)), nil }
 
 type frozen map[string]int64
@@ -55,7 +59,8 @@ func (f frozen) WriteTo(w io.Writer) (int64, error) {
 
 func (frozen) Close() error { return nil }
 
-// Restore replaces the state by a snapshot: at a start, and on a node that is too far behind. If it fails, nothing has changed.
+// Restore replaces the state by a snapshot: at a start, and on a node that is too far behind. If it
+// fails, nothing has changed.
 func (m *Machine) Restore(_ flotilla.Index, snapshot io.Reader) error {
 	state, err := io.ReadAll(snapshot)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/multiraft/machinetest"
 )
 
-// machinetest compares replicas that have got to the same state in different ways, with and without snapshots.
+// machinetest compares replicas that have got to the same state in different ways, with and without
+// snapshots.
 func TestMachineKeepsTheContract(t *testing.T) {
 	anyName := func(rng *rand.Rand) []byte { return []byte{byte(rng.IntN(256))} }
 	machinetest.Run(t, machinetest.Harness{

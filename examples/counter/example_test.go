@@ -10,7 +10,8 @@ import (
 	"flotilla/examples/counter"
 )
 
-// The README and docs/embedding.md quote this example. It needs three machines, so go test only compiles it.
+// The README and docs/embedding.md quote this example. It needs three machines, so go test only
+// compiles it.
 func Example() {
 	run := func(ctx context.Context) error {
 		node, err := flotilla.Open(ctx, flotilla.Config{

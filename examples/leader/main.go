@@ -1,4 +1,5 @@
-// Command leader shows work that only a group's leader does. It runs three nodes in one process, and stops the one that works.
+// Command leader shows work that only a group's leader does. It runs three nodes in one process,
+// and stops the one that works.
 package main
 
 import (
@@ -14,7 +15,8 @@ import (
 	"flotilla/examples/counter"
 )
 
-// tick is the work: it counts ten times a second until ctx ends, which it does when the node no longer leads.
+// tick is the work: it counts ten times a second until ctx ends, which it does when the node no
+// longer leads.
 func tick(ctx context.Context, node *flotilla.Host, ticked chan<- flotilla.NodeID) {
 	for interval := time.Tick(100 * time.Millisecond); ; {
 		select {

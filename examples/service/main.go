@@ -1,4 +1,5 @@
-// Command service is a replicated service: named counters behind HTTP. Nodes 1 to 3 found the cluster, and others join it.
+// Command service is a replicated service: named counters behind HTTP. Nodes 1 to 3 found the
+// cluster, and others join it.
 package main
 
 import (

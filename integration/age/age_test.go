@@ -24,16 +24,19 @@ var (
 const (
 	nodes   = 3
 	stayers = 100
-	// The tenants come in waves, and each goes with the next wave. That takes 40 minutes, or 20 periods of retention, whatever their number.
+	// The tenants come in waves, and each goes with the next wave. That takes 40 minutes, or 20
+	// periods of retention, whatever their number.
 	waves    = 400
 	waveTime = 6 * time.Second
 	keep     = 2 * time.Minute
 	// A node is away between these waves.
 	awayFrom, awayUntil = 20, 40
 
-	// perPastTenant is what docs/reference/limits.md allows a past tenant in each copy of the catalog: its name, and 10 bytes.
+	// perPastTenant is what docs/reference/limits.md allows a past tenant in each copy of the
+	// catalog: its name, and 10 bytes.
 	perPastTenant = float64(len("tenant-00000") + 10)
-	// buffers allows for the bounded ones that may still be filling: the frames kept for resending, and the lines kept for a debug bundle.
+	// buffers allows for the bounded ones that may still be filling: the frames kept for resending,
+	// and the lines kept for a debug bundle.
 	buffers = 1 << 20
 )
 
@@ -89,7 +92,8 @@ func TestPastTenantsCostOnlyTheirNames(t *testing.T) {
 	})
 }
 
-// compare requires that the last quarter costs what the third did. gone is the number of tenants in a quarter.
+// compare requires that the last quarter costs what the third did. gone is the number of tenants in
+// a quarter.
 func compare(t *testing.T, quarters *[4]quarter, gone float64) {
 	names := perPastTenant * gone
 	for _, row := range []struct {
@@ -102,7 +106,8 @@ func compare(t *testing.T, quarters *[4]quarter, gone float64) {
 		{"goroutines", func(q *quarter) float64 { return q.goroutines.mean() }, 0.05, 0},
 		{"rows in the catalog", func(q *quarter) float64 { return q.rows.mean() }, 0.1, 0},
 		{"files of the nodes", func(q *quarter) float64 { return q.files.mean() }, 0.02, 0},
-		// The log is shrunk every five minutes, and bbolt doubles the file of the catalog when it is full.
+		// The log is shrunk every five minutes, and bbolt doubles the file of the catalog when it
+		// is full.
 		{"bytes of the logs", func(q *quarter) float64 { return q.logs.mean() }, 0.25, 0},
 		{"bytes of the catalogs", func(q *quarter) float64 { return q.catalogs.mean() }, 1, 0},
 		{"other bytes of the nodes", func(q *quarter) float64 { return q.otherBytes.mean() }, 0.05, 2 * nodes * names},

@@ -14,7 +14,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// sampleEvery is the number of waves between two samples. It shares no factor with the periods of sorting, retention and shrinking.
+// sampleEvery is the number of waves between two samples. It shares no factor with the periods of
+// sorting, retention and shrinking.
 const sampleEvery = 7
 
 // quarter has the figures of a quarter of the waves. Those of the nodes are sums over all of them.

@@ -37,13 +37,14 @@ import (
 const (
 	// validity outlasts the test, so that no certificate is refused for its age.
 	validity = 24 * time.Hour
-	// Each tenant that stays writes in one of writeEvery waves. With short logs and little memory, its log and the garbage in its
-	// file reach their full size in the first half.
+	// Each tenant that stays writes in one of writeEvery waves. With short logs and little memory,
+	// its log and the garbage in its file reach their full size in the first half.
 	memory            = 256 << 20
 	writeEvery        = 10
 	valueBytes        = 2 << 10
 	snapshotThreshold = 8 << 10
-	// One tenant of each wave comes through the etcd port, with a certificate. The test keeps that of each keepEvery-th wave.
+	// One tenant of each wave comes through the etcd port, with a certificate. The test keeps that
+	// of each keepEvery-th wave.
 	keepEvery = 20
 )
 
@@ -61,7 +62,8 @@ type world struct {
 	certificates map[string]*tls.Config
 }
 
-// warnings is the log of the nodes. It takes only warnings and errors, which fail the test while nothing is wrong.
+// warnings is the log of the nodes. It takes only warnings and errors, which fail the test while
+// nothing is wrong.
 type warnings struct {
 	t    *testing.T
 	fail atomic.Bool
@@ -204,7 +206,8 @@ func (w *world) roots() *x509.CertPool {
 	return pool
 }
 
-// putWith writes a key through the etcd port. Cluster.Dial would keep the connection until the test ends.
+// putWith writes a key through the etcd port. Cluster.Dial would keep the connection until the
+// test ends.
 func (w *world) putWith(certificate *tls.Config, node flotilla.NodeID, name string) error {
 	conn, err := grpc.NewClient(
 		"passthrough:///"+w.c.Node(node).Addr,
@@ -221,7 +224,8 @@ func (w *world) putWith(certificate *tls.Config, node flotilla.NodeID, name stri
 	return err
 }
 
-// wantNoTraces requires that no node has a replica or a file of a past tenant, not even the one that has missed deletions.
+// wantNoTraces requires that no node has a replica or a file of a past tenant, not even the one
+// that has missed deletions.
 func (w *world) wantNoTraces() {
 	time.Sleep(waveTime) // nodes remove a deleted keyspace's replica and file in the background
 	for _, id := range w.c.Running() {
@@ -243,7 +247,8 @@ func (w *world) wantNoTraces() {
 	}
 }
 
-// wantRestorable requires that the retention has left a tenant that stays, and one that has just gone, with its terms.
+// wantRestorable requires that the retention has left a tenant that stays, and one that has just
+// gone, with its terms.
 func (w *world) wantRestorable() {
 	r, err := backup.Open(w.t.Context(), backup.Source{
 		Location: bucket.Location{URL: w.bucket},
@@ -263,7 +268,8 @@ func (w *world) wantRestorable() {
 	}
 }
 
-// wantPastTenantsRefused gives some names to new tenants, and tries the certificates of the old ones at every node.
+// wantPastTenantsRefused gives some names to new tenants, and tries the certificates of the old
+// ones at every node.
 func (w *world) wantPastTenantsRefused() {
 	for _, id := range w.c.Running() {
 		for i := range w.came {

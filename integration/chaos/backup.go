@@ -26,9 +26,11 @@ import (
 
 const (
 	recordedName = "recorded"
-	// checkpointMargin lies before and after each recorded time. It is more than the precision of a restore.
+	// checkpointMargin lies before and after each recorded time. It is more than the precision of a
+	// restore.
 	checkpointMargin = 200 * time.Millisecond
-	// restoreBackoff is the wait before a restore is tried again. It is long because each try starts a process that reads the bucket.
+	// restoreBackoff is the wait before a restore is tried again. It is long because each try
+	// starts a process that reads the bucket.
 	restoreBackoff = 2 * time.Second
 	// minRestores is how many restores judge a stretch of the recording.
 	minRestores = 10
@@ -42,7 +44,8 @@ type checkpoint struct {
 	revision int64
 	// sum covers all keys with their revisions and leases, all leases, and all users.
 	sum [32]byte
-	// byPut says that the last command has made the revision, so that a restore to that revision gives this state.
+	// byPut says that the last command has made the revision, so that a restore to that revision
+	// gives this state.
 	byPut bool
 	// keys is like sum, for the keys alone. If keysOnly is set, a restore is judged by that.
 	keys     [32]byte
@@ -55,7 +58,8 @@ func (p checkpoint) byTime() string     { return "--at=" + p.time.Format(time.RF
 // recording has the recorded past of a keyspace that one writer changes throughout the run.
 type recording struct {
 	started bool
-	// completeFrom is from when on the backup must have every checkpoint. It is zero until the bucket loses objects.
+	// completeFrom is from when on the backup must have every checkpoint. It is zero until the
+	// bucket loses objects.
 	completeFrom time.Time
 	restores     int
 
@@ -74,7 +78,8 @@ func (d *recording) since(t time.Time) []checkpoint {
 
 func (r *run) bucketPath() string { return filepath.Join(r.dir, workDir, "bucket") }
 
-// startRecording starts the backup and the writer, if the run has a fault of the bucket or an outage.
+// startRecording starts the backup and the writer, if the run has a fault of the bucket or
+// an outage.
 func (r *run) startRecording(ctx context.Context) error {
 	hasOutage := slices.ContainsFunc(r.Kinds, schedule.Kind.IsOutage)
 	if !r.has(schedule.BucketDown) && !r.has(schedule.BucketLoses) && !hasOutage || r.recording.started {
@@ -106,8 +111,8 @@ func (r *run) startRecording(ctx context.Context) error {
 	return nil
 }
 
-// write makes the nth change. It records the state only if that stands still for a while, because an earlier change whose outcome is
-// unknown may come at any time.
+// write makes the nth change. It records the state only if that stands still for a while, because
+// an earlier change whose outcome is unknown may come at any time.
 func (d *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
 	var put *pb.PutResponse
 	switch key := fmt.Appendf(nil, "key-%d", n%17); n % 5 {
@@ -188,7 +193,8 @@ func (r *run) takeBucketAway(ctx context.Context, x *activeFault) error {
 	if x.noEffect {
 		return nil
 	}
-	// Only the folder for new objects moves. The nodes would recreate the others, which they cannot below a real mount.
+	// Only the folder for new objects moves. The nodes would recreate the others, which they cannot
+	// below a real mount.
 	folder := filepath.Join(r.bucketPath(), ".partial")
 	if err := os.Rename(folder, folder+"-away"); err != nil {
 		return err
@@ -197,7 +203,8 @@ func (r *run) takeBucketAway(ctx context.Context, x *activeFault) error {
 	return os.Rename(folder+"-away", folder)
 }
 
-// checkBackup is the last judgement of the backup. It brings the restores of the recorded keyspace to 100, unless the run is a short one.
+// checkBackup is the last judgement of the backup. It brings the restores of the recorded keyspace
+// to 100, unless the run is a short one.
 func (r *run) checkBackup(ctx context.Context) error {
 	if !r.recording.started {
 		return nil
@@ -212,7 +219,8 @@ func (r *run) checkBackup(ctx context.Context) error {
 	return r.checkLatest(ctx, judgeBackup)
 }
 
-// shippedCheckpoints waits until the backup has the last recorded revision, and returns the checkpoints before that.
+// shippedCheckpoints waits until the backup has the last recorded revision, and returns the
+// checkpoints before that.
 func (r *run) shippedCheckpoints(ctx context.Context) ([]checkpoint, error) {
 	checkpoints := r.recording.since(r.recording.completeFrom)
 	if len(checkpoints) == 0 {
@@ -293,7 +301,8 @@ func (r *run) clocksAreTrue() bool {
 	return !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift)
 }
 
-// checkLatest restores the latest states of a small keyspace that never changes, and of the large one.
+// checkLatest restores the latest states of a small keyspace that never changes, and of the
+// large one.
 func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 	name, err := r.restore(ctx, by, originName)
 	if err != nil {

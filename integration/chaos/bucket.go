@@ -15,8 +15,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// The nodes check the bucket four times in a retention, so it is short while they are to notice a loss. That also has them sort
-// packs and delete what has expired.
+// The nodes check the bucket four times in a retention, so it is short while they are to notice a
+// loss. That also has them sort packs and delete what has expired.
 const shortRetention = time.Minute
 
 // object is a file of the backup.
@@ -25,7 +25,8 @@ type object struct {
 	fs.FileInfo
 }
 
-// listBucket returns the objects, oldest first. It passes over those that the nodes remove meanwhile.
+// listBucket returns the objects, oldest first. It passes over those that the nodes remove
+// meanwhile.
 func (r *run) listBucket() (objects []object) {
 	_ = filepath.Walk(r.bucketPath(), func(path string, info fs.FileInfo, err error) error {
 		switch {
@@ -41,8 +42,9 @@ func (r *run) listBucket() (objects []object) {
 	return objects
 }
 
-// loseObjects deletes objects of the backup. With no command after the loss, the present must become restorable again. A moment before
-// it may be refused, but never restored wrongly. The past is judged first, while the backup still has it.
+// loseObjects deletes objects of the backup. With no command after the loss, the present must
+// become restorable again. A moment before it may be refused, but never restored wrongly. The past
+// is judged first, while the backup still has it.
 func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
@@ -85,7 +87,8 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 	return nil
 }
 
-// awaitRefill waits until a busy, a quiet and the large keyspace can be restored, and a whole cluster can be assembled.
+// awaitRefill waits until a busy, a quiet and the large keyspace can be restored, and a whole
+// cluster can be assembled.
 func (r *run) awaitRefill(ctx context.Context) error {
 	var want checkpoint
 	var name, moment string
@@ -147,8 +150,9 @@ func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint
 	return nil
 }
 
-// nearLoss returns how to ask for p, and what to expect, if the backup may have started over at about its time. Leases and users make no
-// revision, so a new base can have p's revision and more of them.
+// nearLoss returns how to ask for p, and what to expect, if the backup may have started over at
+// about its time. Leases and users make no revision, so a new base can have p's revision and more
+// of them.
 func (r *run) nearLoss(p checkpoint) (moment string, want checkpoint) {
 	if r.clocksAreTrue() {
 		return p.byTime(), p

@@ -19,7 +19,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// The names in a run's folder. What is in workDir matters only while the run lasts, or if it has failed.
+// The names in a run's folder. What is in workDir matters only while the run lasts, or if it
+// has failed.
 const (
 	workDir     = "work"
 	programFile = "program"
@@ -98,7 +99,8 @@ func linkEtcd(source, link string) error {
 	return os.Symlink(path, link)
 }
 
-// writeOverlay writes the patched files for false clocks and for the planted fault. It returns their index, for go build.
+// writeOverlay writes the patched files for false clocks and for the planted fault. It returns
+// their index, for go build.
 func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -141,7 +143,8 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 	return path, os.WriteFile(path, index, 0o644)
 }
 
-// buildRelease returns the program of a commit. It never changes, so it is kept beside the driver, in bin/.
+// buildRelease returns the program of a commit. It never changes, so it is kept beside the driver,
+// in bin/.
 func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	path := filepath.Join(source, "bin", "flotilla-"+commit)
 	if _, err := os.Stat(path); err == nil {

@@ -20,19 +20,21 @@ import (
 
 const (
 	bulkName = "bulk"
-	// bulkValueBytes gives each record a leaf of its own, and makes txnOps of them a batch that does not fit in memory.
+	// bulkValueBytes gives each record a leaf of its own, and makes txnOps of them a batch that
+	// does not fit in memory.
 	bulkValueBytes = 40 << 10
 	txnOps         = 128
 	// minSizeMiB is large enough for txnOps values.
 	minSizeMiB = 6
-	// A write of bulkPuts values has about 1 MiB, and an answer of bulkPage values stays below the 4 MiB that gRPC takes.
+	// A write of bulkPuts values has about 1 MiB, and an answer of bulkPage values stays below the
+	// 4 MiB that gRPC takes.
 	bulkPuts, bulkPage = 25, 64
 	// bulkTimeout bounds one request.
 	bulkTimeout = 20 * time.Second
 )
 
-// bulk is the large keyspace. A key always gets the same value, and its revision shows whether a write was lost.
-// It is idle between the faults that use it, of which a step has one at most.
+// bulk is the large keyspace. A key always gets the same value, and its revision shows whether a
+// write was lost. It is idle between the faults that use it, of which a step has one at most.
 type bulk struct {
 	// written has for each key the revision of its last acknowledged write.
 	written []int64
@@ -173,7 +175,8 @@ func (r *run) checkBulkEverywhere(ctx context.Context, by judge.Name) error {
 	return nil
 }
 
-// checkBulk reads all values of the large keyspace, or of a copy, at one node. An error is tried again, and a wrong answer is not.
+// checkBulk reads all values of the large keyspace, or of a copy, at one node. An error is tried
+// again, and a wrong answer is not.
 func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *cluster.Node) error {
 	for first := 0; first < len(r.bulk.written); first += bulkPage {
 		var response *pb.RangeResponse

@@ -16,7 +16,8 @@ import (
 const (
 	// slowSync is the time of a sync on a network disk.
 	slowSync = 10 * time.Millisecond
-	// nearRevisions is how far a replica that has caught up may be behind: the writes of about half a second.
+	// nearRevisions is how far a replica that has caught up may be behind: the writes of about half
+	// a second.
 	nearRevisions = 2
 )
 
@@ -27,8 +28,9 @@ func (r *run) setSyncTime(t time.Duration) {
 	}
 }
 
-// catchUp keeps a replica of the large keyspace down until it needs a snapshot. It must then catch up while up to 4 MiB a second are
-// written. The writer waits for each answer, so a busy machine slows it as it slows the transfer.
+// catchUp keeps a replica of the large keyspace down until it needs a snapshot. It must then catch
+// up while up to 4 MiB a second are written. The writer waits for each answer, so a busy machine
+// slows it as it slows the transfer.
 func (r *run) catchUp(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	cluster.Kill(n)

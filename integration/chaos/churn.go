@@ -13,8 +13,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// The judged clients write little, so that their histories stay short. The churn writer overwrites a few large values and compacts.
-// At 100 KiB a second, its keyspace is snapshotted, flushed, garbage-collected and rewritten every few seconds, and the log fills a file in minutes.
+// The judged clients write little, so that their histories stay short. The churn writer overwrites
+// a few large values and compacts. At 100 KiB a second, its keyspace is snapshotted, flushed,
+// garbage-collected and rewritten every few seconds, and the log fills a file in minutes.
 const (
 	churnName     = "churn"
 	churnKeys     = 4

@@ -14,7 +14,8 @@ import (
 
 func (r *run) countersPath() string { return filepath.Join(r.dir, "counters") }
 
-// prepareCoverage tells all nodes and commands where to write their counters. They inherit the driver's environment.
+// prepareCoverage tells all nodes and commands where to write their counters. They inherit the
+// driver's environment.
 func (r *run) prepareCoverage() error {
 	if !r.cover {
 		return nil

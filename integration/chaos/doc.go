@@ -1,11 +1,14 @@
-// Command chaos runs a cluster of real processes under faults, and judges what its clients saw. Start it with scripts/chaos.sh.
+// Command chaos runs a cluster of real processes under faults, and judges what its clients saw.
+// Start it with scripts/chaos.sh.
 //
-// A run builds the programs, moves into namespaces of its own, bootstraps a cluster and puts load on it. Then it takes the steps of its
-// schedule one by one: it ranks the nodes, injects the step's faults, ends them, and waits until the cluster has healed. At the end
-// it reads everything back. The first rejection by any judge ends the run, so that the evidence is fresh.
+// A run builds the programs, moves into namespaces of its own, bootstraps a cluster and puts load
+// on it. Then it takes the steps of its schedule one by one: it ranks the nodes, injects the step's
+// faults, ends them, and waits until the cluster has healed. At the end it reads everything back.
+// The first rejection by any judge ends the run, so that the evidence is fresh.
 //
-// Package schedule plans, cluster sets up the nodes, disk, clock, nameserver and the rig's network make the faults, load and judge are the
-// clients and their judges, report draws the page, and cover reads the counters of coverage.
+// Package schedule plans, cluster sets up the nodes, disk, clock, nameserver and the rig's network
+// make the faults, load and judge are the clients and their judges, report draws the page, and
+// cover reads the counters of coverage.
 //
 // # Files
 //

@@ -115,7 +115,8 @@ func (r *run) exited(n *cluster.Node, exit testbed.Exit) {
 	r.logf("%v ended with code %d, which %s explains", n, exit.Code, x.fault.Name())
 }
 
-// restartIfDown starts a node that is down, after the step that its end calls for. Faults of one step may call it at once.
+// restartIfDown starts a node that is down, after the step that its end calls for. Faults of one
+// step may call it at once.
 func (r *run) restartIfDown(n *cluster.Node) error {
 	r.restartMu.Lock()
 	defer r.restartMu.Unlock()
@@ -134,8 +135,9 @@ func (r *run) restartIfDown(n *cluster.Node) error {
 	return n.Start()
 }
 
-// restartDue starts the nodes that a failed disk has ended, once it works again, and those that have passed their crash point just as it
-// was taken away. A request within a step may need them, at either site.
+// restartDue starts the nodes that a failed disk has ended, once it works again, and those that
+// have passed their crash point just as it was taken away. A request within a step may need them,
+// at either site.
 func (r *run) restartDue() error {
 	for _, n := range r.allNodes() {
 		if r.exits.isDue(n) {

@@ -21,8 +21,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// awaitHealing waits until every member is ready, every steady writer has been served, and status says that all is well.
-// No fault is in force. It starts the members that are down.
+// awaitHealing waits until every member is ready, every steady writer has been served, and status
+// says that all is well. No fault is in force. It starts the members that are down.
 func (r *run) awaitHealing(ctx context.Context) error {
 	since := time.Now()
 	serves := func(ctx context.Context) error {
@@ -72,7 +72,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// survey asks one of the nodes for the status, and rejects a divergence in it. The nodes take turns, and upgraded ones come first.
+// survey asks one of the nodes for the status, and rejects a divergence in it. The nodes take
+// turns, and upgraded ones come first.
 func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
 	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
 		return n.Version() != ""
@@ -92,7 +93,8 @@ func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Stat
 	return status, nil
 }
 
-// settled returns nil if status shows a healthy cluster of exactly the members, with every replica in its place.
+// settled returns nil if status shows a healthy cluster of exactly the members, with every replica
+// in its place.
 func (r *run) settled(status *protocol.Status) error {
 	if status.Verdict != protocol.Healthy && status.Verdict != "" { // version 0.1 has none
 		return errors.New(describe(status))
@@ -124,8 +126,8 @@ func describe(status *protocol.Status) string {
 	return text
 }
 
-// reportTimeout is how long status and health may take to report a fault. The docs give a few election timeouts for each.
-// It grows with --heal, which is raised for a busy machine.
+// reportTimeout is how long status and health may take to report a fault. The docs give a few
+// election timeouts for each. It grows with --heal, which is raised for a busy machine.
 const reportTimeout = 20 * time.Second
 
 // expectedFindings has for each fault the findings that report it correctly, if they name its node.
@@ -137,8 +139,8 @@ var expectedFindings = map[schedule.Kind][]string{
 	schedule.FullDisk:  {"disk", "node_failed", "node_down"},
 }
 
-// awaitReport waits until the node that x has struck is not ready, and another node's status says what is wrong with it.
-// x is the only fault in force.
+// awaitReport waits until the node that x has struck is not ready, and another node's status says
+// what is wrong with it. x is the only fault in force.
 func (r *run) awaitReport(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	if x.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
@@ -171,7 +173,8 @@ func (r *run) awaitReport(ctx context.Context, x *activeFault) error {
 // namedNodes finds "node 3" and "nodes 1, 3" in the text of a finding.
 var namedNodes = regexp.MustCompile(`\bnodes? (\d+(?:, \d+)*)`)
 
-// reports says whether status is not healthy, and has a finding with one of the codes about the node.
+// reports says whether status is not healthy, and has a finding with one of the codes about
+// the node.
 func reports(status *protocol.Status, codes []string, id int) bool {
 	return status.Verdict != protocol.Healthy && slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
 		named := namedNodes.FindStringSubmatch(f.Text)
@@ -180,17 +183,20 @@ func reports(status *protocol.Status, codes []string, id int) bool {
 	})
 }
 
-// dataLossLine finds the lines with which a node says that its directory lacks what it has stored. Released versions use the last wording.
+// dataLossLine finds the lines with which a node says that its directory lacks what it has stored.
+// Released versions use the last wording.
 var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is no longer usable|this disk is given up`)
 
-// divergenceLine finds the lines with which a node reports that logs or hashes differ, be it in one round only.
+// divergenceLine finds the lines with which a node reports that logs or hashes differ, be it in one
+// round only.
 var divergenceLine = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
 
-// caughtPanic finds the line with which a node reports a panic that it has survived. Released versions use the second wording.
+// caughtPanic finds the line with which a node reports a panic that it has survived. Released
+// versions use the second wording.
 var caughtPanic = regexp.MustCompile(`recovered from a panic|a bug has made work fail`)
 
-// searchLog judges what n has logged since the last search. A node repairs a divergence or a loss within seconds, so status may
-// never show it.
+// searchLog judges what n has logged since the last search. A node repairs a divergence or a loss
+// within seconds, so status may never show it.
 func (r *run) searchLog(n *cluster.Node) error {
 	log, err := os.Open(n.Log())
 	if err != nil {
@@ -227,8 +233,8 @@ func (r *run) searchLog(n *cluster.Node) error {
 	}
 }
 
-// countChecks waits until the running processes have found replicas equal, and credits that to the judge of divergence. Silence
-// alone would also fit a cluster that compares nothing.
+// countChecks waits until the running processes have found replicas equal, and credits that to the
+// judge of divergence. Silence alone would also fit a cluster that compares nothing.
 func (r *run) countChecks(ctx context.Context) error {
 	if r.oldVersion() != "" {
 		return nil

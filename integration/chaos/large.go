@@ -12,7 +12,8 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// writeLarge makes a write that takes the paths for large data, while the other faults of the step are in force.
+// writeLarge makes a write that takes the paths for large data, while the other faults of the step
+// are in force.
 func (r *run) writeLarge(ctx context.Context, x *activeFault) (err error) {
 	x.afterStep = func(ctx context.Context) error {
 		if err := r.awaitHealing(ctx); err != nil {
@@ -99,16 +100,19 @@ func watchRevision(
 	}
 }
 
-// longKeyBytes is the length of the many keys. The cache holds keys and not large values, so long keys fill it at little cost.
+// longKeyBytes is the length of the many keys. The cache holds keys and not large values, so long
+// keys fill it at little cost.
 const longKeyBytes = 1 << 10
 
-// writeManyKeys puts keys of half the keyspace's size, reads each, sorts them, and deletes all in one command.
+// writeManyKeys puts keys of half the keyspace's size, reads each, sorts them, and deletes all in
+// one command.
 func (r *run) writeManyKeys(ctx context.Context) error {
 	keys := r.sizeMiB << 20 / 2 / longKeyBytes
 	first := []byte("crowd/")
 	end := []byte("crowd0")
 	counter := []byte("crowds")
-	// The deletion raises the counter's version, so that a try which arrives after it has no effect.
+	// The deletion raises the counter's version, so that a try which arrives after it has
+	// no effect.
 	open := []*pb.Compare{{
 		Key:         counter,
 		Target:      pb.Compare_VERSION,

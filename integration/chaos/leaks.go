@@ -8,7 +8,8 @@ import (
 	"flotilla/integration/chaos/cluster"
 )
 
-// soakTime is how long a process must have lived before its samples can tell a leak from caches that fill.
+// soakTime is how long a process must have lived before its samples can tell a leak from caches
+// that fill.
 const soakTime = 10 * time.Minute
 
 // processID names one process of a node.
@@ -19,7 +20,8 @@ type usageSample struct {
 	cluster.Usage
 }
 
-// gauges are what must stay flat. Faults make them swing, so each may grow by a tenth and by its slack.
+// gauges are what must stay flat. Faults make them swing, so each may grow by a tenth and by
+// its slack.
 var gauges = []struct {
 	name  string
 	slack float64
@@ -63,7 +65,8 @@ func (r *run) judgeLeaks() {
 	}
 }
 
-// trend compares the median of the second quarter of a process's samples with that of the last. The first quarter is for warming up.
+// trend compares the median of the second quarter of a process's samples with that of the last. The
+// first quarter is for warming up.
 func trend(samples []usageSample) (summary string, flat bool) {
 	quarter, flat := len(samples)/4, true
 	for i, g := range gauges {

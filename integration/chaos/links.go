@@ -12,7 +12,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// injectNetworkFault injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.
+// injectNetworkFault injects any fault of the network. Clients reach every node throughout, so they
+// can ask one that is cut off.
 func (r *run) injectNetworkFault(ctx context.Context, x *activeFault) error {
 	fault, links := linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others))
 	return r.holdNetworkFault(ctx, x, fault, links)
@@ -49,9 +50,10 @@ func description(f network.Fault) string {
 	return "links are cut"
 }
 
-// pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because a leader that hears nobody steps
-// down before its successor begins. So the leader is paused with its clock, like a suspended virtual machine. Afterwards only its
-// quorum check keeps its reads fresh. In a run without faults of clocks, it sees that time has passed.
+// pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because
+// a leader that hears nobody steps down before its successor begins. So the leader is paused with
+// its clock, like a suspended virtual machine. Afterwards only its quorum check keeps its reads
+// fresh. In a run without faults of clocks, it sees that time has passed.
 func (r *run) pauseCut(ctx context.Context, x *activeFault) error {
 	heal, err := r.network.Inject(linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others)))
 	if err != nil {
@@ -83,7 +85,8 @@ func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
 	return network.Between(cluster.Hosts(nodes), cluster.Hosts(r.standby.site.Members()))
 }
 
-// linkFault says what x does to which links. side has the ids of its nodes, and others those of the other members.
+// linkFault says what x does to which links. side has the ids of its nodes, and others those of the
+// other members.
 func linkFault(x *activeFault, side, others []int) (network.Fault, []network.Link) {
 	between := func(low, high int) int { return low + x.rand.IntN(high-low+1) }
 	cut, everywhere := network.Fault{Cut: true}, network.OneWay(side, side)
@@ -94,7 +97,8 @@ func linkFault(x *activeFault, side, others []int) (network.Fault, []network.Lin
 		}
 		return cut, network.OneWay(side, others)
 	case schedule.Bridge:
-		// The first node is cut off from all but the bridge and its own side, so a leader there loses its direct majority.
+		// The first node is cut off from all but the bridge and its own side, so a leader there
+		// loses its direct majority.
 		last := len(side) - 1
 		return cut, network.Between(side[:last], others)
 	case schedule.Flap:

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// A cold start meets so many keyspaces with Auth on, each with one user and so many of etcd's own clients.
+	// A cold start meets so many keyspaces with Auth on, each with one user and so many of etcd's
+	// own clients.
 	loginKeyspaces, clientsPerKeyspace = 4, 25
 	loginUser, loginPassword           = "root", "for tests only"
 	// loginTimeout is how long such a client waits for an answer before it tries again.
@@ -35,8 +36,8 @@ func (c *passwordClient) disconnect() {
 	}
 }
 
-// restartUnderLogins kills and starts the nodes under many password clients. Each must come back with the watch that it had,
-// and keyspaces without passwords must work beside them.
+// restartUnderLogins kills and starts the nodes under many password clients. Each must come back
+// with the watch that it had, and keyspaces without passwords must work beside them.
 func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, 1+loginKeyspaces)
 	if err != nil {
@@ -107,7 +108,8 @@ func (r *run) enableAuth(ctx context.Context, name string) error {
 	})
 }
 
-// checkClient demands that c can put a value, and that its watch brings it. An answer that a program takes as final is rejected at once.
+// checkClient demands that c can put a value, and that its watch brings it. An answer that a
+// program takes as final is rejected at once.
 func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 	value := rand.Text()
 	return r.eventually(ctx, judgeLogins, c.key+" writes and watches", func(bounded context.Context) error {

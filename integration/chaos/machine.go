@@ -23,7 +23,8 @@ func (r *run) slowDisk(ctx context.Context, x *activeFault) error {
 	return errors.Join(err, d.Slow(0))
 }
 
-// recordAffected records how many calls a fault of a disk has affected. One that affected none is marked noEffect.
+// recordAffected records how many calls a fault of a disk has affected. One that affected none is
+// marked noEffect.
 func (x *activeFault) recordAffected(calls int64, how string) {
 	x.detail = fmt.Sprintf("%d calls %s", calls, how)
 	x.noEffect = calls == 0
@@ -41,7 +42,8 @@ func (r *run) hangDisk(ctx context.Context, x *activeFault) error {
 	return err
 }
 
-// fillDisk leaves either less than the reserve of the log, or nothing. Only the second may halt the node: see docs/reference/limits.md.
+// fillDisk leaves either less than the reserve of the log, or nothing. Only the second may halt the
+// node: see docs/reference/limits.md.
 func (r *run) fillDisk(ctx context.Context, x *activeFault) error {
 	n, leave := x.nodes[0], int64(20<<20)
 	if x.rand.IntN(2) == 0 {
@@ -59,7 +61,8 @@ func (r *run) fillDisk(ctx context.Context, x *activeFault) error {
 	return err
 }
 
-// failDisk answers calls with EIO. A node whose commit fails must end, and is started again when its disk works.
+// failDisk answers calls with EIO. A node whose commit fails must end, and is started again when
+// its disk works.
 func (r *run) failDisk(ctx context.Context, x *activeFault) error {
 	n, i := x.nodes[0], x.rand.IntN(4)
 	calls := []disk.Calls{disk.Syncs, disk.Writes, disk.Reads, disk.Reads | disk.Writes | disk.Syncs}[i]
@@ -86,8 +89,9 @@ var fileKinds = map[string]disk.Kind{
 	schedule.RecordFile:   disk.Small,
 }
 
-// damage flips a bit or cuts a file. The step does not end before the node has read all its files, because damage that is
-// yet to be found would add to that of later steps. Only a start reads every kind of file, so most damage meets a node that is down.
+// damage flips a bit or cuts a file. The step does not end before the node has read all its files,
+// because damage that is yet to be found would add to that of later steps. Only a start reads every
+// kind of file, so most damage meets a node that is down.
 func (r *run) damage(ctx context.Context, x *activeFault) error {
 	running := (x.Variant == schedule.SnapshotFile || x.Variant == schedule.KeyspaceFile) && x.rand.IntN(2) == 0
 	if !running {
@@ -133,7 +137,8 @@ func (r *run) damage(ctx context.Context, x *activeFault) error {
 const scrubPasses = "flotilla_scrub_passes_total"
 
 func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64) error {
-	// A scrub yields to commits, down to 0.5 MiB/s. Each of two passes may meet the large keyspace in a file, a snapshot and the log.
+	// A scrub yields to commits, down to 0.5 MiB/s. Each of two passes may meet the large keyspace
+	// in a file, a snapshot and the log.
 	limit := r.healTimeout + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
 		err := r.eventuallyWithin(
@@ -162,7 +167,8 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 	return nil
 }
 
-// jumpClock moves the wall clock by a second to some hours. A node that starts before its certificate begins rightly refuses to.
+// jumpClock moves the wall clock by a second to some hours. A node that starts before its
+// certificate begins rightly refuses to.
 func (r *run) jumpClock(ctx context.Context, x *activeFault) error {
 	n, by := x.nodes[0], time.Second<<x.rand.IntN(16)
 	if x.Variant == "back" {

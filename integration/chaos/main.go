@@ -24,7 +24,8 @@ const (
 	exitInterrupted = 130
 )
 
-// network.Isolate starts the program again. These variables tell it there what the first process has chosen and built.
+// network.Isolate starts the program again. These variables tell it there what the first process
+// has chosen and built.
 const dirVariable, seedVariable = "FLOTILLA_CHAOS_DIR", "FLOTILLA_CHAOS_SEED"
 
 const planLegend = `Each line is a step, with its earliest start. The faults of a step overlap, and each says when it begins within the step.
@@ -101,8 +102,8 @@ func prepare(o options) (code int, err error) {
 		return exitUsage, err
 	}
 
-	// Under sudo the folder belongs to root, and the user's browser must still read the report. The private keys lie in workDir, which
-	// only its owner can read.
+	// Under sudo the folder belongs to root, and the user's browser must still read the report. The
+	// private keys lie in workDir, which only its owner can read.
 	if err := os.Chmod(dir, 0o755); err != nil {
 		return exitUsage, err
 	}

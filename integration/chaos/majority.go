@@ -20,14 +20,16 @@ import (
 )
 
 const (
-	// canaries is how many keyspaces an outage makes for its judge. They have three voters, whatever the run's replication is, so that
-	// they can keep a majority that group 0 loses. They are deleted within the step, because the next may damage two nodes.
+	// canaries is how many keyspaces an outage makes for its judge. They have three voters,
+	// whatever the run's replication is, so that they can keep a majority that group 0 loses. They
+	// are deleted within the step, because the next may damage two nodes.
 	canaries = 3
 	// probeTimeout bounds one try of a few requests.
 	probeTimeout = 10 * time.Second
 )
 
-// makeCanaries makes keyspaces that last until the faults of x's step have ended, and waits until they serve at all nodes.
+// makeCanaries makes keyspaces that last until the faults of x's step have ended, and waits until
+// they serve at all nodes.
 func (r *run) makeCanaries(ctx context.Context, x *activeFault, count int) (names []string, _ error) {
 	for range count {
 		name := "canary-" + r.tenants.newName()
@@ -90,9 +92,10 @@ func (r *run) groupsAt(
 	return groups, err
 }
 
-// checkMajorities judges those of the named keyspaces and the churn writer that have a majority among the working nodes. If there is
-// none, x is marked noEffect. The caller keeps its fault in force meanwhile. So a slow machine has all the time for healing, and a cluster
-// that needs the fault to end never passes.
+// checkMajorities judges those of the named keyspaces and the churn writer that have a majority
+// among the working nodes. If there is none, x is marked noEffect. The caller keeps its fault in
+// force meanwhile. So a slow machine has all the time for healing, and a cluster that needs the
+// fault to end never passes.
 func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cluster.Node, names []string) error {
 	began := time.Now()
 	names = append(slices.Clone(names), churnName)
@@ -112,8 +115,8 @@ func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cl
 	return err
 }
 
-// checkMajority demands that a keyspace serves at each working node, that its voters among them ask for traffic, and that a write
-// which is made now gets into an export and into the bucket.
+// checkMajority demands that a keyspace serves at each working node, that its voters among them ask
+// for traffic, and that a write which is made now gets into an export and into the bucket.
 func (r *run) checkMajority(
 	ctx context.Context,
 	x *activeFault,
@@ -169,7 +172,8 @@ type written struct {
 	revision int64
 }
 
-// probe grants a lease, puts a new value, and gets that back from a linearizable read and from a watch, all at one node.
+// probe grants a lease, puts a new value, and gets that back from a linearizable read and from a
+// watch, all at one node.
 func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
 	w, key := written{value: rand.Text()}, fmt.Append(nil, "probe-", n.ID)
 	err := callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -206,7 +210,8 @@ func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
 	return w, err
 }
 
-// inBucket returns nil if the keyspace can be rebuilt up to the revision from the bucket alone. It asks no node.
+// inBucket returns nil if the keyspace can be rebuilt up to the revision from the bucket alone. It
+// asks no node.
 func (r *run) inBucket(ctx context.Context, name string, revision int64) error {
 	list, err := r.cluster.Run(ctx, "backup", "list", name, "--from", r.bucketPath(), "--output", "json")
 	if err != nil {

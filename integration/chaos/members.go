@@ -70,8 +70,8 @@ func (r *run) wipe(n *cluster.Node) error {
 	return n.Wipe()
 }
 
-// retryCommand repeats a command until it succeeds, as an operator would while other faults make it fail. If a try has had an unknown
-// outcome, "exists already" and "not found" count as success.
+// retryCommand repeats a command until it succeeds, as an operator would while other faults make it
+// fail. If a try has had an unknown outcome, "exists already" and "not found" count as success.
 func (r *run) retryCommand(ctx context.Context, args ...string) error {
 	return r.retryCommandAt(ctx, r.cluster, args...)
 }

@@ -23,19 +23,22 @@ import (
 )
 
 const (
-	// pollInterval is the pause between two rounds of asking the nodes what they lead. A node has as long to answer.
+	// pollInterval is the pause between two rounds of asking the nodes what they lead. A node has
+	// as long to answer.
 	pollInterval = 400 * time.Millisecond
 	// usageInterval is the pause between two samples of the resource usage of the processes.
 	usageInterval = 10 * time.Second
 )
 
-// observer is what the driver knows of the running cluster. Groups go by the names that the load gives them.
+// observer is what the driver knows of the running cluster. Groups go by the names that the load
+// gives them.
 type observer struct {
 	mu sync.Mutex
 	// names and voters are as of the last time that the cluster had healed.
 	names  map[uint64]string
 	voters map[string][]wire.NodeID
-	// leaders has the latest leader of each group that has one. history has every change, for the report.
+	// leaders has the latest leader of each group that has one. history has every change, for
+	// the report.
 	leaders map[string]int
 	history []report.Leader
 	// written has for each group with a steady writer when its latest acknowledged write began.
@@ -89,7 +92,8 @@ func (o *observer) recordLoadAverage() {
 	}
 }
 
-// machine describes how busy the machine was. Nodes that get no processor miss their timeouts, like nodes that are paused.
+// machine describes how busy the machine was. Nodes that get no processor miss their timeouts, like
+// nodes that are paused.
 func (o *observer) machine() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -151,7 +155,8 @@ func (o *observer) updateGroups(status *protocol.Status) {
 	}
 }
 
-// targetGroups returns the groups whose leaders are the targets of faults: those with a steady writer, and the catalog's. There is one at least.
+// targetGroups returns the groups whose leaders are the targets of faults: those with a steady
+// writer, and the catalog's. There is one at least.
 func (o *observer) targetGroups() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()

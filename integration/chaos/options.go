@@ -232,7 +232,8 @@ func (o *options) leaveOut(why string, matches func(schedule.Kind) bool) {
 	}
 }
 
-// command returns the command that repeats the schedule, also on a machine that has to leave out less.
+// command returns the command that repeats the schedule, also on a machine that has to leave
+// out less.
 func (o *options) command() string {
 	line := fmt.Sprintf("scripts/chaos.sh --time %v --nodes %d --faults %s --seed %d --replication %d",
 		o.Time, o.Nodes, strings.ReplaceAll(o.faults, " ", ""), o.Seed, o.Replication)

@@ -18,7 +18,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// takeCatalogDown takes the majority from group 0, and leaves a keyspace its own. Three nodes are too few for that.
+// takeCatalogDown takes the majority from group 0, and leaves a keyspace its own. Three nodes are
+// too few for that.
 func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, canaries)
 	if err != nil {
@@ -66,8 +67,8 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 	return end()
 }
 
-// victims chooses nodes among killable without which the members have a majority of keep, and none of lose. It returns nil if there
-// are no such nodes.
+// victims chooses nodes among killable without which the members have a majority of keep, and none
+// of lose. It returns nil if there are no such nodes.
 func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus) (chosen []*cluster.Node) {
 	for _, n := range cluster.Among(killable, lose.Voters) {
 		others := slices.DeleteFunc(slices.Clone(members), func(m *cluster.Node) bool {
@@ -98,7 +99,8 @@ func (r *run) isolate(nodes []*cluster.Node) (heal func() error, err error) {
 	)
 }
 
-// silenceNameServers makes the nodes dial each other again while name servers are dead. They are dead for the commands too.
+// silenceNameServers makes the nodes dial each other again while name servers are dead. They are
+// dead for the commands too.
 func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, canaries)
 	if err != nil {
@@ -138,12 +140,14 @@ func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 const (
 	// loopUptime is how long a node in a crash loop lives after it first answers.
 	loopUptime = 4 * time.Second
-	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than a turn of the loop, so the lease never ends if
-	// each turn brings a new leader, which gives it its full time again.
+	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than a turn of
+	// the loop, so the lease never ends if each turn brings a new leader, which gives it its full
+	// time again.
 	orphanSeconds = 10
 )
 
-// crashInLoop kills the leader of a keyspace again and again, until the other nodes have been judged.
+// crashInLoop kills the leader of a keyspace again and again, until the other nodes have
+// been judged.
 func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, canaries)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 // zones is the number of zones in a run that has the fault kill-zone.
 const zones = 3
 
-// killZone kills the nodes of one zone. Unless the cluster itself says that they cannot stop, all groups must take writes without them.
+// killZone kills the nodes of one zone. Unless the cluster itself says that they cannot stop, all
+// groups must take writes without them.
 func (r *run) killZone(ctx context.Context, x *activeFault) error {
 	zone := x.nodes[0].Zone
 	x.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
@@ -40,7 +41,8 @@ func (r *run) awaitWrites(ctx context.Context, when string) error {
 	})
 }
 
-// killForLong keeps a node down until all data groups have their voters again without it. No command tells the cluster of its death.
+// killForLong keeps a node down until all data groups have their voters again without it. No
+// command tells the cluster of its death.
 func (r *run) killForLong(ctx context.Context, x *activeFault) error {
 	dead := wire.NodeID(x.nodes[0].ID)
 	if err := r.retryCommand(ctx, "cluster", "set", "replace-after", schedule.ReplaceAfter.String()); err != nil {

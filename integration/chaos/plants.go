@@ -16,14 +16,15 @@ import (
 	"flotilla/internal/testutil/mutant/active"
 )
 
-// divergingApply is the planted fault that the product itself must find and heal. Only divergingNode has it.
+// divergingApply is the planted fault that the product itself must find and heal. Only
+// divergingNode has it.
 const (
 	divergingApply = "diverging-apply"
 	divergingNode  = 1
 )
 
-// plants has what --plant takes: a row of internal/testutil/mutant, and the judges whose rejection shows that fault. Any other rejection, such as
-// slow healing on a busy machine, is no find.
+// plants has what --plant takes: a row of internal/testutil/mutant, and the judges whose rejection
+// shows that fault. Any other rejection, such as slow healing on a busy machine, is no find.
 var plants = map[string]struct {
 	row     mutant.Name
 	finders []judge.Name
@@ -45,7 +46,8 @@ func (r *run) plantedEnv(node int) []string {
 	return []string{active.Variable + "=" + string(plants[r.plant].row)}
 }
 
-// plantResult replaces the exit code and the result of a run with a planted fault that has passed or failed.
+// plantResult replaces the exit code and the result of a run with a planted fault that has passed
+// or failed.
 func (r *run) plantResult(code int, judges []report.Judge) (int, string) {
 	finds := func(j report.Judge) bool {
 		return !j.Passed && slices.Contains(plants[r.plant].finders, judge.Name(j.Name))
@@ -59,8 +61,9 @@ func (r *run) plantResult(code int, judges []report.Judge) (int, string) {
 	return exitFailed, "the planted fault was NOT FOUND"
 }
 
-// diverge makes one replica of a keyspace store a wrong value, and waits until the cluster has noticed and rebuilt that replica.
-// No load runs, because its judges would see the wrong value first.
+// diverge makes one replica of a keyspace store a wrong value, and waits until the cluster has
+// noticed and rebuilt that replica. No load runs, because its judges would see the wrong
+// value first.
 func (r *run) diverge(ctx context.Context) error {
 	var name string
 	for name == "" || !r.observer.votes(divergingNode, name) {

@@ -54,10 +54,12 @@ func (r *run) stop(ctx context.Context, n *cluster.Node) error {
 	return err
 }
 
-// crashTimeout bounds the wait for a node to pass a crash point. The churn writer makes it pass each within a few seconds.
+// crashTimeout bounds the wait for a node to pass a crash point. The churn writer makes it pass
+// each within a few seconds.
 const crashTimeout = 10 * time.Second
 
-// crash has a node kill itself at a crash point. Every other time, the power fails at that moment too.
+// crash has a node kill itself at a crash point. Every other time, the power fails at that
+// moment too.
 func (r *run) crash(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	r.exits.expect(n, x, restart, testbed.Killed)
@@ -84,8 +86,9 @@ func (r *run) crash(ctx context.Context, x *activeFault) error {
 	return r.restartLater(ctx, x)
 }
 
-// cutPower kills the nodes, and has their disks forget what was not synced. A sync in memory takes microseconds, so the cut would
-// hardly ever meet one. That is why the disks are slowed for a moment first.
+// cutPower kills the nodes, and has their disks forget what was not synced. A sync in memory takes
+// microseconds, so the cut would hardly ever meet one. That is why the disks are slowed for a
+// moment first.
 func (r *run) cutPower(ctx context.Context, x *activeFault) error {
 	var errs []error
 	for _, n := range x.nodes {

@@ -40,7 +40,8 @@ var colours = map[string]report.Family{
 	"standby":   report.Members,
 }
 
-// add records a fault that has ended. leads says that one of its nodes led a group whose gaps are measured.
+// add records a fault that has ended. leads says that one of its nodes led a group whose gaps are
+// measured.
 func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
 	c.count(x.Kind, x.noEffect)
 	if x.noEffect {
@@ -48,7 +49,8 @@ func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
 	}
 
 	kind := string(x.Kind)
-	// What these cost depends on whether they meet a leader, so the table of gaps has two rows for each.
+	// What these cost depends on whether they meet a leader, so the table of gaps has two rows
+	// for each.
 	if leads && slices.Contains([]schedule.Kind{
 		schedule.Kill, schedule.Pause, schedule.Partition, schedule.OneWay, schedule.Bridge, schedule.Flap,
 		schedule.PowerCut, schedule.SlowDisk, schedule.HungDisk, schedule.FullDisk, schedule.EIO,
@@ -106,7 +108,8 @@ func (c *record) addFact(name, value string) {
 	c.facts = append(c.facts, report.Fact{Name: name, Value: value})
 }
 
-// summary returns the counts of steps and faults, and the other facts. Nothing may be recorded any more.
+// summary returns the counts of steps and faults, and the other facts. Nothing may be recorded
+// any more.
 func (c *record) summary() (facts []report.Fact) {
 	steps := fmt.Sprintf("%d of %d", len(c.healings), c.planned)
 	if h := slices.Sorted(slices.Values(c.healings)); len(h) > 0 {
@@ -191,7 +194,8 @@ func (r *run) judges() (judges []report.Judge) {
 	return judges
 }
 
-// conclude ends the cluster, writes the page and prints the result. cause is why the run has ended early, if it has.
+// conclude ends the cluster, writes the page and prints the result. cause is why the run has ended
+// early, if it has.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))

@@ -15,8 +15,9 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// rot flips a bit below the page cache of a running node. After a whole pass of its scrub the node is stopped and the cache emptied,
-// and its files must be intact. That judges the disk and not a counter, since the node may have replaced the bytes without seeing them.
+// rot flips a bit below the page cache of a running node. After a whole pass of its scrub the node
+// is stopped and the cache emptied, and its files must be intact. That judges the disk and not a
+// counter, since the node may have replaced the bytes without seeing them.
 func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	n := x.nodes[0]
 	var text []byte
@@ -53,7 +54,8 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	return err
 }
 
-// awaitRepair waits until each node of x has made a whole pass of its scrub since the damage, and the cluster has healed.
+// awaitRepair waits until each node of x has made a whole pass of its scrub since the damage, and
+// the cluster has healed.
 func (r *run) awaitRepair(ctx context.Context, x *activeFault) error {
 	wanted := map[*cluster.Node]float64{}
 	for _, n := range x.nodes {
@@ -86,8 +88,9 @@ func (r *run) awaitRepair(ctx context.Context, x *activeFault) error {
 // recordsPerReplica is how many records damageAll spoils in each file.
 const recordsPerReplica = 3
 
-// damageAll flips bits in every replica of the large keyspace, in other records at each. No file is intact then, and every record is
-// intact somewhere. The keyspace must come back by itself with all values and the same hash.
+// damageAll flips bits in every replica of the large keyspace, in other records at each. No file is
+// intact then, and every record is intact somewhere. The keyspace must come back by itself with all
+// values and the same hash.
 func (r *run) damageAll(ctx context.Context, x *activeFault) error {
 	x.nodes = r.bulkReplicas()
 	before, err := r.hashBulk(ctx, x.nodes[0])
@@ -160,7 +163,8 @@ func (r *run) hashBulk(ctx context.Context, n *cluster.Node) (hash uint32, _ err
 		fmt.Sprintf("node %d hashes the large keyspace", n.ID),
 		func(ctx context.Context) error {
 			return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-				// The hash depends on the last compaction, which a replica has applied once it answers a linearizable read.
+				// The hash depends on the last compaction, which a replica has applied once it
+				// answers a linearizable read.
 				_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true})
 				if err != nil {
 					return err

@@ -49,14 +49,15 @@ const (
 	judgeLeaks     judge.Name = "goroutines, files and memory stay flat"
 )
 
-// errRejected ends the work of a run after a judge has rejected something. The board has the reason.
+// errRejected ends the work of a run after a judge has rejected something. The board has
+// the reason.
 var errRejected = errors.New("rejected")
 
 // finishTimeout bounds the reading back, and the checks of the last histories.
 const finishTimeout = 3 * time.Minute
 
-// run is one run. One goroutine takes the steps, and starts one for each fault of a step. Fields without a lock of their own change
-// only between steps.
+// run is one run. One goroutine takes the steps, and starts one for each fault of a step. Fields
+// without a lock of their own change only between steps.
 type run struct {
 	options
 	dir         string
@@ -71,7 +72,8 @@ type run struct {
 	samples report.Samples
 	// nameServers is empty unless the nodes know each other by name.
 	nameServers nameserver.Servers
-	// load is nil while none runs. results are those of the loads that have ended, and loads counts all.
+	// load is nil while none runs. results are those of the loads that have ended, and loads
+	// counts all.
 	load    *load.Load
 	results []judge.Result
 	loads   int
@@ -324,7 +326,8 @@ func (r *run) startLoad(ctx context.Context) error {
 		}
 	}
 
-	// On a busy machine a request of the set-up can time out. With another seed, the next try meets nothing that is left over.
+	// On a busy machine a request of the set-up can time out. With another seed, the next try meets
+	// nothing that is left over.
 	err := retry(ctx, r.healTimeout, func(ctx context.Context) (err error) {
 		cfg.Seed++
 		r.observer.forgetWrites()
@@ -360,8 +363,9 @@ func loadNodes(site *cluster.Cluster) func() []load.Node {
 	}
 }
 
-// sample takes a request of the load. Only the steady writers measure gaps, because the others pause by themselves. That of the moving
-// tenant measures none either, because its gaps depend on when the driver moves it.
+// sample takes a request of the load. Only the steady writers measure gaps, because the others
+// pause by themselves. That of the moving tenant measures none either, because its gaps depend on
+// when the driver moves it.
 func (r *run) sample(s load.Sample) {
 	op := report.Op{
 		Start:  s.Begin.Sub(r.began),
@@ -414,7 +418,8 @@ func (r *run) keepViolations(violations []judge.Violation) {
 	}
 }
 
-// eventually calls try until it succeeds, and counts that for a judge. If the time for healing passes first, the judge rejects.
+// eventually calls try until it succeeds, and counts that for a judge. If the time for healing
+// passes first, the judge rejects.
 func (r *run) eventually(ctx context.Context, name judge.Name, what string, try func(context.Context) error) error {
 	return r.eventuallyWithin(ctx, r.healTimeout, name, what, try)
 }
@@ -438,7 +443,8 @@ func (r *run) eventuallyWithin(
 	return nil
 }
 
-// retry calls try until it succeeds or the limit has passed. A try that is under way then may end, so that its error names a cause.
+// retry calls try until it succeeds or the limit has passed. A try that is under way then may end,
+// so that its error names a cause.
 func retry(ctx context.Context, limit time.Duration, try func(context.Context) error) error {
 	for end := time.Now().Add(limit); ; {
 		bounded, cancel := context.WithTimeout(ctx, max(limit, 15*time.Second))

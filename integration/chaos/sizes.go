@@ -26,7 +26,8 @@ const (
 
 const nodeMemory = cluster.MemoryMiB << 20
 
-// threshold is a size above which flotilla takes another path, with the flags that the nodes have here.
+// threshold is a size above which flotilla takes another path, with the flags that the nodes
+// have here.
 type threshold struct {
 	bytes int64
 	path  string
@@ -100,8 +101,8 @@ func mib(bytes int64) string {
 	return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
 }
 
-// judgeMemory judges one sample. Go's limit is soft, and a collector that gets no processor passes it for a moment, so a node may hold
-// half as much again.
+// judgeMemory judges one sample. Go's limit is soft, and a collector that gets no processor passes
+// it for a moment, so a node may hold half as much again.
 func (r *run) judgeMemory(n *cluster.Node, u cluster.Usage) {
 	if n.Version() != "" {
 		return

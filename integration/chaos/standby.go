@@ -28,8 +28,9 @@ import (
 // movingName is the keyspace that moves between the sites for the whole run.
 const movingName = "moving"
 
-// standby is the other site, and what the switches have done. That site is a cluster of one node with a CA of its own. The faults of the
-// schedule hit only the run's cluster, which is source and standby in turn.
+// standby is the other site, and what the switches have done. That site is a cluster of one node
+// with a CA of its own. The faults of the schedule hit only the run's cluster, which is source and
+// standby in turn.
 type standby struct {
 	// site and tenant are nil until the standby has started.
 	site   *cluster.Cluster
@@ -60,7 +61,8 @@ type movingTenant struct {
 	// credentials has for each site the directory with which the other one reads from it.
 	credentials map[*cluster.Cluster]string
 	clients     *load.Tenant
-	// from and forward are the options that the link has. With forward, the clients are at the standby.
+	// from and forward are the options that the link has. With forward, the clients are at the
+	// standby.
 	from    string
 	forward bool
 }
@@ -73,7 +75,8 @@ func (r *run) allNodes() []*cluster.Node {
 	return append(r.cluster.Members(), r.standby.site.Members()...)
 }
 
-// startStandby starts the other site and the moving tenant, if the run has faults for them and no member runs a released version.
+// startStandby starts the other site and the moving tenant, if the run has faults for them and no
+// member runs a released version.
 func (r *run) startStandby(ctx context.Context) (err error) {
 	if r.oldVersion() != "" ||
 		!slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() == "standby" }) {
@@ -145,7 +148,8 @@ func (r *run) newMovingTenant(
 	return t, nil
 }
 
-// follow makes the standby follow the present members of the source, and takes the clients to the side where they can write.
+// follow makes the standby follow the present members of the source, and takes the clients to the
+// side where they can write.
 func (r *run) follow(ctx context.Context, t *movingTenant, forward bool) error {
 	return r.eventually(ctx, judgeStandby, "a standby follows "+t.name, func(ctx context.Context) error {
 		return errors.Join(r.restartDue(), t.tryFollow(ctx, forward))
@@ -200,7 +204,8 @@ func (r *run) callSite(
 		})
 }
 
-// tryWrite deletes a key that does not exist. That is a write like any other, but makes no revision that the clients' judges would miss.
+// tryWrite deletes a key that does not exist. That is a write like any other, but makes no revision
+// that the clients' judges would miss.
 func (r *run) tryWrite(ctx context.Context, site *cluster.Cluster, name string) error {
 	return r.callSite(ctx, site, name, func(ctx context.Context, kv pb.KVClient) error {
 		_, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("absent")})
@@ -211,7 +216,8 @@ func (r *run) tryWrite(ctx context.Context, site *cluster.Cluster, name string) 
 // errWritable is the result of tryRefusal at a site that has taken the write.
 var errWritable = errors.New("it takes writes")
 
-// tryRefusal returns nil if the site refuses a write as a fenced source or a standby does. A site that does not answer proves nothing.
+// tryRefusal returns nil if the site refuses a write as a fenced source or a standby does. A site
+// that does not answer proves nothing.
 func (r *run) tryRefusal(ctx context.Context, site *cluster.Cluster, name string) error {
 	switch err := r.tryWrite(ctx, site, name); status.Code(err) {
 	case codes.OK:
@@ -239,8 +245,9 @@ func (r *run) checkRefusal(ctx context.Context, site *cluster.Cluster, name, rol
 	)
 }
 
-// checkStandby judges the standby of the moving tenant while no fault is in force. It must catch up by itself, be equal to the source,
-// and refuse writes unless it forwards them. Only a change of the source's members takes a command.
+// checkStandby judges the standby of the moving tenant while no fault is in force. It must catch up
+// by itself, be equal to the source, and refuse writes unless it forwards them. Only a change of
+// the source's members takes a command.
 func (r *run) checkStandby(ctx context.Context) error {
 	t := r.standby.tenant
 	if t == nil {
@@ -275,8 +282,9 @@ func (r *run) checkStandby(ctx context.Context) error {
 	return r.checkRefusal(ctx, t.standby, t.name, "the standby")
 }
 
-// compareKeys returns the standby's revision, if that has reached the one that the source had at the call. It compares both sides
-// there with etcd's API, so that the verdict does not depend on the command compare.
+// compareKeys returns the standby's revision, if that has reached the one that the source had at
+// the call. It compares both sides there with etcd's API, so that the verdict does not depend on
+// the command compare.
 func (r *run) compareKeys(ctx context.Context, t *movingTenant) (revision int64, _ error) {
 	all := func(site *cluster.Cluster, request *pb.RangeRequest) (response *pb.RangeResponse, err error) {
 		request.Key, request.RangeEnd = []byte{0}, []byte{0}
@@ -336,7 +344,8 @@ func (r *run) linkOf(ctx context.Context, t *movingTenant) (*protocol.KeyspaceLi
 	return nil, fmt.Errorf("no link of %s is shown: %s", t.name, describe(status))
 }
 
-// discardCopies deletes at both sites the keyspaces whose names begin with prefix, and counts those that a new copy has replaced.
+// discardCopies deletes at both sites the keyspaces whose names begin with prefix, and counts those
+// that a new copy has replaced.
 func (r *run) discardCopies(ctx context.Context, t *movingTenant, prefix string) error {
 	for _, site := range []*cluster.Cluster{t.standby, t.source} {
 		err := r.eventually(

@@ -22,7 +22,8 @@ type activeFault struct {
 	nodes, others []*cluster.Node
 	rand          *rand.Rand
 	awaitReport   bool
-	// detail says what the fault did, for the report. noEffect is set if it found nothing to act on, and then it is not counted.
+	// detail says what the fault did, for the report. noEffect is set if it found nothing to act
+	// on, and then it is not counted.
 	detail   string
 	noEffect bool
 	// ended is set when the fault has ended.
@@ -35,7 +36,8 @@ type activeFault struct {
 	onHealed []func()
 }
 
-// injectors has for each kind the method that injects it, holds it and ends it. One that returns an error ends the run.
+// injectors has for each kind the method that injects it, holds it and ends it. One that returns an
+// error ends the run.
 var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) error{
 	schedule.Kill:         (*run).kill,
 	schedule.KillMajority: (*run).kill,
@@ -169,7 +171,8 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	return r.checkTenants(ctx, onlyChanged)
 }
 
-// rank orders the members. Rank 0 is the node that the step aims at, and the one that --spare protects comes last.
+// rank orders the members. Rank 0 is the node that the step aims at, and the one that --spare
+// protects comes last.
 func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	nodes := r.cluster.Members()
 	rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -250,10 +253,12 @@ func (r *run) holdFault(ctx context.Context, x *activeFault) error {
 	return nil
 }
 
-// sleepTimeout bounds the wait for groups to sleep. They need two election timeouts after the last request has ended.
+// sleepTimeout bounds the wait for groups to sleep. They need two election timeouts after the last
+// request has ended.
 const sleepTimeout = 8 * time.Second
 
-// idleUntilAsleep stops the load and waits until the groups sleep. The load goes on after quiet, or when wake is called.
+// idleUntilAsleep stops the load and waits until the groups sleep. The load goes on after quiet, or
+// when wake is called.
 func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake func()) {
 	r.load.Quiet()
 	r.churn.quiet.Store(true)

@@ -20,11 +20,14 @@ import (
 )
 
 const (
-	// plannedMoves is the number of switches of each tenant in one step. It is odd, as the planner expects.
+	// plannedMoves is the number of switches of each tenant in one step. It is odd, as the planner
+	// expects.
 	plannedMoves = 3
-	// quietPeriod is for how long the source must have had no writer of its own before a switch with forwarding.
+	// quietPeriod is for how long the source must have had no writer of its own before a switch
+	// with forwarding.
 	quietPeriod = "200ms"
-	// switchInterval is the time in which a run must have made one switch on average. Its plan has about ten times as many.
+	// switchInterval is the time in which a run must have made one switch on average. Its plan has
+	// about ten times as many.
 	switchInterval = 5 * time.Minute
 )
 
@@ -35,8 +38,9 @@ type switchResult struct {
 	Revision int64
 }
 
-// prepareSwitch returns the tenants that f moves, with current standbys and the clients in their place. It runs before the faults of the
-// step, so that those meet the switch. A planned switch also moves a new keyspace, whose whole history is checked for linearizability.
+// prepareSwitch returns the tenants that f moves, with current standbys and the clients in their
+// place. It runs before the faults of the step, so that those meet the switch. A planned switch
+// also moves a new keyspace, whose whole history is checked for linearizability.
 func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Rand) ([]*movingTenant, error) {
 	if !f.Kind.Switches() {
 		return nil, nil
@@ -63,7 +67,8 @@ func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Ran
 	})
 }
 
-// switchPlanned moves the tenants there, back and there again. The clients' judges allow for no loss.
+// switchPlanned moves the tenants there, back and there again. The clients' judges allow for
+// no loss.
 func (r *run) switchPlanned(ctx context.Context, x *activeFault) error {
 	steady, round := x.tenants[0], x.tenants[1]
 	x.afterStep = func(ctx context.Context) error {
@@ -159,8 +164,9 @@ func (r *run) trySwitch(ctx context.Context, t *movingTenant, flags ...string) (
 	return result, nil
 }
 
-// checkFailedSwitch demands that a switch whose command has failed ends without a further command: either the source takes writes,
-// or the switch turns out to be committed. It also brings the link's URLs up to date for the next try.
+// checkFailedSwitch demands that a switch whose command has failed ends without a further command:
+// either the source takes writes, or the switch turns out to be committed. It also brings the
+// link's URLs up to date for the next try.
 func (r *run) checkFailedSwitch(ctx context.Context, t *movingTenant) error {
 	var refusal error
 	err := r.eventually(
@@ -185,7 +191,8 @@ func (r *run) checkFailedSwitch(ctx context.Context, t *movingTenant) error {
 	return t.tryFollow(ctx, t.forward)
 }
 
-// crashInSwitch is switchPlanned, while the leader of the standby kills itself at a step of the first switch.
+// crashInSwitch is switchPlanned, while the leader of the standby kills itself at a step of the
+// first switch.
 func (r *run) crashInSwitch(ctx context.Context, x *activeFault) error {
 	crash := &activeFault{Fault: x.Fault, nodes: x.nodes, rand: x.rand}
 	if len(crash.nodes) == 0 {
@@ -207,8 +214,9 @@ func (r *run) crashInSwitch(ctx context.Context, x *activeFault) error {
 	return err
 }
 
-// loseSource kills the source or cuts it off, promotes the standby, and lets the source return. Clients that are at the source write
-// there for as long as they can, and only those of their writes may be missing that come after the announced revision.
+// loseSource kills the source or cuts it off, promotes the standby, and lets the source return.
+// Clients that are at the source write there for as long as they can, and only those of their
+// writes may be missing that come after the announced revision.
 func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 	t := x.tenants[0]
 	var copied int64
@@ -288,8 +296,9 @@ func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 	return r.turnAround(ctx, t, result, x.rand, "--force")
 }
 
-// turnAround waits until the clients write at the side that has taken over, and makes the fenced source its standby. Half the time that
-// happens in place, and otherwise the link is finished and the old keyspace deleted first.
+// turnAround waits until the clients write at the side that has taken over, and makes the fenced
+// source its standby. Half the time that happens in place, and otherwise the link is finished and
+// the old keyspace deleted first.
 func (r *run) turnAround(
 	ctx context.Context,
 	t *movingTenant,
@@ -316,7 +325,8 @@ func (r *run) turnAround(
 	return r.follow(ctx, t, rng.IntN(2) == 0)
 }
 
-// awaitClientWrite waits until the source has a revision above the given one. So no switch passes with clients that do nothing.
+// awaitClientWrite waits until the source has a revision above the given one. So no switch passes
+// with clients that do nothing.
 func (r *run) awaitClientWrite(ctx context.Context, t *movingTenant, after int64) error {
 	return r.eventually(
 		ctx,

@@ -162,7 +162,8 @@ func callNode(
 	return call(ctx, conn)
 }
 
-// deleteTenant deletes the oldest keyspace, and any that are too many. If there is none, it makes one first.
+// deleteTenant deletes the oldest keyspace, and any that are too many. If there is none, it makes
+// one first.
 func (r *run) deleteTenant(ctx context.Context, x *activeFault) error {
 	if len(r.tenants.present()) == 0 {
 		if err := r.createTenant(ctx, x); err != nil {

@@ -1,5 +1,6 @@
-// Package clustertest runs a cluster of your state machines inside one test, so that the test can stop, kill and restart nodes and
-// cut the network between them. The nodes are real, with their logs in the test's temporary directory. Only the network is simulated.
+// Package clustertest runs a cluster of your state machines inside one test, so that the test can
+// stop, kill and restart nodes and cut the network between them. The nodes are real, with their
+// logs in the test's temporary directory. Only the network is simulated.
 //
 // So it also works under testing/synctest, where waiting for an election takes no time:
 //
@@ -32,7 +33,8 @@ const (
 	delay = time.Millisecond
 )
 
-// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on an error.
+// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on
+// an error.
 type Cluster struct {
 	t        testing.TB
 	config   func(flotilla.NodeID) flotilla.Config
@@ -48,16 +50,19 @@ type Cluster struct {
 
 type link struct{ from, to flotilla.NodeID }
 
-// Start founds a cluster of n nodes, with the ids 1 to n, and waits until all are ready. It ends with the test.
+// Start founds a cluster of n nodes, with the ids 1 to n, and waits until all are ready. It ends
+// with the test.
 //
-// Each node gets a copy of cfg, which needs only NewMachine. Start sets the fields that name the node, its directory, its
-// addresses and its certificate. If cfg has a Logger, each line gets the node's id.
+// Each node gets a copy of cfg, which needs only NewMachine. Start sets the fields that name the
+// node, its directory, its addresses and its certificate. If cfg has a Logger, each line gets the
+// node's id.
 func Start(t testing.TB, n int, cfg flotilla.Config) *Cluster {
 	t.Helper()
 	return StartEach(t, n, func(flotilla.NodeID) flotilla.Config { return cfg })
 }
 
-// StartEach is Start for machines on disk, which need other files at each node. It calls config at every start of a node.
+// StartEach is Start for machines on disk, which need other files at each node. It calls config at
+// every start of a node.
 func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config) *Cluster {
 	t.Helper()
 	if n < 1 {
@@ -153,8 +158,8 @@ func (c *Cluster) WaitReady(id flotilla.NodeID) {
 	c.check("wait for", id, c.Node(id).WaitReady(ctx))
 }
 
-// Leader waits until a node leads the group with a majority behind it, and returns that node. So it never returns a leader that
-// was cut off and has yet to notice.
+// Leader waits until a node leads the group with a majority behind it, and returns that node. So it
+// never returns a leader that was cut off and has yet to notice.
 func (c *Cluster) Leader(group flotilla.GroupID) flotilla.NodeID {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -170,7 +175,8 @@ func (c *Cluster) Leader(group flotilla.GroupID) flotilla.NodeID {
 	return 0
 }
 
-// leads reports whether node id leads the group, and a majority of the voters can reach it and follow it.
+// leads reports whether node id leads the group, and a majority of the voters can reach it and
+// follow it.
 func (c *Cluster) leads(id flotilla.NodeID, group flotilla.GroupID) bool {
 	own, _ := c.running[id].Replica(group)
 	following := 0
@@ -202,8 +208,9 @@ func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.check("kill", id, node.Kill())
 }
 
-// Restart starts a node from its directory, with new state machines. If the node runs, it is stopped first. Restart does not wait
-// until the node is ready, because that needs a majority: call WaitReady for that.
+// Restart starts a node from its directory, with new state machines. If the node runs, it is
+// stopped first. Restart does not wait until the node is ready, because that needs a majority: call
+// WaitReady for that.
 func (c *Cluster) Restart(id flotilla.NodeID) {
 	c.t.Helper()
 	if id < 1 || id > c.size {
@@ -215,7 +222,8 @@ func (c *Cluster) Restart(id flotilla.NodeID) {
 	c.open(id)
 }
 
-// Join adds a node to the cluster, waits until it is ready, and returns its id. Replicas then move to it by themselves.
+// Join adds a node to the cluster, waits until it is ready, and returns its id. Replicas then move
+// to it by themselves.
 func (c *Cluster) Join() flotilla.NodeID {
 	c.t.Helper()
 	c.size++
@@ -224,7 +232,8 @@ func (c *Cluster) Join() flotilla.NodeID {
 	return c.size
 }
 
-// Partition cuts the network between the given nodes and all others, until Heal. The given nodes still reach each other.
+// Partition cuts the network between the given nodes and all others, until Heal. The given nodes
+// still reach each other.
 func (c *Cluster) Partition(side ...flotilla.NodeID) {
 	for other := flotilla.NodeID(1); other <= c.size; other++ {
 		if slices.Contains(side, other) {

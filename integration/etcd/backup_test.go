@@ -18,7 +18,8 @@ import (
 
 var fullBackup = flag.Bool("backup", false, "measure the continuous backup, and judge the figures")
 
-// A tenant writes numbered keys until all nodes are killed. A new cluster gets the keyspace from the directory alone.
+// A tenant writes numbered keys until all nodes are killed. A new cluster gets the keyspace from
+// the directory alone.
 func TestLossOfAllNodes(t *testing.T) {
 	t.Parallel()
 	const interval = 10 * time.Millisecond
@@ -83,7 +84,8 @@ func (f *fleet) total(d time.Duration, names ...string) (sums []float64) {
 
 const requestsMetric = "flotilla_backup_requests_total"
 
-// A keyspace loses two of its three voters. The others are backed up nevertheless, and it comes back from its last replica.
+// A keyspace loses two of its three voters. The others are backed up nevertheless, and it comes
+// back from its last replica.
 func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, rig.Options{Nodes: 5, FastElections: true}, 1)

@@ -42,7 +42,8 @@ func newTestCA(t *testing.T) *testCA {
 
 func (a *testCA) path(file string) string { return filepath.Join(a.dir, file) }
 
-// issue writes NAME.crt and NAME.key, with name as the common name. The first certificate signs itself.
+// issue writes NAME.crt and NAME.key, with name as the common name. The first certificate
+// signs itself.
 func (a *testCA) issue(name string, template *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(a.t, err)
@@ -71,7 +72,8 @@ func (a *testCA) issue(name string, template *x509.Certificate) (*x509.Certifica
 	return cert, key
 }
 
-// settings returns the configuration of a client that trusts the CA. Unless commonName is empty, it has a certificate with only that name.
+// settings returns the configuration of a client that trusts the CA. Unless commonName is empty, it
+// has a certificate with only that name.
 func (a *testCA) settings(commonName string) clientv3.Config {
 	info := transport.TLSInfo{TrustedCAFile: a.path("ca.crt")}
 	if commonName != "" {
@@ -83,7 +85,8 @@ func (a *testCA) settings(commonName string) clientv3.Config {
 	return clientv3.Config{TLS: config}
 }
 
-// etcdFlags make an etcd present the server's certificate and, if asked to, demand certificates of the CA.
+// etcdFlags make an etcd present the server's certificate and, if asked to, demand certificates of
+// the CA.
 func (a *testCA) etcdFlags(clientCertificates bool) []string {
 	flags := []string{"--cert-file", a.path("server.crt"), "--key-file", a.path("server.key")}
 	if clientCertificates {

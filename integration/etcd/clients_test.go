@@ -94,7 +94,8 @@ func testMutex(t *testing.T, a, b *clientv3.Client) {
 	must(t, waiter.Wait())
 }
 
-// testElection has a candidate of the Election service succeed one of the client's recipe. Observers of both kinds see it.
+// testElection has a candidate of the Election service succeed one of the client's recipe.
+// Observers of both kinds see it.
 func testElection(t *testing.T, a, b *clientv3.Client) {
 	ctx, name, lease := testContext(t), []byte("election"), int64(session(t, b).Lease())
 	recipe := concurrency.NewElection(session(t, a), "election")
@@ -207,7 +208,8 @@ func testSync(t *testing.T, a, b *clientv3.Client) {
 	put(t, a, "sync", "done")
 }
 
-// TestOrdering reads from three nodes in turn without the leader. Package ordering recognizes a stale answer by its header.
+// TestOrdering reads from three nodes in turn without the leader. Package ordering recognizes a
+// stale answer by its header.
 func TestOrdering(t *testing.T) {
 	t.Parallel()
 	c := start(t, rig.Options{Server: subject, Nodes: 3})

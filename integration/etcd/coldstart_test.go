@@ -23,8 +23,9 @@ var (
 	coldWithin    = flag.Duration("cold-within", 0, "the time in which they must be back; if it is given, elections take their default time")
 )
 
-// TestColdStartWithLogins kills all nodes under clients that have only a password, and starts them again. A client is back when it
-// has written a key, and the watch that it opened before the kill has shown that write.
+// TestColdStartWithLogins kills all nodes under clients that have only a password, and starts them
+// again. A client is back when it has written a key, and the watch that it opened before the kill
+// has shown that write.
 func TestColdStartWithLogins(t *testing.T) {
 	onlyFlotilla(t)
 	t.Parallel()
@@ -87,7 +88,8 @@ func addPasswordTenant(t *testing.T, c *rig.Cluster, keyspace string) {
 	must(t, err)
 	defer owner.Close()
 	must(t, rig.Eventually(ctx, func(ctx context.Context) error {
-		// An election may leave the outcome of a step unknown. The last one fails unless the others have taken effect.
+		// An election may leave the outcome of a step unknown. The last one fails unless the others
+		// have taken effect.
 		_, _ = owner.UserAdd(ctx, "root", "password of "+keyspace)
 		_, _ = owner.UserGrantRole(ctx, "root", "root")
 		_, err := owner.AuthEnable(ctx)
@@ -102,7 +104,8 @@ type passwordClient struct {
 	events clientv3.WatchChan
 }
 
-// connect uses TLS without a certificate, until ctx ends. Unlike the rig's clients, it keeps gRPC's backoff between reconnects.
+// connect uses TLS without a certificate, until ctx ends. Unlike the rig's clients, it keeps gRPC's
+// backoff between reconnects.
 func (p *passwordClient) connect(ctx context.Context, c *rig.Cluster, keyspace string) error {
 	secure, err := rig.ClientTLS(c.AdminCertificate(), "")
 	if err != nil {

@@ -52,7 +52,8 @@ func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
 	return e
 }
 
-// TestConnectionsSameAsEtcd compares HTTP behaviour, malformed calls and half-closed streams, at each of four nodes.
+// TestConnectionsSameAsEtcd compares HTTP behaviour, malformed calls and half-closed streams, at
+// each of four nodes.
 func TestConnectionsSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	p := startPairOf(t, 4)
@@ -115,7 +116,8 @@ func (p *pair) compareExchanges() {
 	}
 }
 
-// compareOddCalls makes calls of gRPC that fail before they reach the store. The connection outlives them.
+// compareOddCalls makes calls of gRPC that fail before they reach the store. The connection
+// outlives them.
 func (p *pair) compareOddCalls() {
 	call[*pb.PutResponse](p, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("a"), Value: make([]byte, 3<<20)})
 	call[*grpc_health_v1.HealthCheckResponse](
@@ -150,7 +152,8 @@ func (p *pair) compareOddCalls() {
 	call[*pb.RangeResponse](p, pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte("a")})
 }
 
-// compareHalfClosedStreams ends the client's half of two streams. A watch goes on, and a stream of keep-alives answers all and ends.
+// compareHalfClosedStreams ends the client's half of two streams. A watch goes on, and a stream of
+// keep-alives answers all and ends.
 func (p *pair) compareHalfClosedStreams() {
 	compareBoth(p, "a half-closed watch", func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
 		w, err := openWatchStream(ctx, s.conn)

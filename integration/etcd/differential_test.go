@@ -27,11 +27,13 @@ var (
 	steps     = flag.Int("steps", 2000, "operations for each seed and setting")
 )
 
-// phases is the number of parts of a random run. The client spends each at the next node, so it comes to each of four nodes twice.
-// Before every third part that node is restarted, after which its file answers in place of its memory.
+// phases is the number of parts of a random run. The client spends each at the next node, so it
+// comes to each of four nodes twice. Before every third part that node is restarted, after which
+// its file answers in place of its memory.
 const phases = 8
 
-// setting is the cluster of a random run. Of four nodes, one has no replica. With users, Auth is switched on and off during the run.
+// setting is the cluster of a random run. Of four nodes, one has no replica. With users, Auth is
+// switched on and off during the run.
 type setting struct {
 	nodes int
 	users bool
@@ -45,8 +47,8 @@ func frequentSnapshots() []string {
 	return []string{"--snapshot-threshold", "64KiB"}
 }
 
-// TestSameAsEtcd plays random operations to a keyspace and to etcd: every answer, event and error is the same, and so are headers,
-// trailers, HTTP statuses and whether connections stay open.
+// TestSameAsEtcd plays random operations to a keyspace and to etcd: every answer, event and error
+// is the same, and so are headers, trailers, HTTP statuses and whether connections stay open.
 func TestSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
@@ -108,8 +110,8 @@ type randomRun struct {
 
 	compactions       []int64
 	compactionPending bool // the last compaction was not physical, so etcd's hash may still change
-	// fragile are the revisions that may have deleted a key and put it again. If etcd is compacted at exactly such a revision,
-	// it loses the put, and exits at the next read of that key.
+	// fragile are the revisions that may have deleted a key and put it again. If etcd is compacted
+	// at exactly such a revision, it loses the put, and exits at the next read of that key.
 	fragile []int64
 }
 
@@ -163,7 +165,8 @@ func (g *randomRun) step() {
 	}
 }
 
-// compareCall compares a call, mostly over gRPC and else over the JSON gateway. It reports whether etcd accepted the call.
+// compareCall compares a call, mostly over gRPC and else over the JSON gateway. It reports whether
+// etcd accepted the call.
 func compareCall[R proto.Message](g *randomRun, method, path string, request proto.Message) bool {
 	if !g.random.oneIn(4) {
 		_, err := call[R](g.pair, method, request)
@@ -304,7 +307,8 @@ func (g *randomRun) openWatches() {
 	})
 }
 
-// openStreams opens a stream of watches at each side. The stream keeps the login of g.caller, even after that has changed.
+// openStreams opens a stream of watches at each side. The stream keeps the login of g.caller, even
+// after that has changed.
 func (g *randomRun) openStreams() {
 	for _, s := range g.sides() {
 		var err error
@@ -389,7 +393,8 @@ func (g *randomRun) compareEvents() {
 	}
 }
 
-// TestLargeSameAsEtcd compares requests at the limit of size, and answers that take several messages.
+// TestLargeSameAsEtcd compares requests at the limit of size, and answers that take several
+// messages.
 func TestLargeSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	g := &randomRun{pair: startPair(t), random: &requests{revision: 1}}

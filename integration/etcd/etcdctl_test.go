@@ -80,7 +80,8 @@ func wantMatch(t *testing.T, line, got, pattern string) {
 	}
 }
 
-// background starts a long-running command of etcdctl. await reads its output up to a line with the text.
+// background starts a long-running command of etcdctl. await reads its output up to a line with
+// the text.
 func background(t *testing.T, c *rig.Cluster, line, input string) (await func(text string), interrupt func()) {
 	cmd := rig.Etcdctl.Command(testContext(t), etcdctlArgs(c, strings.Fields(line)...)...)
 	in, err := cmd.StdinPipe()
@@ -104,7 +105,8 @@ func background(t *testing.T, c *rig.Cluster, line, input string) (await func(te
 	return await, func() { must(t, cmd.Process.Signal(os.Interrupt)) }
 }
 
-// TestEtcdctl runs the long-running commands, and those whose output differs between any two servers.
+// TestEtcdctl runs the long-running commands, and those whose output differs between any two
+// servers.
 func TestEtcdctl(t *testing.T) {
 	t.Parallel()
 	c, other := startOne(t, subject), startOne(t, rig.Etcd)
@@ -148,7 +150,8 @@ func TestEtcdctl(t *testing.T) {
 	awaitKeys(t, mirror, "key", 2)
 }
 
-// TestEtcdctlIsReferred: what concerns the whole cluster is refused, and the error names flotilla's own command.
+// TestEtcdctlIsReferred: what concerns the whole cluster is refused, and the error names flotilla's
+// own command.
 func TestEtcdctlIsReferred(t *testing.T) {
 	onlyFlotilla(t)
 	t.Parallel()

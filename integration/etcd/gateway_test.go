@@ -29,8 +29,8 @@ func request(ctx context.Context, m *rig.Member, method, path, body string) (*ht
 	return web.Do(q)
 }
 
-// httpConn is one connection to the gateway. Go's client is no use for telling whether a server keeps connections: on a busy machine
-// it gives some up by itself.
+// httpConn is one connection to the gateway. Go's client is no use for telling whether a server
+// keeps connections: on a busy machine it gives some up by itself.
 type httpConn struct {
 	net.Conn
 	answers *bufio.Reader
@@ -62,12 +62,14 @@ type httpResponse struct {
 	Status          int
 	Header, Trailer http.Header
 	Body            any
-	// NewConnection says that the last answer has ended its connection, and Closes that this one announces the end.
+	// NewConnection says that the last answer has ended its connection, and Closes that this one
+	// announces the end.
 	NewConnection, Closes bool
 }
 
-// headOf describes an answer without its body. It leaves out the headers that depend on the time and on the length of ids,
-// those of CORS, which etcd allows and a keyspace refuses, and the content type of the call that etcd's gateway makes inside.
+// headOf describes an answer without its body. It leaves out the headers that depend on the time
+// and on the length of ids, those of CORS, which etcd allows and a keyspace refuses, and the
+// content type of the call that etcd's gateway makes inside.
 func headOf(r *http.Response) httpResponse {
 	header := r.Header.Clone()
 	maps.DeleteFunc(header, func(name string, _ []string) bool {
@@ -92,7 +94,8 @@ func (s *side) readResponse(r *http.Response) (httpResponse, error) {
 	return a, err
 }
 
-// normalizeJSON replaces the values that differ between any two servers. They must still be strings.
+// normalizeJSON replaces the values that differ between any two servers. They must still be
+// strings.
 func (s *side) normalizeJSON(v any) any {
 	switch v := v.(type) {
 	case []any:
@@ -159,7 +162,8 @@ func (p *pair) post(path, body string) httpResponse {
 	return want
 }
 
-// postStream opens a streamed call of the gateway and compares its head. Each call of next compares a message.
+// postStream opens a streamed call of the gateway and compares its head. Each call of next compares
+// a message.
 func (p *pair) postStream(path, body string) (next, leave func()) {
 	p.t.Helper()
 	var answers [2]*http.Response
@@ -182,7 +186,8 @@ func (p *pair) postStream(path, body string) (next, leave func()) {
 	}, leave
 }
 
-// TestGatewaySameAsEtcd sends JSON as Patroni and APISIX write it. In base64, L3Mv is "/s/", L3Mw its end, and L3MvbA== "/s/l".
+// TestGatewaySameAsEtcd sends JSON as Patroni and APISIX write it. In base64, L3Mv is "/s/", L3Mw
+// its end, and L3MvbA== "/s/l".
 func TestGatewaySameAsEtcd(t *testing.T) {
 	t.Parallel()
 	p := startPair(t)
@@ -253,7 +258,8 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 	p.checkDiscovery()
 }
 
-// checkDiscovery follows Patroni's first steps: the version chooses the paths, and the members' URLs replace the configured ones.
+// checkDiscovery follows Patroni's first steps: the version chooses the paths, and the members'
+// URLs replace the configured ones.
 func (p *pair) checkDiscovery() {
 	field := func(object any, name string) any {
 		m, _ := object.(map[string]any)

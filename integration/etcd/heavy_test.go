@@ -32,8 +32,9 @@ const (
 	quietTenants = 50
 )
 
-// TestHeavyTenant has one tenant do everything heavy that its limits allow, in turn and at once. Its own requests may be refused.
-// But no node may exceed its memory or turn unready, and no quiet tenant may get an error.
+// TestHeavyTenant has one tenant do everything heavy that its limits allow, in turn and at once.
+// Its own requests may be refused. But no node may exceed its memory or turn unready, and no quiet
+// tenant may get an error.
 func TestHeavyTenant(t *testing.T) {
 	onlyFlotilla(t)
 	// the nodes' memory is judged, so they get the default whatever the gate has set
@@ -120,7 +121,8 @@ func runQuietTenant(ctx context.Context, t *testing.T, name string, client *clie
 	}
 }
 
-// watchMemory fails the test if a node has more memory of its own than a container would allow it. Mapped files can be dropped.
+// watchMemory fails the test if a node has more memory of its own than a container would allow it.
+// Mapped files can be dropped.
 func watchMemory(ctx context.Context, t *testing.T, m *rig.Member) {
 	peak, file := 0, fmt.Sprintf("/proc/%d/status", m.Pid())
 	for testbed.Sleep(ctx, 10*time.Millisecond) {
@@ -290,8 +292,9 @@ func (h *heavyTenant) reads() []heavyRead {
 	}
 }
 
-// deleteAll deletes both prefixes, each in one revision, under watches of every kind. It returns when the watches of another key
-// have seen a later revision. Those of the deleted keys are read, but may be canceled.
+// deleteAll deletes both prefixes, each in one revision, under watches of every kind. It returns
+// when the watches of another key have seen a later revision. Those of the deleted keys are read,
+// but may be canceled.
 func (h *heavyTenant) deleteAll(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -28,8 +28,9 @@ func wantError(t *testing.T, what string, got, want error) {
 	}
 }
 
-// TestKamaji replays what Kamaji asks of the etcd that its control planes share. Nobody has a password: each caller is the common
-// name of a certificate from Kamaji's own CA. The run at etcd shows that the replay expects the right answers.
+// TestKamaji replays what Kamaji asks of the etcd that its control planes share. Nobody has a
+// password: each caller is the common name of a certificate from Kamaji's own CA. The run at etcd
+// shows that the replay expects the right answers.
 func TestKamaji(t *testing.T) {
 	t.Parallel()
 	t.Run("etcd", func(t *testing.T) {

@@ -31,7 +31,8 @@ var (
 	staleReads = flag.Bool("stale-reads", false, "read without the leader, to see TestUnderKills fail")
 )
 
-// TestUnderKills kills nodes under clients of every kind: nothing is lost, no watch has a gap or a repetition, and the replicas agree.
+// TestUnderKills kills nodes under clients of every kind: nothing is lost, no watch has a gap or a
+// repetition, and the replicas agree.
 func TestUnderKills(t *testing.T) {
 	t.Parallel()
 	c := start(t, rig.Options{Server: subject, Nodes: *killNodes, FastElections: true, Flags: frequentSnapshots()})
@@ -129,7 +130,8 @@ func (l *load) forceSnapshot() {
 	l.t.Error("no snapshot was sent")
 }
 
-// settle waits until the log has reached the store's revision and the replicas have one hash, and returns the store.
+// settle waits until the log has reached the store's revision and the replicas have one hash, and
+// returns the store.
 func (l *load) settle() (final *pb.RangeResponse) {
 	must(l.t, rig.Eventually(l.t.Context(), func(ctx context.Context) error {
 		all, err := l.client.Get(ctx, "", clientv3.WithPrefix())

@@ -76,7 +76,8 @@ func (l *load) activities() []activity {
 	}
 }
 
-// repeat runs rounds until running ends. A kill may cost a client its answer, but causes no other error.
+// repeat runs rounds until running ends. A kill may cost a client its answer, but causes no
+// other error.
 func (l *load) repeat(running context.Context, a activity) {
 	for testbed.Sleep(running, a.pause) {
 		ctx, cancel := context.WithTimeout(l.t.Context(), 5*time.Second)
@@ -288,7 +289,8 @@ func (l *load) eventually(what string, try func(context.Context) error) {
 	}
 }
 
-// counter is a key that is read and then incremented under a lock. If the lock is exclusive, its value is its version.
+// counter is a key that is read and then incremented under a lock. If the lock is exclusive, its
+// value is its version.
 const counter = "counter"
 
 func (l *load) countUnderLock(ctx context.Context) error {

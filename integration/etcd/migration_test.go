@@ -25,8 +25,9 @@ type migration struct {
 	clients map[string]clientv3.Config
 }
 
-// TestUsersMoveInAndOut imports the snapshot of an etcd with Auth on. Its clients go on with nothing changed but the address.
-// Then etcd takes the export, with the same users and one that was added meanwhile.
+// TestUsersMoveInAndOut imports the snapshot of an etcd with Auth on. Its clients go on with
+// nothing changed but the address. Then etcd takes the export, with the same users and one that was
+// added meanwhile.
 func TestUsersMoveInAndOut(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
@@ -131,7 +132,8 @@ func (m *migration) startEtcd() *rig.Cluster {
 	return etcd
 }
 
-// importSnapshot does the operator's part. A certificate leads to a keyspace of any name, and a bare address leads to the default one.
+// importSnapshot does the operator's part. A certificate leads to a keyspace of any name, and a
+// bare address leads to the default one.
 func (m *migration) importSnapshot(file string) (fleet *rig.Cluster, name string) {
 	t, o := m.t, rig.Options{Server: rig.Flotilla, Nodes: 1, TLS: m.tls}
 	if m.tls {
@@ -151,7 +153,8 @@ func (m *migration) importSnapshot(file string) (fleet *rig.Cluster, name string
 	return fleet, rig.Default
 }
 
-// check has every client do what it may and try what it may not. It returns the users and roles as root sees them.
+// check has every client do what it may and try what it may not. It returns the users and roles as
+// root sees them.
 func (m *migration) check(c *rig.Cluster) []string {
 	t, ctx := m.t, testContext(m.t)
 	root := m.connect("root", c)

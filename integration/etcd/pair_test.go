@@ -43,7 +43,8 @@ func startPair(t *testing.T, subjectFlags ...string) *pair {
 	return startPairOf(t, 1, subjectFlags...)
 }
 
-// startPairOf starts the given number of nodes of the subject, and as many of etcd up to three. A keyspace has three replicas.
+// startPairOf starts the given number of nodes of the subject, and as many of etcd up to three. A
+// keyspace has three replicas.
 func startPairOf(t *testing.T, nodes int, subjectFlags ...string) *pair {
 	p := &pair{t: t, outcomes: map[string]int{}, caller: rootUser}
 	p.etcd, p.subject = startSide(t, rig.Etcd, nodes), startSide(t, subject, nodes, subjectFlags...)
@@ -116,7 +117,8 @@ type envelope struct {
 	NewConnection   bool
 }
 
-// call compares a call with one request, and its envelope. The messages of a streamed answer are merged.
+// call compares a call with one request, and its envelope. The messages of a streamed answer
+// are merged.
 func call[R proto.Message](p *pair, method string, request proto.Message) (R, error) {
 	p.t.Helper()
 	envelopes := map[*side]envelope{}
@@ -156,7 +158,8 @@ func (s *side) envelopeOf(stream grpc.ClientStream) envelope {
 	return envelope{Header: header, Trailer: stream.Trailer(), NewConnection: s.dialledFrom != before}
 }
 
-// normalize removes what two etcds would not agree on either: identities, terms, tokens, elapsed time, and the order of sets.
+// normalize removes what two etcds would not agree on either: identities, terms, tokens, elapsed
+// time, and the order of sets.
 func (s *side) normalize(answer proto.Message) {
 	if a, ok := answer.(interface{ GetHeader() *pb.ResponseHeader }); ok && a.GetHeader() != nil {
 		h := a.GetHeader()

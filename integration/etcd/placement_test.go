@@ -75,7 +75,8 @@ func groups(ctx context.Context, m *rig.Member) (map[string]protocol.GroupStatus
 	return byName, err
 }
 
-// awaitStable waits until all keyspaces are healthy, are placed as planned and pass check, in two surveys with equal results.
+// awaitStable waits until all keyspaces are healthy, are placed as planned and pass check, in two
+// surveys with equal results.
 func (f *fleet) awaitStable(
 	at *rig.Member,
 	check func(protocol.GroupStatus) bool,
@@ -113,7 +114,8 @@ func changed(before, now map[string]protocol.GroupStatus) []string {
 type writer struct {
 	name string
 	kv   pb.KVClient
-	// failure is the last error. interruptions counts the runs of puts that failed or took over slowPut.
+	// failure is the last error. interruptions counts the runs of puts that failed or took over
+	// slowPut.
 	failure             error
 	puts, interruptions int
 }
@@ -281,8 +283,8 @@ func (f *fleet) counters(names ...string) (sums []float64) {
 	return sums
 }
 
-// spreadOver waits for d, and returns by how many percent the busiest node has exceeded the idlest meanwhile: in commands that it has applied
-// or led, and in processor time.
+// spreadOver waits for d, and returns by how many percent the busiest node has exceeded the idlest
+// meanwhile: in commands that it has applied or led, and in processor time.
 func (f *fleet) spreadOver(d time.Duration) (work, processor float64) {
 	measure := func() [2][]float64 {
 		return [2][]float64{

@@ -18,8 +18,9 @@ import (
 
 var agedTokens = flag.Bool("aged-tokens", false, "let TestRefusalsSameAsEtcd wait six minutes for a token to end")
 
-// TestRefusalsSameAsEtcd compares the errors for callers who have no valid token, or too few rights. The keyspace is closed, so the
-// node refuses most of them itself. In TestSameAsEtcd every caller reaches the keyspace.
+// TestRefusalsSameAsEtcd compares the errors for callers who have no valid token, or too few
+// rights. The keyspace is closed, so the node refuses most of them itself. In TestSameAsEtcd every
+// caller reaches the keyspace.
 func TestRefusalsSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
@@ -106,7 +107,8 @@ func (p *pair) restartEtcd() {
 	p.moveTo(0)
 }
 
-// Until it restarts, etcd answers for the revision of a compaction from a cache, with the hash from before that compaction.
+// Until it restarts, etcd answers for the revision of a compaction from a cache, with the hash from
+// before that compaction.
 func TestHashAtACompactionIsThatOfARestartedEtcd(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)

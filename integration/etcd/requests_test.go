@@ -9,16 +9,19 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// requests generates random requests, valid and invalid, over so few keys, values and leases that they often collide.
+// requests generates random requests, valid and invalid, over so few keys, values and leases that
+// they often collide.
 type requests struct {
 	*rand.Rand
 	revision, compacted int64 // of the store
-	// noEmptyRanges leaves out ranges that end at or before their first key. Whether etcd permits one to a user depends on how
-	// the user's rights are cut into permissions. A keyspace asks for the right to that key.
+	// noEmptyRanges leaves out ranges that end at or before their first key. Whether etcd permits
+	// one to a user depends on how the user's rights are cut into permissions. A keyspace asks for
+	// the right to that key.
 	noEmptyRanges bool
 }
 
-// keys are twelve, because etcd's sort keeps ties in the order of their keys only up to that number.
+// keys are twelve, because etcd's sort keeps ties in the order of their keys only up to
+// that number.
 var keys = []string{
 	"\x00", "a", "a\x00", "a\x00\x00", "a\x00\x01", "a/1", "a/2", "a\xff", "b", "b/1", "\xff", "\xff\xff",
 }
@@ -190,8 +193,9 @@ func (r *requests) ops(depth int) (ops []*pb.RequestOp) {
 	return ops
 }
 
-// crashesEtcd reports whether q may delete a key and then put it with ignore_value or ignore_lease. If the delete's range is open,
-// etcd misses the overlap and panics in the middle of the write. A keyspace refuses the transaction.
+// crashesEtcd reports whether q may delete a key and then put it with ignore_value or ignore_lease.
+// If the delete's range is open, etcd misses the overlap and panics in the middle of the write. A
+// keyspace refuses the transaction.
 func crashesEtcd(q *pb.TxnRequest) bool {
 	return slices.ContainsFunc(putsAfterDelete(q), func(p *pb.PutRequest) bool {
 		return p.IgnoreValue || p.IgnoreLease

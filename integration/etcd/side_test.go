@@ -23,14 +23,16 @@ type side struct {
 	dialledFrom string // the client's address in the last call over conn
 	web         *httpConn
 	watches     *watchStream
-	// tokens has the last token of each user, which may have become invalid since. issued is the token in the last answer that had one.
+	// tokens has the last token of each user, which may have become invalid since. issued is the
+	// token in the last answer that had one.
 	tokens map[string]string
 	issued string
 }
 
 func startSide(t *testing.T, server *rig.Program, nodes int, flags ...string) *side {
 	if server == rig.Etcd {
-		// An election would leave the outcome of a write unknown, so on a busy machine etcd must be slow to start one.
+		// An election would leave the outcome of a write unknown, so on a busy machine etcd must be
+		// slow to start one.
 		nodes = min(nodes, 3)
 		flags = append(flags, "--bcrypt-cost", "4", "--auth-token-ttl", "86400")
 		if nodes > 1 {
@@ -67,7 +69,8 @@ func (s *side) disconnect() {
 	}
 }
 
-// moveTo connects to m. After the linearizable read, m knows all that the client has done at other nodes.
+// moveTo connects to m. After the linearizable read, m knows all that the client has done at
+// other nodes.
 func (s *side) moveTo(t *testing.T, m *rig.Member) {
 	s.disconnect()
 	s.node, s.conn, s.dialledFrom = m, dial(t, m), ""
@@ -85,8 +88,8 @@ func (s *side) hasReplica(t *testing.T) bool {
 	return len(files) > 0
 }
 
-// compareMember checks at both sides what normalize removes: the ids and terms in headers are those that Status and MemberList name.
-// It tries again because a node may be between two terms.
+// compareMember checks at both sides what normalize removes: the ids and terms in headers are those
+// that Status and MemberList name. It tries again because a node may be between two terms.
 func (p *pair) compareMember() {
 	for _, s := range p.sides() {
 		must(p.t, rig.Eventually(s.as(p.t.Context(), rootUser), s.checkMember))

@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// everything lists what a client can see: the keys at the last revisions, the events since revision from, the leases and the users.
-// It first makes one write, whose event ends the watch.
+// everything lists what a client can see: the keys at the last revisions, the events since revision
+// from, the leases and the users. It first makes one write, whose event ends the watch.
 func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
 	ctx := testContext(t)
 	put, err := c.Put(ctx, "k1", "last")

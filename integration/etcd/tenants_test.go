@@ -59,7 +59,8 @@ func denied(err error) bool {
 	return err == rpctypes.ErrPermissionDenied || status.Code(err) == codes.PermissionDenied
 }
 
-// TestKeyspacesAreApart: two keyspaces share no key, revision, lease, compaction or event, and one outlives the other.
+// TestKeyspacesAreApart: two keyspaces share no key, revision, lease, compaction or event, and one
+// outlives the other.
 func TestKeyspacesAreApart(t *testing.T) {
 	c := startTenants(t)
 	ctx := testContext(t)
@@ -92,7 +93,8 @@ func TestKeyspacesAreApart(t *testing.T) {
 	wantValue(t, b, "key", "of b")
 }
 
-// TestCertificatesChoose: a certificate for one keyspace reaches only that, and one for all chooses by server name.
+// TestCertificatesChoose: a certificate for one keyspace reaches only that, and one for all chooses
+// by server name.
 func TestCertificatesChoose(t *testing.T) {
 	c := startTenants(t)
 	ctx, forA := testContext(t), c.certificate("--keyspace", "a")

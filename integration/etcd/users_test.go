@@ -17,7 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// The callers of a random run with users. The forger has a token that no server has issued, and nobody has none.
+// The callers of a random run with users. The forger has a token that no server has issued, and
+// nobody has none.
 const (
 	rootUser = "root"
 	forger   = "forger"
@@ -27,8 +28,9 @@ const (
 var (
 	ordinaryUsers = []string{"alice", "bob", "carol@example.com"}
 	ordinaryRoles = []string{"one", "two", "three"}
-	// grantable are the ranges of permissions. Some touch or overlap, so that only several together cover a request, and the last
-	// two are invalid. They are few, so that a revocation often names one that was granted.
+	// grantable are the ranges of permissions. Some touch or overlap, so that only several together
+	// cover a request, and the last two are invalid. They are few, so that a revocation often names
+	// one that was granted.
 	grantable = [][2]string{
 		{"\x00", "\x00"},
 		{"\x00", "a"},
@@ -47,11 +49,13 @@ var (
 type users struct {
 	enabled   bool
 	passwords map[string]string
-	// stepsOn and stepsOff count the steps with Auth on and off, and writes those of ordinary users with Auth on that changed keys.
+	// stepsOn and stepsOff count the steps with Auth on and off, and writes those of ordinary users
+	// with Auth on that changed keys.
 	stepsOn, stepsOff, writes int
 }
 
-// compareAuthCall compares a call of the Auth service, given the name of its method and its path below /v3/auth/.
+// compareAuthCall compares a call of the Auth service, given the name of its method and its path
+// below /v3/auth/.
 func compareAuthCall[R proto.Message](g *randomRun, method, path string, request proto.Message) bool {
 	return compareCall[R](g, "/etcdserverpb.Auth/"+method, "/v3/auth/"+path, request)
 }
@@ -67,7 +71,8 @@ func (g *randomRun) startUsers() {
 	g.restoreUsers()
 }
 
-// restoreUsers undoes enough of the random changes that Auth is on, and that every user exists, may do something, and has a token.
+// restoreUsers undoes enough of the random changes that Auth is on, and that every user exists, may
+// do something, and has a token.
 func (g *randomRun) restoreUsers() {
 	g.restoreUser(rootUser, rootUser)
 	for i, user := range ordinaryUsers {
@@ -144,7 +149,8 @@ func (g *randomRun) someRole() string {
 	return oneOf(g.random, ordinaryRoles...)
 }
 
-// changeUsers plays a run of random changes. Root's watches are closed meanwhile, since root may get a new token.
+// changeUsers plays a run of random changes. Root's watches are closed meanwhile, since root may
+// get a new token.
 func (g *randomRun) changeUsers() {
 	g.closeWatches()
 	if !g.users.enabled && g.random.oneIn(2) || g.random.oneIn(6) {
@@ -226,7 +232,8 @@ func (g *randomRun) enable() {
 	}
 }
 
-// loginRoot replaces a token that has become invalid. The random run needs root to compare the stores.
+// loginRoot replaces a token that has become invalid. The random run needs root to compare
+// the stores.
 func (g *randomRun) loginRoot() {
 	if !g.login(rootUser, g.users.passwords[rootUser]) {
 		g.t.Fatal(g.where, "root cannot log in")
@@ -267,7 +274,8 @@ func (g *randomRun) addUser(user string, noPassword bool) {
 	}
 }
 
-// changePassword sends the password or its hash. The hash has the minimum cost, which keeps the random run's many logins quick.
+// changePassword sends the password or its hash. The hash has the minimum cost, which keeps the
+// random run's many logins quick.
 func (g *randomRun) changePassword(user string, hashed bool) {
 	password := g.somePassword()
 	q := &pb.AuthUserChangePasswordRequest{Name: user, Password: password}
@@ -310,7 +318,8 @@ func (g *randomRun) authStatus() {
 func (g *randomRun) askAuth() {
 	switch g.random.IntN(10) {
 	case 0, 1, 2:
-		// Etcd would take a caller without a login for the user with the empty name, who asks about itself.
+		// Etcd would take a caller without a login for the user with the empty name, who asks
+		// about itself.
 		compareAuthCall[*pb.AuthUserGetResponse](
 			g,
 			"UserGet",

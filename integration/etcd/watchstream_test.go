@@ -30,14 +30,16 @@ var progressRequest = &pb.WatchRequest{
 	RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
 }
 
-// watchStream collects the events of a stream by watch. How a server spreads them over messages is left out.
+// watchStream collects the events of a stream by watch. How a server spreads them over messages is
+// left out.
 type watchStream struct {
 	stream   pb.Watch_WatchClient
 	close    context.CancelFunc
 	received chan *pb.WatchResponse
 	err      error // valid once received is closed
 	events   map[int64]*pb.WatchResponse
-	// firstBatch counts the events in the first message of each watch that has had one. It is zero once they were taken.
+	// firstBatch counts the events in the first message of each watch that has had one. It is zero
+	// once they were taken.
 	firstBatch map[int64]int
 }
 
@@ -112,14 +114,16 @@ func (w *watchStream) control(ctx context.Context, q *pb.WatchRequest) (*pb.Watc
 	return w.await(ctx, nil, func(r *pb.WatchResponse) bool { return r.Created || r.Canceled })
 }
 
-// progress waits until the server says that it has sent everything up to revision. Etcd ignores the request while a watch lags.
+// progress waits until the server says that it has sent everything up to revision. Etcd ignores the
+// request while a watch lags.
 func (w *watchStream) progress(ctx context.Context, revision int64) (*pb.WatchResponse, error) {
 	return w.await(ctx, time.Tick(5*time.Millisecond), func(r *pb.WatchResponse) bool {
 		return r.WatchId == clientv3.InvalidWatchID && r.Header.GetRevision() >= revision
 	})
 }
 
-// take returns and forgets the events of a watch. The first firstBatch of them came in the first message that the watch ever had.
+// take returns and forgets the events of a watch. The first firstBatch of them came in the first
+// message that the watch ever had.
 func (w *watchStream) take(id int64) (all *pb.WatchResponse, firstBatch int) {
 	all = &pb.WatchResponse{Events: w.events[id].GetEvents()}
 	firstBatch = w.firstBatch[id]
@@ -130,9 +134,10 @@ func (w *watchStream) take(id int64) (all *pb.WatchResponse, firstBatch int) {
 	return all, firstBatch
 }
 
-// rewatchFirstBatch works around a race in etcd. It starts a watch before it records the option prev_kv, so the first batch may go out
-// without any previous pair. If batch looks like that, the watch q is opened again, and batch is overwritten with what etcd sends then.
-// No compaction may have come in between.
+// rewatchFirstBatch works around a race in etcd. It starts a watch before it records the option
+// prev_kv, so the first batch may go out without any previous pair. If batch looks like that, the
+// watch q is opened again, and batch is overwritten with what etcd sends then. No compaction may
+// have come in between.
 func rewatchFirstBatch(
 	ctx context.Context,
 	conn *grpc.ClientConn,
@@ -169,7 +174,8 @@ func rewatchFirstBatch(
 	return nil
 }
 
-// TestRewatchFirstBatch stands in for etcd's race, which is too rare to wait for, with a watch that did not ask for previous pairs.
+// TestRewatchFirstBatch stands in for etcd's race, which is too rare to wait for, with a watch that
+// did not ask for previous pairs.
 func TestRewatchFirstBatch(t *testing.T) {
 	t.Parallel()
 	c, ctx := startOne(t, rig.Etcd), testContext(t)

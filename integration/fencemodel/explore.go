@@ -13,7 +13,8 @@ import (
 
 // World says how large a world is and what can go wrong in it.
 type World struct {
-	// Terms is the number of elections of group 0, Entries that of its committed entries, Crashes that of restarts.
+	// Terms is the number of elections of group 0, Entries that of its committed entries, Crashes
+	// that of restarts.
 	Terms   wire.Term
 	Entries int
 	Crashes int
@@ -21,7 +22,8 @@ type World struct {
 	Forger bool
 }
 
-// Properties are what every state is checked against; docs/internals/model/fence.pml says what each means.
+// Properties are what every state is checked against; docs/internals/model/fence.pml says what
+// each means.
 var Properties = []string{
 	"OneHolder", "RisesByOne", "SavedTogether", "NeverFalls", "NothingStale", "NoStaleAuthority", "HealsInOneRoundTrip",
 	"CatchesUp", "Administrable",
@@ -54,7 +56,8 @@ type arrival struct {
 	step string
 }
 
-// Explore visits every state of w and returns how many there are and the first property found broken, nil if all hold.
+// Explore visits every state of w and returns how many there are and the first property found
+// broken, nil if all hold.
 func (w World) Explore(code Code) (states int, violation *Violation) {
 	x := walk{World: w, code: &code, seen: map[state]arrival{{}: {}}, queue: []state{{}}}
 	for len(x.queue) > 0 && x.found == nil {
@@ -92,8 +95,9 @@ func (x *walk) require(property string, ok bool, format string, args ...any) {
 	}
 }
 
-// log explores the steps of group 0's log. A new leader is elected, or the leader commits an entry: its own bump (perhaps a
-// second time), a bump that was delayed since an earlier term, or any other command (0).
+// log explores the steps of group 0's log. A new leader is elected, or the leader commits an entry:
+// its own bump (perhaps a second time), a bump that was delayed since an earlier term, or any other
+// command (0).
 func (x *walk) log() {
 	if s := x.at; s.term < x.Terms {
 		s.term++
@@ -107,8 +111,8 @@ func (x *walk) log() {
 	}
 }
 
-// save lets node n apply its next entry: the catalog's transaction, then the fence. A crash may come in the transaction or
-// between the two.
+// save lets node n apply its next entry: the catalog's transaction, then the fence. A crash may
+// come in the transaction or between the two.
 func (x *walk) save(n int) {
 	s := x.at
 	before := s.nodes[n].disk
@@ -162,8 +166,8 @@ func (x *walk) crash(s state, n int, format string, args ...any) {
 	x.step(s, format, args...)
 }
 
-// frames explores the steps of the network at node n: it sends a frame, or receives the one under way or one with a forged
-// stamp.
+// frames explores the steps of the network at node n: it sends a frame, or receives the one under
+// way or one with a forged stamp.
 func (x *walk) frames(n int) {
 	s := x.at
 	s.old = s.nodes[n].fence
@@ -208,7 +212,8 @@ func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	x.step(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
 }
 
-// checkResync lets node n send to each other node. If it is refused, it reads the stamp on the refusal and sends again.
+// checkResync lets node n send to each other node. If it is refused, it reads the stamp on the
+// refusal and sends again.
 func (x *walk) checkResync(n int) {
 	for to := range nodes {
 		if to == n {
@@ -225,8 +230,9 @@ func (x *walk) checkResync(n int) {
 	}
 }
 
-// quiesce follows the present state until nothing moves, with no more elections and crashes, but with the forger if there is one.
-// The leader may be the node that has applied least or the one that has applied most: its log has all entries.
+// quiesce follows the present state until nothing moves, with no more elections and crashes, but
+// with the forger if there is one. The leader may be the node that has applied least or the one
+// that has applied most: its log has all entries.
 func (x *walk) quiesce() {
 	for _, lead := range []int{0, nodes - 1} {
 		x.follow(x.at, lead)

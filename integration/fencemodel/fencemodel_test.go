@@ -17,7 +17,8 @@ var (
 	forgedWorld = World{Terms: 2, Entries: 2, Crashes: 1, Forger: true}
 )
 
-// Each rule of the fence is broken once, and the exploration must find that, through the property that the rule exists for.
+// Each rule of the fence is broken once, and the exploration must find that, through the property
+// that the rule exists for.
 func TestPlantedFaults(t *testing.T) {
 	holder := func(wrap func(*epoch.Holder) Fence) func(*Code) {
 		return func(c *Code) { c.Restart = func(saved epoch.Epoch) Fence { return wrap(epoch.NewHolder(saved)) } }

@@ -13,9 +13,11 @@ import (
 // InPlaceCode is the code that ExploreInPlace drives. Tests plant faults in it.
 type InPlaceCode struct {
 	Next func(*catalog.Group, []wire.NodeID, map[wire.NodeID]recovery.ReplicaReport) (ops.GroupRecovery, error)
-	// Revisions applies a log to a new keyspace, and returns the revision after each of its writes and bumps.
+	// Revisions applies a log to a new keyspace, and returns the revision after each of its writes
+	// and bumps.
 	Revisions func([]LogEntry) []int64
-	// BumpProposed makes the bump an ordinary proposal of the new leader, and not the first entry of its term.
+	// BumpProposed makes the bump an ordinary proposal of the new leader, and not the first entry
+	// of its term.
 	BumpProposed bool
 }
 
@@ -54,8 +56,9 @@ func (l *keyspaceLog) count(e LogEntry) (n int) {
 	return n
 }
 
-// inPlaceState is one state of the world of docs/internals/model/inplace.pml, without the bucket. The lost nodes have made all
-// their writes, and had is the most of them that a survivor has received.
+// inPlaceState is one state of the world of docs/internals/model/inplace.pml, without the bucket.
+// The lost nodes have made all their writes, and had is the most of them that a survivor has
+// received.
 type inPlaceState struct {
 	logs         [2]keyspaceLog
 	committed    keyspaceLog
@@ -65,9 +68,10 @@ type inPlaceState struct {
 	leader       wire.NodeID
 }
 
-// ExploreInPlace visits every order in which two survivors of a keyspace can hear its lost majority, crash, and take the steps of a
-// recovery. The survivor that gets an order wins the election, so a wrong choice shows. It returns the number of states, and the first
-// property of docs/internals/model/inplace.pml that is broken.
+// ExploreInPlace visits every order in which two survivors of a keyspace can hear its lost
+// majority, crash, and take the steps of a recovery. The survivor that gets an order wins the
+// election, so a wrong choice shows. It returns the number of states, and the first property of
+// docs/internals/model/inplace.pml that is broken.
 func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 	verdicts := map[keyspaceLog]string{}
 	return search(func(s inPlaceState) []inPlaceState { return s.successors(&code) }, func(s inPlaceState) string {

@@ -24,7 +24,8 @@ var RealRecovery = RecoveryCode{
 	},
 }
 
-// The lost node is the only voter, and stands for a majority. Each of its entries raises the epoch, so an epoch is also an index.
+// The lost node is the only voter, and stands for a majority. Each of its entries raises the epoch,
+// so an epoch is also an index.
 const (
 	lostNode   = nodes + 1
 	lostEpochs = 3
@@ -33,7 +34,8 @@ const (
 // recoveryState is one state of the world of docs/internals/model/recovery.pml.
 type recoveryState struct {
 	survivors [nodes]survivor
-	// lost is the epoch of the lost node, kept the last one that the recovery keeps, and recovered the one after it, or 0 before.
+	// lost is the epoch of the lost node, kept the last one that the recovery keeps, and recovered
+	// the one after it, or 0 before.
 	lost, kept, recovered epoch.Epoch
 }
 
@@ -42,8 +44,9 @@ type survivor struct {
 	shutOut bool
 }
 
-// ExploreRecovery visits every order in which three survivors can receive frames from a lost majority that goes on, restart, and take the
-// steps of a recovery. It returns the number of states, and the first property of docs/internals/model/recovery.pml that is broken.
+// ExploreRecovery visits every order in which three survivors can receive frames from a lost
+// majority that goes on, restart, and take the steps of a recovery. It returns the number of
+// states, and the first property of docs/internals/model/recovery.pml that is broken.
 func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
 	return search(func(s recoveryState) []recoveryState { return s.successors(&code) }, recoveryState.violation)
 }

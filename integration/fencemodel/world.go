@@ -27,8 +27,8 @@ type Fence interface {
 type Code struct {
 	// Restart makes the fence of a node that starts with the saved epoch.
 	Restart func(saved epoch.Epoch) Fence
-	// Save applies one committed command and returns what is on disk afterwards. If torn is set, it returns what a crash at the
-	// worst moment would leave instead.
+	// Save applies one committed command and returns what is on disk afterwards. If torn is set, it
+	// returns what a crash at the worst moment would leave instead.
 	Save func(disk Disk, c catalog.Command, torn bool) Disk
 	// FenceFirst raises the fence before Save and not after it.
 	FenceFirst bool
@@ -93,7 +93,8 @@ func (s *state) sort() {
 	})
 }
 
-// expectedEpoch is the epoch after the first n entries: the number of terms that have counted their own bump.
+// expectedEpoch is the epoch after the first n entries: the number of terms that have counted their
+// own bump.
 func (s *state) expectedEpoch(n wire.Index) epoch.Epoch {
 	counted := map[wire.Term]bool{}
 	for _, e := range s.log[:n] {

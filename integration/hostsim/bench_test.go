@@ -2,7 +2,8 @@ package hostsim
 
 import "testing"
 
-// BenchmarkRun reports how many times faster than real time clusters run: whole runs, faults, healing and all.
+// BenchmarkRun reports how many times faster than real time clusters run: whole runs, faults,
+// healing and all.
 func BenchmarkRun(b *testing.B) {
 	b.ReportAllocs()
 	simulated, seed := 0.0, uint64(0)

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// maxTries is how often an operation is tried: then its outcome stays unknown and the client begins a new session.
+	// maxTries is how often an operation is tried: then its outcome stays unknown and the client
+	// begins a new session.
 	maxTries = 60
 	// callTimeout bounds one try.
 	callTimeout = 4 * time.Second
@@ -25,8 +26,8 @@ const (
 // errDeadline is the error of a request that timed out.
 var errDeadline = errors.New("deadline")
 
-// client is one client of one group: one operation after the other, each repeated until its outcome is known. The client
-// of group 0 is the operator.
+// client is one client of one group: one operation after the other, each repeated until its outcome
+// is known. The client of group 0 is the operator.
 type client struct {
 	id      int
 	group   wire.GroupID
@@ -60,7 +61,8 @@ const (
 	opRead
 	opStale
 	opAdmin
-	// opFollow waits until some node has applied the client's write and then reads there. It must see the write.
+	// opFollow waits until some node has applied the client's write and then reads there. It must
+	// see the write.
 	opFollow
 )
 
@@ -430,7 +432,8 @@ func (s *Sim) answer(t *try) {
 	})
 }
 
-// abandon gives up on an operation with an unknown outcome, and replaces its session, whose state is now unknown too.
+// abandon gives up on an operation with an unknown outcome, and replaces its session, whose state
+// is now unknown too.
 func (s *Sim) abandon(c *client) {
 	fresh, old := &session{}, c.op.session
 	for _, o := range s.clients {

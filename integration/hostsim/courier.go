@@ -14,9 +14,9 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// Simulated hosts run the product's courier. Its blocking calls run as coroutines: one at a time, and only when the event
-// queue resumes them, so the seed still determines the run. The streams are imitated (stream.go). Pacing and deadlines are
-// off, because they follow the real clock.
+// Simulated hosts run the product's courier. Its blocking calls run as coroutines: one at a time,
+// and only when the event queue resumes them, so the seed still determines the run. The streams are
+// imitated (stream.go). Pacing and deadlines are off, because they follow the real clock.
 
 // hostCourier is the courier of one incarnation of a host.
 type hostCourier struct {
@@ -33,7 +33,8 @@ type routine struct {
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
-	// stale is set once the routine has read a frame that the fence must refuse. To carry on after that is a violation.
+	// stale is set once the routine has read a frame that the fence must refuse. To carry on after
+	// that is a violation.
 	stale error
 }
 
@@ -50,7 +51,8 @@ func (s *Sim) courierOf(h *host) *hostCourier {
 	return h.courier
 }
 
-// stopCourier ends the courier of a process that has died. Its peers find out when their connections end.
+// stopCourier ends the courier of a process that has died. Its peers find out when their
+// connections end.
 func (h *host) stopCourier() {
 	if c := h.courier; c != nil {
 		h.courier, c.dead = nil, true
@@ -95,7 +97,8 @@ func (c *hostCourier) resume(r *routine) {
 	c.current = nil
 }
 
-// block suspends the current routine until it is resumed and ready reports true. It returns false if the process dies first.
+// block suspends the current routine until it is resumed and ready reports true. It returns false
+// if the process dies first.
 func (c *hostCourier) block(ready func() bool) bool {
 	for !c.dead && !ready() {
 		c.current.yield(struct{}{})
@@ -103,7 +106,8 @@ func (c *hostCourier) block(ready func() bool) bool {
 	return !c.dead
 }
 
-// await calls start within d, outside the routine, and blocks until start's callback has been called.
+// await calls start within d, outside the routine, and blocks until start's callback has
+// been called.
 func (c *hostCourier) await(d time.Duration, start func(done func(error))) (err error) {
 	if c.dead {
 		return errStream
@@ -182,7 +186,8 @@ func (c *hostCourier) event(e courier.Event) {
 	}
 }
 
-// received counts how an incoming transfer ended. An error that no injected fault explains is a violation.
+// received counts how an incoming transfer ended. An error that no injected fault explains is a
+// violation.
 func (c *hostCourier) received(e *courier.TransferEnded) {
 	switch s, err := c.s, e.Err; {
 	case err == nil:
@@ -203,7 +208,8 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	}
 }
 
-// callEngine makes a request of the engine of h, checks that it is answered exactly once, and schedules then with the answer.
+// callEngine makes a request of the engine of h, checks that it is answered exactly once, and
+// schedules then with the answer.
 func (s *Sim) callEngine(h *host, what string, ask func(done func(error)), then func(error)) {
 	answered := s.expect(h, what)
 	ask(func(err error) {

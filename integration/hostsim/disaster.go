@@ -15,8 +15,9 @@ import (
 
 // disaster is the loss of Plan.Lost voters of group 0. Each data group keeps at least one replica.
 //
-// The lost nodes are only cut off. They continue the groups of which they are the majority, and are reachable again as soon as all
-// survivors have shut them out. Meanwhile two operators run the recovery, and the other faults of the plan interrupt it.
+// The lost nodes are only cut off. They continue the groups of which they are the majority, and are
+// reachable again as soon as all survivors have shut them out. Meanwhile two operators run the
+// recovery, and the other faults of the plan interrupt it.
 type disaster struct {
 	gone []wire.NodeID
 	// partitioned says that the network separates the lost nodes from the others.
@@ -25,7 +26,8 @@ type disaster struct {
 	groups          []dataHistory // by group
 }
 
-// DrawDisaster returns the plan of a seed in which group 0 loses three of its five voters, among seven nodes. Its data group keeps a majority.
+// DrawDisaster returns the plan of a seed in which group 0 loses three of its five voters, among
+// seven nodes. Its data group keeps a majority.
 func DrawDisaster(seed uint64) Plan {
 	p := Draw(seed)
 	p.Lost = 3
@@ -47,7 +49,8 @@ func DrawDisaster(seed uint64) Plan {
 	return p
 }
 
-// DrawDataDisaster returns the plan of a seed in which a busy keyspace, a group of kv or both lose their majority, with or without group 0.
+// DrawDataDisaster returns the plan of a seed in which a busy keyspace, a group of kv or both lose
+// their majority, with or without group 0.
 func DrawDataDisaster(seed uint64) Plan {
 	p := DrawDisaster(seed)
 	shapes := [...]struct{ lost, nodes, replicas int }{{2, 3, 3}, {2, 5, 3}, {3, 5, 5}, {3, 5, 3}}
@@ -69,14 +72,16 @@ func DrawDataDisaster(seed uint64) Plan {
 // lost reports whether h is one of the nodes that the disaster has taken.
 func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
 
-// isCutOffFrom reports whether the disaster or the recovery keeps h from receiving frames of node n.
+// isCutOffFrom reports whether the disaster or the recovery keeps h from receiving frames of
+// node n.
 func (h *host) isCutOffFrom(n wire.NodeID) bool {
 	d := &h.s.disaster
 	return d.partitioned && h.lost() != slices.Contains(d.gone, n) ||
 		slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
 }
 
-// awaitDisaster makes learners of the bootstrap nodes beyond the fifth. It starts the disaster once a keyspace has some history.
+// awaitDisaster makes learners of the bootstrap nodes beyond the fifth. It starts the disaster once
+// a keyspace has some history.
 func (s *Sim) awaitDisaster() {
 	m, v := s.memberships[wire.MetadataGroup], s.newestCatalog()
 	tooEarly := s.keyspace != nil && s.keyspace.revisions.Now() < 20 && s.now < s.plan.Length/4
@@ -107,7 +112,8 @@ func (s *Sim) awaitDisaster() {
 	}
 }
 
-// disasterFits reports whether each data group keeps a replica, and one loses its majority if the plan has a keyspace.
+// disasterFits reports whether each data group keeps a replica, and one loses its majority if the
+// plan has a keyspace.
 func (s *Sim) disasterFits() bool {
 	fits := !s.plan.Keyspace
 	for _, m := range s.memberships[1 : s.plan.Groups+1] {
@@ -167,7 +173,8 @@ func (h *host) survivor() *recovery.Survivor {
 	}
 }
 
-// operateRecovery is one round of the command, which an operator repeats after every refusal. Its calls are late or lost.
+// operateRecovery is one round of the command, which an operator repeats after every refusal. Its
+// calls are late or lost.
 func (s *Sim) operateRecovery() {
 	d := &s.disaster
 	if d.recovered {
@@ -187,7 +194,8 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
-// callSurvivor is a call of the recovery. Now and then a survivor crashes soon after it, so that every step is interrupted.
+// callSurvivor is a call of the recovery. Now and then a survivor crashes soon after it, so that
+// every step is interrupted.
 func (s *Sim) callSurvivor(n wire.NodeID, do func(*host) error) {
 	h := s.hosts[n-1]
 	if !chance(s.rng, 700) {
@@ -239,7 +247,8 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 	return step.Done
 }
 
-// recoverGroup takes the next step of recovery.Groups for a data group, and reports whether none is left.
+// recoverGroup takes the next step of recovery.Groups for a data group, and reports whether none
+// is left.
 func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	history := &s.disaster.groups[id]
 	answers := map[wire.NodeID]recovery.ReplicaReport{}
@@ -278,7 +287,8 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	return history.back
 }
 
-// forgetLostHistory has the checkers drop what no survivor has applied. They still check the recovery against everything else.
+// forgetLostHistory has the checkers drop what no survivor has applied. They still check the
+// recovery against everything else.
 func (s *Sim) forgetLostHistory() {
 	var applied wire.Index
 	var highest epoch.Epoch
@@ -294,7 +304,8 @@ func (s *Sim) forgetLostHistory() {
 	s.checks.epochs.Forget(highest)
 }
 
-// endDisaster checks that the survivors use no number that the lost nodes have used, and switches those off.
+// endDisaster checks that the survivors use no number that the lost nodes have used, and switches
+// those off.
 func (s *Sim) endDisaster() {
 	r := s.newestCatalog().Recovery()
 	for _, n := range s.disaster.gone {

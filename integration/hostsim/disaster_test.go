@@ -7,7 +7,8 @@ import (
 
 var disasters = flag.Uint64("disasters", 4, "how many seeds TestDisaster and TestDataDisaster run at least")
 
-// Group 0 is recovered amid other faults, while the lost majority runs on with a history of its own.
+// Group 0 is recovered amid other faults, while the lost majority runs on with a history of
+// its own.
 func TestDisaster(t *testing.T) {
 	forked := 0
 	for seed := uint64(1); seed <= *disasters || forked == 0; seed++ {

@@ -10,12 +10,14 @@ import (
 // errIO is the error of a failing disk.
 var errIO = errors.New("input/output error")
 
-// disk is a host's log store: an in-memory store with atomic commits and injected faults. A successful commit is durable.
-// Each commit also goes through the real journal, which must agree with the store after a crash.
+// disk is a host's log store: an in-memory store with atomic commits and injected faults. A
+// successful commit is durable. Each commit also goes through the real journal, which must agree
+// with the store after a crash.
 type disk struct {
 	*logstoretest.Memory
 	h *host
-	// full refuses commits with entries. If noReserve is set too, all commits and the catalog's transactions are refused.
+	// full refuses commits with entries. If noReserve is set too, all commits and the catalog's
+	// transactions are refused.
 	full, noReserve bool
 	// failing says that a commit failure was injected into this process.
 	failing bool
@@ -89,7 +91,8 @@ func (d *disk) write(batch []wire.LogUpdate) (err error) {
 	return err
 }
 
-// termBefore returns the term of the entry that u's entries follow, after the earlier updates of its batch.
+// termBefore returns the term of the entry that u's entries follow, after the earlier updates of
+// its batch.
 func (d *disk) termBefore(earlier []wire.LogUpdate, u *wire.LogUpdate) wire.Term {
 	at := u.Entries[0].Index - 1
 	if u.ResetTo != 0 && u.ResetTo == at {

@@ -1,33 +1,43 @@
-// Package hostsim simulates clusters of whole hosts in one goroutine. The network, the disks and the clocks are in memory and
-// fail on demand. Package check holds the invariants. The first violation ends a run.
+// Package hostsim simulates clusters of whole hosts in one goroutine. The network, the disks and
+// the clocks are in memory and fail on demand. Package check holds the invariants. The first
+// violation ends a run.
 //
-// These parts are the product's own code: the engine (multiraft.Stepper), the epoch fence, the catalog's commands, the kv
-// machine, the snapshot store, the record of starts, and the decisions of package steward about tasks, joins and imports.
-// So are the machine of a keyspace, in temporary files, and packages mvcc/watch and mvcc/expiry.
+// These parts are the product's own code: the engine (multiraft.Stepper), the epoch fence, the
+// catalog's commands, the kv machine, the snapshot store, the record of starts, and the decisions
+// of package steward about tasks, joins and imports. So are the machine of a keyspace, in temporary
+// files, and packages mvcc/watch and mvcc/expiry.
 //
 // These parts are imitated, so a run says nothing about the product's version of them:
-//   - The transport with its handshake and generation check (frame.go, link.go, forward.go), and the courier's streams
-//     (stream.go). The courier itself is the product's, without pacing, deadlines and Close.
-//   - The log store and the catalog's file (disk.go, machine.go), and opening and closing a node (host.go).
-//   - The steward's timers, its reading of the engine's status, and its calls of the engine (steward.go).
-//   - A join's retries, Config.Base and the writing of the new catalog (joining.go), and the rejoining of a reverted disk.
+//   - The transport with its handshake and generation check (frame.go, link.go, forward.go), and
+//     the courier's streams (stream.go). The courier itself is the product's, without pacing,
+//     deadlines and Close.
+//   - The log store and the catalog's file (disk.go, machine.go), and opening and closing a node
+//     (host.go).
+//   - The steward's timers, its reading of the engine's status, and its calls of the engine
+//     (steward.go).
+//   - A join's retries, Config.Base and the writing of the new catalog (joining.go), and the
+//     rejoining of a reverted disk.
 //   - The order of an import's steps, and Importer.Make (importing.go).
 //   - The commands of steward.Admin (operator.go) and the client (client.go).
-//   - Package server/keyspaces (keyspace.go, keywatch.go) and the clients of a keyspace (keyclient.go). Leases use the true time.
+//   - Package server/keyspaces (keyspace.go, keywatch.go) and the clients of a keyspace
+//     (keyclient.go). Leases use the true time.
 //
-// Certificates, join tokens, the wait for an old directory to disconnect, and steward.ReplaceDisk are not simulated.
+// Certificates, join tokens, the wait for an old directory to disconnect, and steward.ReplaceDisk
+// are not simulated.
 //
-// Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted. Snapshots are corrupted on disk, are
-// damaged in transit and meet full disks. Zones crash and change, dead nodes are replaced, and a synthetic load moves replicas
-// (placement.go).
-// Peers learn of most crashes at once, and now and then wrongly consider a live node dead (link.go). Only one disk is lost at a time, and
-// only when every group can survive that. With DrawDisaster, group 0 loses its majority and package recovery brings it back. With
-// DrawDataDisaster it does the same for a keyspace and a group of kv. Its decisions and the survivors' parts are the product's, and its
-// loops, calls and file are imitated (disaster.go). There is no backup.
+// Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted.
+// Snapshots are corrupted on disk, are damaged in transit and meet full disks. Zones crash and
+// change, dead nodes are replaced, and a synthetic load moves replicas (placement.go). Peers learn
+// of most crashes at once, and now and then wrongly consider a live node dead (link.go). Only one
+// disk is lost at a time, and only when every group can survive that. With DrawDisaster, group 0
+// loses its majority and package recovery brings it back. With DrawDataDisaster it does the same
+// for a keyspace and a group of kv. Its decisions and the survivors' parts are the product's, and
+// its loops, calls and file are imitated (disaster.go). There is no backup.
 //
-// A seed determines the cluster, the mix of faults, the load and the schedule. The same seed and code give the same run and the
-// same Result.Hash. One to three times per run the faults stop and the cluster must heal: one leader per group, equal states,
-// successful writes. At the end every caller must have an answer. A few runs have no faults and must keep their first leaders.
+// A seed determines the cluster, the mix of faults, the load and the schedule. The same seed and
+// code give the same run and the same Result.Hash. One to three times per run the faults stop and
+// the cluster must heal: one leader per group, equal states, successful writes. At the end every
+// caller must have an answer. A few runs have no faults and must keep their first leaders.
 //
 //	go run ./integration/hostsim/cmd/sim -seeds 1000     # look for a failing seed
 //	go run ./integration/hostsim/cmd/sim -seed 17 -v     # replay one, with its trace

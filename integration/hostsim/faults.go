@@ -60,7 +60,8 @@ func (s *Sim) injectAfter(d, mean time.Duration, inject func()) {
 	})
 }
 
-// boostLoad makes the clients busy after about every third fault. Without load, its effects would go unseen.
+// boostLoad makes the clients busy after about every third fault. Without load, its effects would
+// go unseen.
 func (s *Sim) boostLoad() {
 	if s.heal.begun || chance(s.rng, 650) {
 		return
@@ -74,7 +75,8 @@ func (s *Sim) boostLoad() {
 	}
 }
 
-// probeRead reads a key at a host, of a group that it leads or believes to lead if there is one. The answer must not be stale.
+// probeRead reads a key at a host, of a group that it leads or believes to lead if there is one.
+// The answer must not be stale.
 func (s *Sim) probeRead(h *host) {
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
 	for led := range s.plan.groups() - 1 {
@@ -282,7 +284,8 @@ func (s *Sim) transfer(h *host) {
 	})
 }
 
-// expect records a request at h that comes from no client. Unless the process dies, answered must be called exactly once.
+// expect records a request at h that comes from no client. Unless the process dies, answered must
+// be called exactly once.
 func (s *Sim) expect(h *host, what string) (answered func()) {
 	caller := s.checks.callers.Requested(func() string {
 		return fmt.Sprintf("%s on node %d", what, h.id)
@@ -291,7 +294,8 @@ func (s *Sim) expect(h *host, what string) (answered func()) {
 	return func() { s.failIf("callers", s.checks.callers.Answered(caller)) }
 }
 
-// adminRequest makes a request that comes from no client, with a timeout, and checks that it is answered once.
+// adminRequest makes a request that comes from no client, with a timeout, and checks that it is
+// answered once.
 func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *multiraft.Call) {
 	answered := s.expect(h, what)
 	call := ask(func(err error) {
@@ -302,7 +306,8 @@ func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *mul
 	s.scheduleDueWork(h)
 }
 
-// change asks a host for a change of a data group's membership, sensible or not: one node, or an exchange of several.
+// change asks a host for a change of a data group's membership, sensible or not: one node, or an
+// exchange of several.
 func (s *Sim) change(h *host) {
 	if !h.up || h.paused() {
 		return

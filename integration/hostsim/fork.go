@@ -11,37 +11,43 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstRescueTerm is below the term of every rescue, and above any that ordinary elections reach in a run.
+// firstRescueTerm is below the term of every rescue, and above any that ordinary elections reach in
+// a run.
 const firstRescueTerm = 1 << 19
 
 // dataHistory is what a disaster knows of one data group.
 //
-// The lost nodes may be its majority. They then serve clients, and the checkers follow them, until a survivor wins a rescue election.
-// At that moment the history forks: the checkers go back to what the winner has, and ignore the lost nodes from then on.
+// The lost nodes may be its majority. They then serve clients, and the checkers follow them, until
+// a survivor wins a rescue election. At that moment the history forks: the checkers go back to what
+// the winner has, and ignore the lost nodes from then on.
 type dataHistory struct {
-	// commands are those that the checkers know, so that their models can be built again from fewer.
+	// commands are those that the checkers know, so that their models can be built again
+	// from fewer.
 	commands []recorded
 	forked   bool
 	// givenOut is the highest revision of a keyspace that the lost nodes had reached at the fork.
 	givenOut int64
 	bumped   bool
-	// back says that the group has committed a barrier with a majority of survivors, which ends its recovery.
+	// back says that the group has committed a barrier with a majority of survivors, which ends its
+	// recovery.
 	back bool
 }
 
-// forked reports whether h has a history of group g of its own, which the checkers must not compare with the others.
+// forked reports whether h has a history of group g of its own, which the checkers must not compare
+// with the others.
 func (h *host) forked(g wire.GroupID) bool {
 	return h.lost() && (g == wire.MetadataGroup || h.s.disaster.groups[g].forked)
 }
 
-// sameHistory returns a function that reports whether the history of g has not forked since this call. An answer to a request from
-// before the fork may show what was given up.
+// sameHistory returns a function that reports whether the history of g has not forked since this
+// call. An answer to a request from before the fork may show what was given up.
 func (s *Sim) sameHistory(g wire.GroupID) func() bool {
 	was := s.disaster.groups[g].forked
 	return func() bool { return s.disaster.groups[g].forked == was }
 }
 
-// recordForDisaster keeps a command for a later fork. After the fork, it checks those of a keyspace.
+// recordForDisaster keeps a command for a later fork. After the fork, it checks those of a
+// keyspace.
 func (s *Sim) recordForDisaster(g wire.GroupID, c recorded) {
 	switch history := &s.disaster.groups[g]; {
 	case s.plan.Lost == 0:
@@ -54,7 +60,8 @@ func (s *Sim) recordForDisaster(g wire.GroupID, c recorded) {
 	}
 }
 
-// checkBumped checks a command of the survivors' own terms. The first must be the bump, and none may leave a revision of the lost nodes.
+// checkBumped checks a command of the survivors' own terms. The first must be the bump, and none
+// may leave a revision of the lost nodes.
 func (s *Sim) checkBumped(history *dataHistory, c *recorded) error {
 	isBump := mvccwire.Op(c.Data[0]) == mvccwire.OpRecover
 	if !isBump && !history.bumped {
@@ -79,8 +86,9 @@ func (h *host) holds(g wire.GroupID) check.Holds {
 	}
 }
 
-// forkIfRescued forks the history of a data group when h is the first to win a rescue election. It must have all that any survivor has.
-// The checkers then demand of every later leader and machine that they keep this.
+// forkIfRescued forks the history of a data group when h is the first to win a rescue election. It
+// must have all that any survivor has. The checkers then demand of every later leader and machine
+// that they keep this.
 func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	history := &s.disaster.groups[g]
 	if g == wire.MetadataGroup || term < firstRescueTerm || history.forked {

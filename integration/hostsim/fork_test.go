@@ -4,8 +4,9 @@ package hostsim
 
 import "testing"
 
-// A keyspace and a group of kv are recovered in place amid crashes, while their lost majority serves clients up to the last moment.
-// The test adds seeds until a recovery has given up commands, and one was interrupted after its bump.
+// A keyspace and a group of kv are recovered in place amid crashes, while their lost majority
+// serves clients up to the last moment. The test adds seeds until a recovery has given up commands,
+// and one was interrupted after its bump.
 func TestDataDisaster(t *testing.T) {
 	var sum Stats
 	for seed := uint64(1); seed <= *disasters || min(sum.GivenUp, sum.Rebumped) == 0; seed++ {

@@ -108,7 +108,8 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 	}
 }
 
-// serve hands a request to the engine. A request needs authority, so its sender must have applied the current epoch.
+// serve hands a request to the engine. A request needs authority, so its sender must have applied
+// the current epoch.
 func (s *Sim) serve(h *host, in *frame) {
 	f, conn := in.forward, in.conn
 	l := in.link

@@ -37,7 +37,8 @@ const (
 	lanes
 )
 
-// frame is one write from host to host. It gets its epoch stamp when it is written, not when it is queued.
+// frame is one write from host to host. It gets its epoch stamp when it is written, not when it
+// is queued.
 type frame struct {
 	from, to *host
 	kind     frameKind
@@ -212,7 +213,8 @@ func (s *Sim) arrive(h *host, f *frame) {
 		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
 	case frameRefused:
-		// h has learned the new epoch from the stamp. Forwards are sent again; Raft repeats its own messages.
+		// h has learned the new epoch from the stamp. Forwards are sent again; Raft repeats its own
+		// messages.
 		if f.refused.lane == laneForward {
 			s.write(h, f.refused)
 		}

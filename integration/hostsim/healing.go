@@ -15,9 +15,11 @@ import (
 const (
 	// probeInterval is the interval between checks whether the cluster has healed.
 	probeInterval = 500 * time.Millisecond
-	// stableTimeouts is for how many election timeouts a healed cluster must keep its leaders and terms.
+	// stableTimeouts is for how many election timeouts a healed cluster must keep its leaders
+	// and terms.
 	stableTimeouts = 10
-	// healTimeouts election timeouts plus healTime is how long healing may take after the last pause has ended.
+	// healTimeouts election timeouts plus healTime is how long healing may take after the last
+	// pause has ended.
 	healTimeouts = 60
 	healTime     = time.Minute
 	// placementTime comes on top where nodes have to join or to leave, and groups to move.
@@ -28,7 +30,8 @@ const (
 type healing struct {
 	begun, done bool
 	limit       time.Duration
-	// stableSince is when the cluster had healed, and stable has its leaders and terms at that time.
+	// stableSince is when the cluster had healed, and stable has its leaders and terms at
+	// that time.
 	stableSince time.Duration
 	stable      string
 }

@@ -33,7 +33,8 @@ type host struct {
 	// known is the epoch of the catalog as of its last transaction with a known outcome.
 	known epoch.Epoch
 	stage stage
-	// staleDir is a lost data directory. While onStaleDir is set, the node runs from the lost one and staleDir holds the new one.
+	// staleDir is a lost data directory. While onStaleDir is set, the node runs from the lost one
+	// and staleDir holds the new one.
 	staleDir   *directory
 	onStaleDir bool
 	// reverted says that the directory is an older image of itself.
@@ -76,7 +77,8 @@ type process struct {
 	sleep          sleepWatch
 }
 
-// catalogOutcome says whether a transaction succeeds, fails and is lost, or fails although it reached the disk.
+// catalogOutcome says whether a transaction succeeds, fails and is lost, or fails although it
+// reached the disk.
 type catalogOutcome uint8
 
 const (
@@ -159,7 +161,8 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: s.plan.voters(g)}.Founded())
 	}
-	// simulated nodes register no version, so they could not finalize the upgrade that a recovery needs
+	// simulated nodes register no version, so they could not finalize the upgrade that a
+	// recovery needs
 	if s.plan.Lost > 0 {
 		c.Upgraded, c.Finalized = true, level.Top
 	}
@@ -171,7 +174,8 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	return c
 }
 
-// start opens the node as flotilla.Open does: the fence from the catalog, another incarnation, every group that the log holds.
+// start opens the node as flotilla.Open does: the fence from the catalog, another incarnation,
+// every group that the log holds.
 func (s *Sim) start(h *host) {
 	h.incarnation++
 	h.process = process{up: true, starting: true}
@@ -285,7 +289,8 @@ func (s *Sim) reportDiskState(h *host) {
 	}
 }
 
-// crash ends the process like kill -9 or a power cut. A commit in progress is kept or lost as a whole.
+// crash ends the process like kill -9 or a power cut. A commit in progress is kept or lost as
+// a whole.
 func (s *Sim) crash(h *host) {
 	if !h.up {
 		return
@@ -341,7 +346,8 @@ func (s *Sim) discardProcess(h *host) {
 	s.reviewLinks(h)
 }
 
-// stop closes a node gracefully: it hands over leaderships, answers all callers and says goodbye to its peers.
+// stop closes a node gracefully: it hands over leaderships, answers all callers and says goodbye to
+// its peers.
 func (s *Sim) stop(h *host) {
 	if !h.up || h.stopping {
 		return

@@ -16,8 +16,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// importCall is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next
-// process does not know the token, so its steward cancels the import.
+// importCall is one call of Admin.ImportGroup, with random delays between its steps. It dies with
+// its process. The next process does not know the token, so its steward cancels the import.
 type importCall struct {
 	s           *Sim
 	h           *host
@@ -249,8 +249,8 @@ func (im *importCall) proposeEarly() {
 
 func (im *importCall) announce() {
 	s, h := im.s, im.h
-	// The new group could not survive the current loss: h holds its only replica, or the node that is removed by force may
-	// become the second of two voters.
+	// The new group could not survive the current loss: h holds its only replica, or the node that
+	// is removed by force may become the second of two voters.
 	if s.loss.victim == h || s.loss.forced {
 		im.answer(errDeadline)
 		return

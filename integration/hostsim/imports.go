@@ -22,9 +22,11 @@ type Imports struct {
 	Imported int
 	// ImportInterval is the mean time between two.
 	ImportInterval time.Duration
-	// StepMax bounds the delay between two steps. TimeoutMax bounds the timeout of a caller that has one.
+	// StepMax bounds the delay between two steps. TimeoutMax bounds the timeout of a caller that
+	// has one.
 	StepMax, TimeoutMax time.Duration
-	// Damaged is the rate of damaged exports. Leave is the rate of steps at which the caller leaves.
+	// Damaged is the rate of damaged exports. Leave is the rate of steps at which the
+	// caller leaves.
 	Damaged, Leave int
 }
 
@@ -155,7 +157,8 @@ func (s *Sim) importEnded(im *importCall, made bool) {
 	s.failIf("imports", s.checks.imports.Made(g, im.first))
 }
 
-// importCancelled records a cancelled import. working says that its node cancelled it while still running it, which is a violation.
+// importCancelled records a cancelled import. working says that its node cancelled it while still
+// running it, which is a violation.
 func (s *Sim) importCancelled(im *importCall, working bool) {
 	s.stats.Cancelled++
 	s.traceAndHash("the import of group %d by node %d is cancelled", im.reservedID, im.h.id)
@@ -163,7 +166,8 @@ func (s *Sim) importCancelled(im *importCall, working bool) {
 	s.failIf("imports", s.checks.imports.Ended(im.reservedID, working))
 }
 
-// endImports records that the imports of node n were cancelled, because it was removed or lost its disk.
+// endImports records that the imports of node n were cancelled, because it was removed or lost
+// its disk.
 func (s *Sim) endImports(n wire.NodeID) {
 	for _, im := range s.imports {
 		if im.h.id == n && im.reservedID != 0 && s.groupStates[im.reservedID] == groupImported {
@@ -188,7 +192,8 @@ func (s *Sim) announcing(h *host) bool {
 	})
 }
 
-// quarantineExpected reports whether a quarantine is expected: an import found no space, or a deleted group's snapshot is already gone.
+// quarantineExpected reports whether a quarantine is expected: an import found no space, or a
+// deleted group's snapshot is already gone.
 func (s *Sim) quarantineExpected(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
 	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) ||

@@ -34,7 +34,8 @@ func importPlan(seed uint64) Plan {
 	return p
 }
 
-// A group that is imported from an export exists completely or not at all, whatever happens at any step.
+// A group that is imported from an export exists completely or not at all, whatever happens at
+// any step.
 func TestImportsAreAtomic(t *testing.T) {
 	seeds := uint64(8)
 	if testing.Short() {

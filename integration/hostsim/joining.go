@@ -158,7 +158,8 @@ func (h *host) base(view *catalog.View) (steward.Base, error) {
 	return steward.Base{Index: view.Applied, Term: term, Members: st.Members}, err
 }
 
-// finishJoin starts h from the reply of member m. If there is no usable reply yet, h asks again later.
+// finishJoin starts h from the reply of member m. If there is no usable reply yet, h asks
+// again later.
 func (s *Sim) finishJoin(h, m *host) {
 	own := h.catalog.Identity.Generation
 	start, err := steward.ReadWelcome(steward.Welcome(&m.catalog, h.id, own, m.base), h.id, own)

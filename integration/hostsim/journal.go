@@ -14,13 +14,15 @@ import (
 // journalBytes is small, so that the ring wraps and fills up often.
 const journalBytes = 8 * journal.BlockBytes
 
-// journalled runs the real journal of one process on a simulated file. The in-memory store stands for bbolt and the index.
+// journalled runs the real journal of one process on a simulated file. The in-memory store stands
+// for bbolt and the index.
 type journalled struct {
 	file   journaltest.File
 	writer *journal.Writer
 	// rng is separate from the run's, so that a change of the journal reshuffles no run.
 	rng *rand.Rand
-	// backlog holds the records from sequence next on, which only the journal has. They follow the cursor checkpointed.
+	// backlog holds the records from sequence next on, which only the journal has. They follow the
+	// cursor checkpointed.
 	backlog      []journalRecord
 	next         uint64
 	checkpointed journal.Cursor
@@ -56,7 +58,8 @@ func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
 	return data
 }
 
-// commit journals batch. As in the real store, bbolt takes the backlog now and then, and takes the batch too if the journal is full.
+// commit journals batch. As in the real store, bbolt takes the backlog now and then, and takes the
+// batch too if the journal is full.
 func (j *journalled) commit(batch []wire.LogUpdate) error {
 	if j.rng.IntN(3) == 0 {
 		j.checkpoint(j.rng.IntN(len(j.backlog) + 1))
@@ -90,7 +93,8 @@ func (j *journalled) interrupt(data []byte, kept bool) {
 	}
 }
 
-// powerCut tears a write under way. The journal must then yield every acknowledged record, and nothing that is torn.
+// powerCut tears a write under way. The journal must then yield every acknowledged record, and
+// nothing that is torn.
 func (j *journalled) powerCut() error {
 	j.interrupt(bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes)), false)
 	torn := j.rng.IntN(max(1, j.file.Unsynced()))

@@ -17,7 +17,8 @@ import (
 // longestTTL is in seconds. It exceeds the grace that a new leader gives.
 const longestTTL = 90
 
-// keyspaceRequest has a client of the keyspace send one request. As etcd's clients do, it repeats none.
+// keyspaceRequest has a client of the keyspace send one request. As etcd's clients do, it
+// repeats none.
 func (s *Sim) keyspaceRequest(c *client) {
 	op, h, k := c.op, s.hosts[c.home-1], s.keyspace
 	finish := func(err error) {
@@ -57,7 +58,8 @@ func (s *Sim) keyspaceRequest(c *client) {
 	})
 }
 
-// extendLease renews a lease in the memory of h, which believes that it leads, or else through the log.
+// extendLease renews a lease in the memory of h, which believes that it leads, or else through
+// the log.
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	asked, term, current := s.now, h.leadsKeyspace(), s.sameHistory(keyspaceGroup)
 	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64

@@ -18,10 +18,11 @@ import (
 const (
 	// keyspaceGroup is the group that Plan.Keyspace turns into a keyspace.
 	keyspaceGroup wire.GroupID = 1
-	// One in keyspaceSeeds seeds has a keyspace, because its files make a run slower. The first pinnedSeeds have none: tests and
-	// planted faults rely on their runs.
+	// One in keyspaceSeeds seeds has a keyspace, because its files make a run slower. The first
+	// pinnedSeeds have none: tests and planted faults rely on their runs.
 	keyspaceSeeds, pinnedSeeds = 8, 30
-	// expirySlack is how late a lease may expire without faults: time for one proposal that gets no answer, and for the next.
+	// expirySlack is how late a lease may expire without faults: time for one proposal that gets no
+	// answer, and for the next.
 	expirySlack = 2*callTimeout + 2*time.Second
 )
 
@@ -32,7 +33,8 @@ type keyspace struct {
 	leases    check.Leases
 	// txns has the meaning of each transaction that was sent, by its command.
 	txns map[string]*check.Txn
-	// acknowledged is the latest revision that a client has seen, and lastLease the latest id that one has asked for.
+	// acknowledged is the latest revision that a client has seen, and lastLease the latest id that
+	// one has asked for.
 	acknowledged, lastLease int64
 	watchers                [3]keyWatcher
 	elected                 map[wire.Term]time.Duration
@@ -94,7 +96,8 @@ func (s *Sim) closeKeyspace() {
 	s.failIf("disk", os.RemoveAll(s.keyspace.dir))
 }
 
-// openStore gives a new process a copy of the files that the last one left. The original stays for stale directories and images.
+// openStore gives a new process a copy of the files that the last one left. The original stays for
+// stale directories and images.
 func (s *Sim) openStore(h *host) {
 	if s.keyspace == nil {
 		return
@@ -216,8 +219,8 @@ func (s *Sim) expireLeases(h *host) {
 	}
 }
 
-// keyspaceUnhealed returns what the keyspace of a healed cluster has yet to do: let all leases expire and deliver all
-// events. Then every replica must hold the keys of the model.
+// keyspaceUnhealed returns what the keyspace of a healed cluster has yet to do: let all leases
+// expire and deliver all events. Then every replica must hold the keys of the model.
 func (s *Sim) keyspaceUnhealed() string {
 	k := s.keyspace
 	if k == nil {

@@ -23,7 +23,8 @@ func keyspacePlan(seed uint64) Plan {
 	return p
 }
 
-// Revisions, watches and leases stay correct under faults. The test adds seeds until each rare event has happened.
+// Revisions, watches and leases stay correct under faults. The test adds seeds until each rare
+// event has happened.
 func TestKeyspaces(t *testing.T) {
 	var sum Stats
 	for seed := uint64(1); seed <= 4 ||

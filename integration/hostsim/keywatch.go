@@ -9,7 +9,8 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// keyWatcher is a client with one watch of the keyspace. It stalls, loses its connection and resumes at any node.
+// keyWatcher is a client with one watch of the keyspace. It stalls, loses its connection and
+// resumes at any node.
 type keyWatcher struct {
 	check.Watch
 	host        *host
@@ -18,7 +19,8 @@ type keyWatcher struct {
 	stalled     time.Duration // until when it reads nothing
 }
 
-// serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or from a peer's, which may lag.
+// serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or
+// from a peer's, which may lag.
 func (s *Sim) serveWatches(h *host) {
 	n, source := h.keyspace, h.replica()
 	peer := pick(s.rng, s.hosts...)

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// link is the network between two hosts. Each direction can be cut. It carries at most one connection.
+// link is the network between two hosts. Each direction can be cut. It carries at most one
+// connection.
 type link struct {
 	a, b *host   // by id
 	cut  [2]bool // from a to b, from b to a
@@ -35,7 +36,8 @@ func (l *link) other(h *host) *host {
 	return l.a
 }
 
-// usable reports whether a connection can be open: both hosts run and know each other, and frames get through.
+// usable reports whether a connection can be open: both hosts run and know each other, and frames
+// get through.
 func (l *link) usable(halfOpen bool) bool {
 	cut := l.cut[0] || l.cut[1]
 	if halfOpen {
@@ -67,7 +69,8 @@ func (s *Sim) reviewLinks(h *host) {
 	}
 }
 
-// review schedules connect for when the ends would notice a change: after an election timeout of silence, or after a redial.
+// review schedules connect for when the ends would notice a change: after an election timeout of
+// silence, or after a redial.
 func (s *Sim) review(l *link) {
 	l.review++
 	d := between(s.rng, time.Millisecond, 250*time.Millisecond)
@@ -125,7 +128,8 @@ func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	}
 }
 
-// detectCrash has the peers of a host that has crashed find its port closed, each at its own time. Some never do.
+// detectCrash has the peers of a host that has crashed find its port closed, each at its own time.
+// Some never do.
 func (s *Sim) detectCrash(h *host) {
 	for _, l := range h.links {
 		conn := l.conn

@@ -10,14 +10,16 @@ import (
 )
 
 const (
-	// lossWaitTimeout is how long a planned loss waits for a moment at which every group can survive it.
+	// lossWaitTimeout is how long a planned loss waits for a moment at which every group can
+	// survive it.
 	lossWaitTimeout = 2 * time.Minute
-	// shrinkGrace is the minimum time between a request to shrink a group or the cluster and a loss.
+	// shrinkGrace is the minimum time between a request to shrink a group or the cluster and
+	// a loss.
 	shrinkGrace = 15 * time.Second
 )
 
-// plannedLoss tracks one loss of a disk or node, from its planning to its repair. Nothing else is taken away meanwhile,
-// because two losses at once may legitimately lose acknowledged writes.
+// plannedLoss tracks one loss of a disk or node, from its planning to its repair. Nothing else is
+// taken away meanwhile, because two losses at once may legitimately lose acknowledged writes.
 type plannedLoss struct {
 	active bool
 	until  time.Duration
@@ -66,7 +68,8 @@ func (s *Sim) advanceLoss() {
 	s.after(time.Second, s.advanceLoss)
 }
 
-// lossIsSurvivable reports whether every group would survive the loss of any one disk until it is repaired.
+// lossIsSurvivable reports whether every group would survive the loss of any one disk until it is
+// repaired.
 func (s *Sim) lossIsSurvivable() bool {
 	v := s.newestCatalog()
 	if s.clients[0].op != nil || s.now < s.loss.lastShrink+shrinkGrace || !s.settled(v) {
@@ -85,8 +88,8 @@ func (s *Sim) lossIsSurvivable() bool {
 	})
 }
 
-// settled reports whether every group has its wanted members, in the catalog and in its log. It also checks for removed members,
-// as the planner may not have reacted to a removal yet.
+// settled reports whether every group has its wanted members, in the catalog and in its log. It
+// also checks for removed members, as the planner may not have reacted to a removal yet.
 func (s *Sim) settled(v *catalog.View) bool {
 	removed := nodesIn(v, catalog.NodeRemoved)
 	for g := range v.Live() {
@@ -142,7 +145,8 @@ func (s *Sim) lose() {
 	s.wipeAndJoin(h, between(s.rng, time.Millisecond, s.plan.DownMax))
 }
 
-// replaceSilently is a sabotage: the logs of data groups are gone, and the node goes on as if they had never been.
+// replaceSilently is a sabotage: the logs of data groups are gone, and the node goes on as if they
+// had never been.
 func (s *Sim) replaceSilently(h *host) {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		if _, here := h.disk.State(g); here {

@@ -66,7 +66,8 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 // Query implements multiraft.StateMachine.
 func (m *machine) Query(request []byte) ([]byte, error) { return m.state.Query(request) }
 
-// withoutSessions is a sabotage: it strips the sessions from commands, so that repetitions take effect.
+// withoutSessions is a sabotage: it strips the sessions from commands, so that repetitions
+// take effect.
 func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 	out := make([]multiraft.Command, 0, len(batch))
 	for _, c := range batch {
@@ -153,7 +154,8 @@ func (s *Sim) watch(h *host, g wire.GroupID, next wire.Index) {
 	}
 }
 
-// metadata is group 0's machine: the catalog without its file. Each call is durable, like the catalog's transaction.
+// metadata is group 0's machine: the catalog without its file. Each call is durable, like the
+// catalog's transaction.
 type metadata struct{ h *host }
 
 // Apply implements multiraft.StateMachine.

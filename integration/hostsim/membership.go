@@ -7,23 +7,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Membership is the part of a plan about nodes and groups that come and go. If Managed is set, stewards place the groups as in
-// the product, and Plan.ChangeInterval is how often an operator moves one. Otherwise members change at random, bypassing the
-// catalog.
+// Membership is the part of a plan about nodes and groups that come and go. If Managed is set,
+// stewards place the groups as in the product, and Plan.ChangeInterval is how often an operator
+// moves one. Otherwise members change at random, bypassing the catalog.
 type Membership struct {
 	Managed bool
 	// Spare counts the data groups that may be made, and deleted, while the cluster runs.
 	Spare int
-	// JoinInterval, LeaveInterval, LossInterval and GroupInterval are the mean times between nodes that join, that are removed, that lose their
-	// disk or are removed by force, and between groups made or deleted.
+	// JoinInterval, LeaveInterval, LossInterval and GroupInterval are the mean times between nodes
+	// that join, that are removed, that lose their disk or are removed by force, and between groups
+	// made or deleted.
 	JoinInterval, LeaveInterval, LossInterval, GroupInterval time.Duration
-	// StaleDirs is the rate of lost data directories that run once more after their node was admitted with another one.
+	// StaleDirs is the rate of lost data directories that run once more after their node was
+	// admitted with another one.
 	StaleDirs int
 	// Reverts is the rate of losses in which the disk goes back in time instead.
 	Reverts int
 }
 
-// drawMembership uses its own random source, so that changing it does not change the rest of a seed's plan.
+// drawMembership uses its own random source, so that changing it does not change the rest of a
+// seed's plan.
 func (p *Plan) drawMembership() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xa0761d6478bd642f))
 	if p.FaultFree || p.Replicas < 3 || chance(r, 350) {

@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// administerManaged draws a command that drains or reactivates a node. During a loss or healing it only reactivates.
+// administerManaged draws a command that drains or reactivates a node. During a loss or healing it
+// only reactivates.
 func (s *Sim) administerManaged() []byte {
 	v := s.newestCatalog()
 	on := nodesIn(v, catalog.NodeActive)
@@ -86,7 +87,8 @@ func (s *Sim) makeOrDelete() {
 	})
 }
 
-// placeRandomly places a group on random nodes. If the number of voters is wrong, the planner corrects it.
+// placeRandomly places a group on random nodes. If the number of voters is wrong, the planner
+// corrects it.
 func (s *Sim) placeRandomly() {
 	m := s.randomReadyMember()
 	if m == nil || s.loss.active {

@@ -14,12 +14,15 @@ import (
 
 // Placement is the part of a plan about zones, dead nodes and skewed load. It needs Managed.
 type Placement struct {
-	// Zones is the number of zones, beside the nodes that have none. With 0, the cluster is one of version 0.2 and has nothing of this part.
+	// Zones is the number of zones, beside the nodes that have none. With 0, the cluster is one of
+	// version 0.2 and has nothing of this part.
 	Zones int
-	// ReplaceAfter is the setting of that name. It is short enough for many crashes and partitions to count as a dead node.
+	// ReplaceAfter is the setting of that name. It is short enough for many crashes and partitions
+	// to count as a dead node.
 	ReplaceAfter time.Duration
-	// ZoneCrashInterval, SettingInterval and LoadInterval are the mean times between crashes of a whole zone, between changes of a node's
-	// zone or of the leader zones, and between changes of the load.
+	// ZoneCrashInterval, SettingInterval and LoadInterval are the mean times between crashes of a
+	// whole zone, between changes of a node's zone or of the leader zones, and between changes of
+	// the load.
 	ZoneCrashInterval, SettingInterval, LoadInterval time.Duration
 }
 
@@ -35,7 +38,8 @@ func (p *Plan) drawPlacement() {
 	p.LoadInterval = between(r, 40*time.Second, 3*time.Minute)
 }
 
-// load is what the nodes report as their load. The clients' own requests are too few and come in bursts, so it is synthetic.
+// load is what the nodes report as their load. The clients' own requests are too few and come in
+// bursts, so it is synthetic.
 type load struct {
 	weights map[wire.GroupID]placement.Weight
 	// lowSpace is the node whose disk is nearly full, or NoNode.
@@ -188,8 +192,9 @@ func (s *Sim) pendingPlacement(v *catalog.View) string {
 	return ""
 }
 
-// replaceDeadNode takes a node of a healed cluster down until its replicas have been rebuilt elsewhere, and lets the cluster heal once
-// more. It does so once in a run, and reports whether it has begun.
+// replaceDeadNode takes a node of a healed cluster down until its replicas have been rebuilt
+// elsewhere, and lets the cluster heal once more. It does so once in a run, and reports whether it
+// has begun.
 func (s *Sim) replaceDeadNode() bool {
 	active := nodesIn(s.newestCatalog(), catalog.NodeActive)
 	if s.plan.Zones == 0 || s.stats.DeadReplaced > 0 || len(active) <= s.plan.Replicas {

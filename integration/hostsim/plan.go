@@ -7,9 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Plan is what one seed draws before a run begins: the cluster, the load, and which faults there are and how often
-// (swarm testing: every run has its own mixture, many lack a fault altogether). Rates are in thousandths; an interval is
-// the mean time between two of a kind, 0 for never.
+// Plan is what one seed draws before a run begins: the cluster, the load, and which faults there
+// are and how often (swarm testing: every run has its own mixture, many lack a fault altogether).
+// Rates are in thousandths; an interval is the mean time between two of a kind, 0 for never.
 type Plan struct {
 	Seed  uint64
 	Nodes int
@@ -18,7 +18,8 @@ type Plan struct {
 	Workers          int
 	Heartbeat        time.Duration
 	Election         time.Duration
-	// Length is the duration of one round of faults. The cluster must heal after each of the Rounds.
+	// Length is the duration of one round of faults. The cluster must heal after each of
+	// the Rounds.
 	Length time.Duration
 	Rounds int
 	// FaultFree runs have no faults and must keep their first leaders.
@@ -26,7 +27,8 @@ type Plan struct {
 
 	// Skew is by how many hundredths a node's clock may be fast or slow.
 	Skew int
-	// TurnMax bounds the delay before a woken worker runs. Hiccup is the rate of turns that are delayed by up to HiccupMax.
+	// TurnMax bounds the delay before a woken worker runs. Hiccup is the rate of turns that are
+	// delayed by up to HiccupMax.
 	TurnMax   time.Duration
 	Hiccup    int
 	HiccupMax time.Duration
@@ -36,9 +38,11 @@ type Plan struct {
 	// Late is the rate of frames that take up to LateMax.
 	Late    int
 	LateMax time.Duration
-	// Ordered keeps the frames of a lane in order, as a stream does; HalfOpen keeps a connection that is cut in one direction.
+	// Ordered keeps the frames of a lane in order, as a stream does; HalfOpen keeps a connection
+	// that is cut in one direction.
 	Ordered, HalfOpen bool
-	// QueueMax is how long appends may lie in their lane before they are stamped and written; Full the rate of lanes found full.
+	// QueueMax is how long appends may lie in their lane before they are stamped and written; Full
+	// the rate of lanes found full.
 	QueueMax time.Duration
 	Full     int
 	// GroupBytes bounds what may wait in a group, 0 for the engine's own bound.
@@ -57,7 +61,8 @@ type Plan struct {
 	// Keyspace makes group 1 a keyspace. It needs Durable.
 	Keyspace bool
 
-	// Lost is how many voters of group 0 a disaster takes, or 0. DrawDisaster and DrawDataDisaster set what that needs.
+	// Lost is how many voters of group 0 a disaster takes, or 0. DrawDisaster and DrawDataDisaster
+	// set what that needs.
 	Lost int
 
 	// NoBeacons is a node that knows no beacons, like one of an older version, or NoNode.
@@ -75,7 +80,8 @@ type Plan struct {
 	sabotage sabotage
 }
 
-// sabotage breaks the simulated environment or the product on purpose, to prove that it would be noticed.
+// sabotage breaks the simulated environment or the product on purpose, to prove that it would be
+// noticed.
 type sabotage uint8
 
 const (
@@ -206,7 +212,8 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 	p.CutMax = span(r, 50*time.Millisecond, 40*time.Second)
 }
 
-// span draws from [lo, hi), as often a short one as a long one: every doubling is as likely as the next.
+// span draws from [lo, hi), as often a short one as a long one: every doubling is as likely as
+// the next.
 func span(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	for lo < hi/2 && chance(r, 800) {
 		lo *= 2
@@ -214,7 +221,8 @@ func span(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	return between(r, lo, min(2*lo, hi))
 }
 
-// voters returns the first voters of group g: all nodes for group 0, Replicas of them in a ring for the others.
+// voters returns the first voters of group g: all nodes for group 0, Replicas of them in a ring for
+// the others.
 func (p *Plan) voters(g wire.GroupID) []wire.NodeID {
 	var in []wire.NodeID
 	for n := range p.Nodes {

@@ -9,14 +9,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A disk goes back in time in three steps: an image is taken, the node runs on until every peer has seen it get further, and the image
-// is put back. The product's starts.Record decides at each new connection. The simulator knows which directory is reverted, and
-// fails the run if the record says otherwise, either way.
+// A disk goes back in time in three steps: an image is taken, the node runs on until every peer has
+// seen it get further, and the image is put back. The product's starts.Record decides at each new
+// connection. The simulator knows which directory is reverted, and fails the run if the record says
+// otherwise, either way.
 
 // obsolete reports whether h runs from a directory that the cluster has left behind.
 func (h *host) obsolete() bool { return h.onStaleDir || h.reverted }
 
-// reverting reports whether an image is about to be put back, or runs. No node joins meanwhile: it would have no evidence.
+// reverting reports whether an image is about to be put back, or runs. No node joins meanwhile: it
+// would have no evidence.
 func (s *Sim) reverting() bool {
 	return s.loss.image != nil || s.loss.victim != nil && s.loss.victim.reverted
 }
@@ -74,8 +76,8 @@ func (s *Sim) handshake(l *link) bool {
 	return true
 }
 
-// takeImage restarts h and keeps a copy of its directory: from before the start, or from just after it. Only the count of commits
-// distinguishes the second kind from the running node.
+// takeImage restarts h and keeps a copy of its directory: from before the start, or from just after
+// it. Only the count of commits distinguishes the second kind from the running node.
 func (s *Sim) takeImage(h *host) bool {
 	if h.fakesSyncs() {
 		return false
@@ -95,7 +97,8 @@ func (s *Sim) takeImage(h *host) bool {
 	return true
 }
 
-// revertOnceDetectable puts the image of h back once every other node has saved a start or commit count of h that the image lacks.
+// revertOnceDetectable puts the image of h back once every other node has saved a start or commit
+// count of h that the image lacks.
 func (s *Sim) revertOnceDetectable(h *host) {
 	image := s.loss.image
 	if s.heal.begun || s.now > s.loss.until {

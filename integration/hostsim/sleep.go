@@ -10,8 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// unsupportedTimeouts is for how many of its election timeouts a replica may sleep without a leader or a majority, late frames
-// aside. It takes one to notice. The rest allows for a peer's slow clock and for lost beacons.
+// unsupportedTimeouts is for how many of its election timeouts a replica may sleep without a leader
+// or a majority, late frames aside. It takes one to notice. The rest allows for a peer's slow clock
+// and for lost beacons.
 const unsupportedTimeouts = 4
 
 // sleepWatch is the state of watchSleepers for one process.
@@ -20,7 +21,8 @@ type sleepWatch struct {
 	unsupported []int // by group: samples in a row
 }
 
-// drawSleep makes the idle phases of half the runs nearly silent. A client's request would hide a group that fails to wake.
+// drawSleep makes the idle phases of half the runs nearly silent. A client's request would hide a
+// group that fails to wake.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6
@@ -30,7 +32,8 @@ func (p *Plan) drawSleep(r *rand.Rand) {
 	}
 }
 
-// watchSleepers runs at each tick of h. Once per election timeout, it checks that no replica sleeps on without support.
+// watchSleepers runs at each tick of h. Once per election timeout, it checks that no replica sleeps
+// on without support.
 func (s *Sim) watchSleepers(h *host) {
 	h.sleep.ticks++
 	if !h.up || h.sleep.ticks%int(s.plan.Election/s.plan.Heartbeat) != 0 {
@@ -59,7 +62,8 @@ func (s *Sim) watchSleepers(h *host) {
 	}
 }
 
-// supported reports whether a follower on h is connected to its leader, or a leader to a majority that follows it.
+// supported reports whether a follower on h is connected to its leader, or a leader to a majority
+// that follows it.
 func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
 	agrees := func(n wire.NodeID) bool {
 		if n == wire.NoNode || !s.hosts[n-1].up || n != h.id && !s.link(h.id, n).up {
@@ -108,7 +112,8 @@ func (s *Sim) awakeMember() string {
 	return ""
 }
 
-// hasUnawareRemovedVoter reports whether a removed voter of g has not learned of its removal. Its pre-votes keep waking the group.
+// hasUnawareRemovedVoter reports whether a removed voter of g has not learned of its removal. Its
+// pre-votes keep waking the group.
 func (s *Sim) hasUnawareRemovedVoter(g wire.GroupID) bool {
 	return slices.ContainsFunc(s.remainingMembers(), func(h *host) bool {
 		st := h.status(g)
@@ -116,7 +121,8 @@ func (s *Sim) hasUnawareRemovedVoter(g wire.GroupID) bool {
 	})
 }
 
-// quarantineSleeper now and then takes a sleeping replica out of service, as a scrub does. Its node goes on sending beacons.
+// quarantineSleeper now and then takes a sleeping replica out of service, as a scrub does. Its node
+// goes on sending beacons.
 func (s *Sim) quarantineSleeper(h *host, st *multiraft.GroupStatus) {
 	perMille := 1
 	if st.Role == raft.Leader {

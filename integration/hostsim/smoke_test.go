@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestSmoke runs the first seeds; cmd/sim runs more. Any change of the code reshuffles the runs, so it adds seeds until each rare
-// event has happened.
+// TestSmoke runs the first seeds; cmd/sim runs more. Any change of the code reshuffles the runs, so
+// it adds seeds until each rare event has happened.
 func TestSmoke(t *testing.T) {
 	first, seeds := uint64(1), uint64(10)
 	if testing.Short() {
@@ -45,8 +45,8 @@ func TestSmoke(t *testing.T) {
 	}
 }
 
-// TestSabotageIsFound breaks one thing at a time, in the simulation or in the product around the engine. The checkers that
-// are responsible for it must notice.
+// TestSabotageIsFound breaks one thing at a time, in the simulation or in the product around the
+// engine. The checkers that are responsible for it must notice.
 func TestSabotageIsFound(t *testing.T) {
 	for _, c := range []struct {
 		name     string

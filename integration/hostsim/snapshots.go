@@ -12,7 +12,8 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Snapshots is the part of a plan about snapshots. Where SnapshotBytes is 0 there are none, and logs are kept as a whole.
+// Snapshots is the part of a plan about snapshots. Where SnapshotBytes is 0 there are none, and
+// logs are kept as a whole.
 type Snapshots struct {
 	SnapshotBytes, TailBytes int64
 	Sends                    int
@@ -22,23 +23,27 @@ type Snapshots struct {
 	Durable bool
 	// ChunkMax is how long a sender takes for a chunk, WriteMax how long a snapshot is written.
 	ChunkMax, WriteMax time.Duration
-	// Slow is the rate of calls of a machine that take up to SlowMax, as taking over a large state does.
+	// Slow is the rate of calls of a machine that take up to SlowMax, as taking over a large
+	// state does.
 	Slow    int
 	SlowMax time.Duration
-	// Flips is the rate of chunks damaged on their way, CrashBeforeInstall that of receivers that die holding a snapshot that is not installed.
+	// Flips is the rate of chunks damaged on their way, CrashBeforeInstall that of receivers that
+	// die holding a snapshot that is not installed.
 	Flips, CrashBeforeInstall int
 	// NoSpace is the rate of snapshots for which a machine has no space.
 	NoSpace int
-	// PowerCutInterval, CorruptionInterval and SnapshotInterval are the mean times between power cuts during a write of the snapshot store,
-	// crashes that damage a group's newest snapshot, and requests for a snapshot.
+	// PowerCutInterval, CorruptionInterval and SnapshotInterval are the mean times between power
+	// cuts during a write of the snapshot store, crashes that damage a group's newest snapshot, and
+	// requests for a snapshot.
 	PowerCutInterval, CorruptionInterval, SnapshotInterval time.Duration
 }
 
 // drawSnapshots draws from a source of its own, as drawMembership does.
 func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
-	// A joiner's log of group 0 begins where it joined. Once all bootstrap nodes have lost their disks, only a snapshot can bring a
-	// lagging member up to date. The product always has snapshots of group 0.
+	// A joiner's log of group 0 begins where it joined. Once all bootstrap nodes have lost their
+	// disks, only a snapshot can bring a lagging member up to date. The product always has
+	// snapshots of group 0.
 	if chance(r, 100) && p.LossInterval == 0 {
 		return
 	}
@@ -102,7 +107,8 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 	cfg.SnapshotSends = s.plan.Sends
 }
 
-// crashSnapDisk crashes the snapshot store. After kill -9 all writes survive; after a power cut unsynced ones may not.
+// crashSnapDisk crashes the snapshot store. After kill -9 all writes survive; after a power cut
+// unsynced ones may not.
 func (s *Sim) crashSnapDisk(h *host) {
 	survives := snapshottest.All
 	switch {
@@ -118,8 +124,8 @@ func (s *Sim) crashSnapDisk(h *host) {
 	h.snapDisk.Crash(survives)
 }
 
-// corruptSnapshot damages the newest snapshot of a group, if the replica can recover alone: from the previous snapshot or the
-// catalog, and the log.
+// corruptSnapshot damages the newest snapshot of a group, if the replica can recover alone: from
+// the previous snapshot or the catalog, and the log.
 func (s *Sim) corruptSnapshot(h *host) {
 	if h.snapDisk.Store() == nil || h.snapDisk.PowerIsCut() {
 		return
@@ -151,8 +157,8 @@ func (s *Sim) corruptSnapshot(h *host) {
 	s.failIf("snapDisk", h.snapDisk.Corrupt(g, 1, s.rng.IntN))
 }
 
-// breakReplica damages all snapshots of a data group with a compacted log, so that its peers must rebuild the replica. It reports
-// whether h has such a group.
+// breakReplica damages all snapshots of a data group with a compacted log, so that its peers must
+// rebuild the replica. It reports whether h has such a group.
 func (s *Sim) breakReplica(h *host) bool {
 	if !h.up || h.snapDisk.PowerIsCut() || s.plan.SnapshotBytes == 0 || s.plan.Durable {
 		return false
@@ -245,7 +251,8 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	}
 }
 
-// appliedTerm returns the term of group 0's last applied entry. During an install only the snapshot knows it.
+// appliedTerm returns the term of group 0's last applied entry. During an install only the snapshot
+// knows it.
 func (s *Sim) appliedTerm(h *host) wire.Term {
 	at := h.watchers[wire.MetadataGroup].Applied()
 	if newest, _, ok := h.snapDisk.Newest(wire.MetadataGroup); ok && newest.Index == at {
@@ -278,8 +285,8 @@ func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 	return sum
 }
 
-// maxLog returns the allowed size of a log: the tail, some slack, and twice the distance between snapshots, because a restart
-// resets the count. That distance grows with the state.
+// maxLog returns the allowed size of a log: the tail, some slack, and twice the distance between
+// snapshots, because a restart resets the count. That distance grows with the state.
 func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	const slack = 16 << 10
 	_, bytes, _ := h.snapDisk.Newest(g)

@@ -13,8 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stateHeaderBytes is the size of a simulated state's header: the number of applied commands, for the checkers, and the size
-// of the padding (Plan.Padding). The padding and the product's own state follow.
+// stateHeaderBytes is the size of a simulated state's header: the number of applied commands, for
+// the checkers, and the size of the padding (Plan.Padding). The padding and the product's own
+// state follow.
 const stateHeaderBytes = 16
 
 // openState returns the command count of a state and the product's part of it.
@@ -100,7 +101,8 @@ type persistedState struct {
 	dir string
 }
 
-// persist persists a durable machine's state with a chance of perMille. A crash loses all later commands.
+// persist persists a durable machine's state with a chance of perMille. A crash loses all later
+// commands.
 func (m *machine) persist(perMille int) {
 	s := m.h.s
 	if !s.plan.Durable || s.isKeyspace(m.group) || !chance(s.rng, perMille) {
@@ -146,7 +148,8 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	}
 
 	s.restored(h, m.group, m.at, at, raw)
-	// Without this comparison a wrong state would show only later, to whichever checker happened to look first.
+	// Without this comparison a wrong state would show only later, to whichever checker happened to
+	// look first.
 	if !s.isKeyspace(m.group) && !bytes.Equal(m.encode(), body) {
 		s.failIf("machines", fmt.Errorf(
 			"node %d has restored group %d at %d, and holds another state than it was given",

@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// settledElections is the root package's constant of that name: the election timeouts after which a leader counts as settled.
+// settledElections is the root package's constant of that name: the election timeouts after which a
+// leader counts as settled.
 const settledElections = 3
 
 // One in bulkSeeds seeds plans in bulk, as a large cluster does.
@@ -181,7 +182,8 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	}
 }
 
-// placeAll proposes a bulk plan at once. Unlike the product it may forward a placement, which then comes late.
+// placeAll proposes a bulk plan at once. Unlike the product it may forward a placement, which then
+// comes late.
 func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	var failed error
 	open := 1

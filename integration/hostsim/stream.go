@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// contextPollInterval is the longest time until a blocked sender notices that its transfer was cancelled.
+	// contextPollInterval is the longest time until a blocked sender notices that its transfer was
+	// cancelled.
 	contextPollInterval = 200 * time.Millisecond
 	// openingWrites are the sender's writes before the first chunk: the call and the header.
 	openingWrites = 2
@@ -23,7 +24,8 @@ const (
 // errStream ends a transfer whose connection has ended.
 var errStream = &wire.Error{Code: wire.CodeUnreachable, Detail: "the connection has ended"}
 
-// transfer imitates the QUIC stream of one snapshot: reliable and ordered while its connection lasts, without flow control.
+// transfer imitates the QUIC stream of one snapshot: reliable and ordered while its connection
+// lasts, without flow control.
 type transfer struct {
 	id               int
 	link             *link

@@ -5,7 +5,8 @@ import "time"
 // anyIncarnation marks a task that survives restarts of its host.
 const anyIncarnation = -1
 
-// task is one thing to do. If it has a host, it waits while the host is paused, and is dropped when that incarnation has ended.
+// task is one thing to do. If it has a host, it waits while the host is paused, and is dropped when
+// that incarnation has ended.
 type task struct {
 	host        *host
 	incarnation int
@@ -30,8 +31,8 @@ func (h *host) afterInEngine(d time.Duration, do func()) {
 	h.after(d, func() { h.runIn(h.incarnation, do) })
 }
 
-// runIn runs do in the given incarnation of h, and then schedules the engine's due work. It defers do while h is paused, and drops it if
-// h is down.
+// runIn runs do in the given incarnation of h, and then schedules the engine's due work. It defers
+// do while h is paused, and drops it if h is down.
 func (h *host) runIn(incarnation int, do func()) {
 	switch {
 	case !h.up || h.incarnation != incarnation:

@@ -107,27 +107,31 @@ type Stats struct {
 	Made, Ended, Reports, WrongGeneration  int
 	BulkPlaced, MovedForLoad, DeadReplaced int
 	Created, Deleted                       int
-	// Imports: refused at once, begun, finished, cancelled, failed for the caller, cut off by a crash.
+	// Imports: refused at once, begun, finished, cancelled, failed for the caller, cut off by
+	// a crash.
 	Damaged, Begun, Imported, Cancelled, ImportsFailed, ImportsInterrupted int
-	// Snapshots made; transfers begun, resumed and completed. Then snapshots restored by a machine, installed in a log, installed
-	// at a start, recovered by the store at a start, and requested.
+	// Snapshots made; transfers begun, resumed and completed. Then snapshots restored by a machine,
+	// installed in a log, installed at a start, recovered by the store at a start, and requested.
 	SnapshotsMade, SnapshotsSent, Resumed, Received                     int
 	Restored, Installed, Finished, RecoveredAtStart, SnapshotsRequested int
-	// Snapshots damaged on disk, replicas broken by that; chunks damaged in transit, detected, detected twice; superseded
-	// transfers; full disks; power cuts.
+	// Snapshots damaged on disk, replicas broken by that; chunks damaged in transit, detected,
+	// detected twice; superseded transfers; full disks; power cuts.
 	CorruptOnDisk, Broken, Flipped, Corrupt, CorruptTwice, Superseded, DiskFull, PowerCuts int
 	SnapshotBytes                                                                          int64
 	// Reverted counts disks that went back in time, and were detected.
 	Reverted int
 	// Forked counts the nodes that were lost in a disaster and went on to create a group.
 	Forked int
-	// Rescued counts the data groups that were recovered in place, and GivenUp the committed commands that none of their survivors had.
-	// Rebumped counts the bumps of a keyspace's revision after the first, which follow an interruption.
+	// Rescued counts the data groups that were recovered in place, and GivenUp the committed
+	// commands that none of their survivors had. Rebumped counts the bumps of a keyspace's revision
+	// after the first, which follow an interruption.
 	Rescued, GivenUp, Rebumped int
-	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups, Asleep slept.
+	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups,
+	// Asleep slept.
 	Sleeps, Sampled, Asleep int
-	// The keyspace: revisions, starts that found commands missing from its file, leases that expired, outlived a proposed expiry
-	// or were renewed in memory. Then events delivered, watches resumed, and watches ended by a compaction.
+	// The keyspace: revisions, starts that found commands missing from its file, leases that
+	// expired, outlived a proposed expiry or were renewed in memory. Then events delivered, watches
+	// resumed, and watches ended by a compaction.
 	Revisions, Unflushed, Expired, OutlivedExpiry, Extended int
 	Delivered, WatchesResumed, WatchesCompacted             int
 }

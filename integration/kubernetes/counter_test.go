@@ -37,8 +37,8 @@ func countOf(m *v1.ConfigMap) int64 {
 	return count
 }
 
-// increment demands the last acknowledged count from a consistent list, and writes the next. It turns off client-go's retries,
-// which would hide errors.
+// increment demands the last acknowledged count from a consistent list, and writes the next. It
+// turns off client-go's retries, which would hide errors.
 func (c *counter) increment(ctx context.Context, p *plane) error {
 	var list v1.ConfigMapList
 	err := p.RESTClient().Get().Namespace(c.namespace).Resource("configmaps").MaxRetries(0).Do(ctx).Into(&list)
@@ -62,7 +62,8 @@ func (c *counter) increment(ctx context.Context, p *plane) error {
 	return nil
 }
 
-// keepCounting increments each counter through the API servers in turn, until stop is called. Any error fails the test.
+// keepCounting increments each counter through the API servers in turn, until stop is called. Any
+// error fails the test.
 func keepCounting(t *testing.T, counters []*counter, planes ...*plane) (stop func()) {
 	const interval = 200 * time.Millisecond
 	ctx, cancel := context.WithCancel(t.Context())

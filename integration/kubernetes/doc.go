@@ -1,2 +1,3 @@
-// Package kubernetes runs real kube-apiservers on keyspaces. scripts/kubernetes.sh builds the programs and starts its tests.
+// Package kubernetes runs real kube-apiservers on keyspaces. scripts/kubernetes.sh builds the
+// programs and starts its tests.
 package kubernetes

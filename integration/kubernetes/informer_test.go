@@ -14,15 +14,18 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// An informer is client-go's, on the counter of one namespace. It fails the test if it gets an error, or misses or repeats a count.
+// An informer is client-go's, on the counter of one namespace. It fails the test if it gets an
+// error, or misses or repeats a count.
 type informer struct {
 	counter *counter
 	seen    atomic.Int64
-	// requests counts lists and watches. An informer hides a broken watch by asking again, so only this shows one.
+	// requests counts lists and watches. An informer hides a broken watch by asking again, so only
+	// this shows one.
 	requests atomic.Int64
 }
 
-// inform starts n informers, spread over the counters, and waits until they have listed. They run until the test ends.
+// inform starts n informers, spread over the counters, and waits until they have listed. They run
+// until the test ends.
 func (p *plane) inform(t *testing.T, n int, counters []*counter) (informers []*informer) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
@@ -63,7 +66,8 @@ func (p *plane) inform(t *testing.T, n int, counters []*counter) (informers []*i
 	return informers
 }
 
-// awaitInformed waits until each informer has seen the present count of its counter, and that many more.
+// awaitInformed waits until each informer has seen the present count of its counter, and that
+// many more.
 func awaitInformed(t *testing.T, informers []*informer, more int64) {
 	t.Helper()
 	want := map[*informer]int64{}

@@ -25,8 +25,8 @@ const (
 	watchesPerNamespace = 4
 )
 
-// Two API servers create objects of the same names on two keyspaces, while the nodes are killed in turn.
-// The one without a watch cache passes each list and watch on to its keyspace.
+// Two API servers create objects of the same names on two keyspaces, while the nodes are killed in
+// turn. The one without a watch cache passes each list and watch on to its keyspace.
 func TestTwoControlPlanes(t *testing.T) {
 	c := startFlotilla(t)
 	planes := map[string]*plane{}
@@ -81,7 +81,8 @@ func killInTurn(t *testing.T, c *rig.Cluster) {
 	})
 }
 
-// checkWatches fills the namespaces, and patches and deletes one more object in each. Every watch must see just that.
+// checkWatches fills the namespaces, and patches and deletes one more object in each. Every watch
+// must see just that.
 func (p *plane) checkWatches(t *testing.T, owner, from string) {
 	g, ctx := errgroup.WithContext(t.Context())
 	events := append(additions(objectsPerNamespace+1), "MODIFIED 0", "DELETED 0")

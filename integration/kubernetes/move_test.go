@@ -13,8 +13,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// TestMove follows docs/migrate-offline.md from etcd to a keyspace and back. Objects keep their versions, a watch from before the first
-// move gets every event, and a lease still expires. The watch cache is off, because it knows no version from before its start.
+// TestMove follows docs/migrate-offline.md from etcd to a keyspace and back. Objects keep their
+// versions, a watch from before the first move gets every event, and a lease still expires. The
+// watch cache is off, because it knows no version from before its start.
 func TestMove(t *testing.T) {
 	const batch = 200
 	ctx, dir := t.Context(), testbed.TempDir(t, "", "flotilla-kubernetes-")

@@ -57,8 +57,8 @@ func additions(n int) (events []string) {
 	return events
 }
 
-// expect watches a namespace from a version on, and demands exactly these events, with rising versions.
-// If the API server ends the watch, it is resumed.
+// expect watches a namespace from a version on, and demands exactly these events, with rising
+// versions. If the API server ends the watch, it is resumed.
 func (p *plane) expect(ctx context.Context, namespace, from string, events []string) error {
 	last, err := strconv.Atoi(from)
 	if err != nil {

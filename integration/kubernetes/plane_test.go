@@ -50,7 +50,8 @@ func startEtcd(t *testing.T, flags ...string) *rig.Cluster {
 	return rig.StartInTest(t, "", rig.Options{Server: rig.Etcd, Nodes: 1, Flags: flags})
 }
 
-// keyspaceFlags issues a certificate for a keyspace, and returns the flags that put an API server on it.
+// keyspaceFlags issues a certificate for a keyspace, and returns the flags that put an API server
+// on it.
 func keyspaceFlags(t *testing.T, c *rig.Cluster, keyspace string) []string {
 	dir, err := c.Certificate(t.Context(), keyspace, "--keyspace", keyspace)
 	must(t, err)

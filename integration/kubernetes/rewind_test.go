@@ -16,7 +16,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// TestRewind follows "Undo a mistake" in docs/kubernetes.md. The API server keeps running, with its watch cache.
+// TestRewind follows "Undo a mistake" in docs/kubernetes.md. The API server keeps running, with its
+// watch cache.
 func TestRewind(t *testing.T) {
 	ctx, c := t.Context(), startFlotilla(t)
 	ran := func(_ string, err error) {

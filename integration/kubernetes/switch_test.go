@@ -10,8 +10,9 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestSwitch follows docs/migrate-from-etcd.md. Two API servers with 100 informers each take writes throughout the switch. No request
-// may fail, and no informer or watch cache may list again. The second server has no watch cache, so its informers watch the keyspace itself.
+// TestSwitch follows docs/migrate-from-etcd.md. Two API servers with 100 informers each take writes
+// throughout the switch. No request may fail, and no informer or watch cache may list again. The
+// second server has no watch cache, so its informers watch the keyspace itself.
 func TestSwitch(t *testing.T) {
 	ctx, source, fleet := t.Context(), startEtcd(t), startFlotilla(t)
 	admin := func(args ...string) {
@@ -25,7 +26,8 @@ func TestSwitch(t *testing.T) {
 	counters := old.createCounters(t, 10)
 	admin("keyspace", "follow", "prod", "--from", etcd, "--forward", "--yes")
 
-	// Halfway through the rolling restart, each side must read what the other has written, and the switch must be refused.
+	// Halfway through the rolling restart, each side must read what the other has written, and the
+	// switch must be refused.
 	moved := append(keyspaceFlags(t, fleet, "prod"), "--etcd-compaction-interval=15s", "--event-ttl=40s")
 	cached := startPlane(t, moved...)
 	informers := cached.inform(t, 100, counters)
@@ -74,8 +76,9 @@ func TestSwitch(t *testing.T) {
 	}
 }
 
-// storageFailures returns the lines of the API servers' metrics that count failed requests to etcd, and lists by the watch caches of
-// all resources. Lists of events are left out, because awaitCompacted makes them fail.
+// storageFailures returns the lines of the API servers' metrics that count failed requests to etcd,
+// and lists by the watch caches of all resources. Lists of events are left out, because
+// awaitCompacted makes them fail.
 func storageFailures(t *testing.T, planes ...*plane) (lines []string) {
 	for _, p := range planes {
 		request := p.RESTClient().Get().AbsPath("/metrics")

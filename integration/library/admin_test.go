@@ -22,7 +22,8 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// withBootstrapNode runs f on a cluster of one bootstrapped node on a simulated network, which others join by address.
+// withBootstrapNode runs f on a cluster of one bootstrapped node on a simulated network, which
+// others join by address.
 func withBootstrapNode(t *testing.T, f func(t *testing.T, c *testCluster)) {
 	t.Helper()
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
@@ -60,7 +61,8 @@ func (c *testCluster) view(id flotilla.NodeID) (view *catalog.View) {
 	return view
 }
 
-// allSettled reports whether every group is where it is wanted, with so many voters on eligible nodes, as node id sees it.
+// allSettled reports whether every group is where it is wanted, with so many voters on eligible
+// nodes, as node id sees it.
 func (c *testCluster) allSettled(id flotilla.NodeID, voters int) bool {
 	v := c.view(id)
 	for g := range v.Live() {
@@ -71,9 +73,9 @@ func (c *testCluster) allSettled(id flotilla.NodeID, voters int) bool {
 	return true
 }
 
-// A cluster goes from one node to three, five and three again, while every node takes writes. Each joiner automatically becomes a
-// learner, and then a voter where placement wants it. A leaving node loses its replicas, is notified, and cannot come back. No
-// acknowledged write is lost.
+// A cluster goes from one node to three, five and three again, while every node takes writes. Each
+// joiner automatically becomes a learner, and then a voter where placement wants it. A leaving node
+// loses its replicas, is notified, and cannot come back. No acknowledged write is lost.
 func TestClusterGrowsAndShrinks(t *testing.T) {
 	withBootstrapNode(t, func(t *testing.T, c *testCluster) {
 		sums := map[flotilla.GroupID]uint64{}
@@ -163,8 +165,8 @@ func (c *testCluster) wantRejoinRefused(id flotilla.NodeID) {
 	}
 }
 
-// An embedder iterates over a node's events and over the topology, whose versions only rise, while nodes join and groups are
-// created. The end of its context ends both loops.
+// An embedder iterates over a node's events and over the topology, whose versions only rise, while
+// nodes join and groups are created. The end of its context ends both loops.
 func TestWatches(t *testing.T) {
 	withBootstrapNode(t, func(t *testing.T, c *testCluster) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -220,7 +222,8 @@ func TestWatches(t *testing.T) {
 	})
 }
 
-// A node that has observed an epoch but not applied it refuses all administration, and admits no node, until it has caught up.
+// A node that has observed an epoch but not applied it refuses all administration, and admits no
+// node, until it has caught up.
 func TestBehindNodeAdministersNothing(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
@@ -257,8 +260,8 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 	})
 }
 
-// The log of a joiner's group 0 begins where it joined. When it leads, a member that was down since before that must still
-// catch up: leadership goes to a member whose log goes back further.
+// The log of a joiner's group 0 begins where it joined. When it leads, a member that was down since
+// before that must still catch up: leadership goes to a member whose log goes back further.
 func TestMemberFromBeforeAJoinCatchesUp(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
@@ -297,7 +300,8 @@ func (c *testCluster) groupTerms(id flotilla.NodeID) map[flotilla.GroupID]flotil
 	return terms
 }
 
-// TestCatchUpElectsNobody: a follower returns and gets a snapshot that takes several election timeouts. Writes go on, and no term rises.
+// TestCatchUpElectsNobody: a follower returns and gets a snapshot that takes several election
+// timeouts. Writes go on, and no term rises.
 func TestCatchUpElectsNobody(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
@@ -326,7 +330,8 @@ func TestCatchUpElectsNobody(t *testing.T) {
 	})
 }
 
-// TestRemovedNodeElectsNobody: a node that was removed while it was down starts again and learns of its removal. No term rises.
+// TestRemovedNodeElectsNobody: a node that was removed while it was down starts again and learns of
+// its removal. No term rises.
 func TestRemovedNodeElectsNobody(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -372,7 +377,8 @@ func TestGroupsInBulk(t *testing.T) {
 	})
 }
 
-// A creation that timed out goes on, and is tried again. A second machine would open the files of the first.
+// A creation that timed out goes on, and is tried again. A second machine would open the files of
+// the first.
 func TestRepeatedCreationMakesNoMachine(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		var made atomic.Int32

@@ -51,7 +51,8 @@ func (c *testCluster) save() (path string, epoch flotilla.Epoch) {
 	return path, epoch
 }
 
-// restoredFrom is a cluster of n nodes that were made from an archive of c, and are opened without an initial cluster.
+// restoredFrom is a cluster of n nodes that were made from an archive of c, and are opened without
+// an initial cluster.
 func (c *testCluster) restoredFrom(path string, n int) *testCluster {
 	c.t.Helper()
 	b := c.another(n)
@@ -80,9 +81,9 @@ func (c *testCluster) restore(path string) {
 	}
 }
 
-// A restore onto any number of nodes has the saved data. It can be read at each node and written, is replicated as the
-// settings say, and survives a restart. Writes after the save are absent. The epoch is above all that the old cluster has
-// used, and keeps rising.
+// A restore onto any number of nodes has the saved data. It can be read at each node and written,
+// is replicated as the settings say, and survives a restart. Writes after the save are absent. The
+// epoch is above all that the old cluster has used, and keeps rising.
 func TestRestoredCluster(t *testing.T) { simulated(t, 3, testRestoredCluster) }
 
 func testRestoredCluster(t *testing.T, a *testCluster) {
@@ -134,8 +135,8 @@ func testRestoredCluster(t *testing.T, a *testCluster) {
 	}
 }
 
-// A node of the saved cluster finds the restored one at its peers' addresses, with certificates of the same CA, and is
-// refused. It never becomes ready, and the restored cluster is not affected.
+// A node of the saved cluster finds the restored one at its peers' addresses, with certificates of
+// the same CA, and is refused. It never becomes ready, and the restored cluster is not affected.
 func TestOldNodeIsRefused(t *testing.T) { simulated(t, 3, testOldNodeIsRefused) }
 
 func testOldNodeIsRefused(t *testing.T, a *testCluster) {
@@ -212,7 +213,8 @@ func TestUnfinishedRestore(t *testing.T) {
 	}
 }
 
-// A cluster is killed right after a write. Two of its three directories give a new cluster that has the write.
+// A cluster is killed right after a write. Two of its three directories give a new cluster that has
+// the write.
 func TestSalvagedCluster(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

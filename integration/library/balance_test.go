@@ -10,7 +10,8 @@ import (
 	"flotilla"
 )
 
-// Nodes that stop one by one leave the preferred leaders with shorter logs, so others win the first elections.
+// Nodes that stop one by one leave the preferred leaders with shorter logs, so others win the first
+// elections.
 func TestLeadersReturnSoonAfterAStart(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		const election = time.Second

@@ -21,8 +21,8 @@ var (
 	restarts = flag.Int("restarts", 10, "restarts in TestRandomRestarts; the promise is shown with 200")
 )
 
-// TestForcedMetadataLeaders forces the leadership of group 0 from node to node: the epoch grows by exactly one each time, on every
-// node, and what each node has applied only rises.
+// TestForcedMetadataLeaders forces the leadership of group 0 from node to node: the epoch grows by
+// exactly one each time, on every node, and what each node has applied only rises.
 func TestForcedMetadataLeaders(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -52,14 +52,15 @@ func TestForcedMetadataLeaders(t *testing.T) {
 	})
 }
 
-// writeCounts is what the writers know of one group. Its sum must lie between acked and acked plus unknown.
+// writeCounts is what the writers know of one group. Its sum must lie between acked and acked plus
+// unknown.
 type writeCounts struct {
 	mu             sync.Mutex
 	acked, unknown uint64
 }
 
-// TestRandomRestarts restarts random nodes of five, gracefully or as by kill -9, under load: nothing acknowledged is lost or
-// counted twice, no lock stays held, nothing is leaked.
+// TestRandomRestarts restarts random nodes of five, gracefully or as by kill -9, under load:
+// nothing acknowledged is lost or counted twice, no lock stays held, nothing is leaked.
 func TestRandomRestarts(t *testing.T) {
 	files, running := leak.Open(t), leak.Running()
 	defer func() {
@@ -147,7 +148,8 @@ func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *write
 	}
 }
 
-// TestGroupsComeAndGo creates and deletes at least ten groups a second while the cluster runs, some of them of a custom kind.
+// TestGroupsComeAndGo creates and deletes at least ten groups a second while the cluster runs, some
+// of them of a custom kind.
 func TestGroupsComeAndGo(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

@@ -81,7 +81,8 @@ func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
 	})
 }
 
-// A bad command stops a group on a majority, so it can no longer close. Neither can it acknowledge anything.
+// A bad command stops a group on a majority, so it can no longer close. Neither can it acknowledge
+// anything.
 func TestGroupThatIsOutOfServiceIsDeletedWithoutForce(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -41,8 +41,8 @@ func (c *testCluster) logFiles(id flotilla.NodeID) (names []string, used []int) 
 	return names, used
 }
 
-// bytesInUse returns the length of a file without the zeros at its end. An open log file has hundreds of MiB of them, so it is read
-// in chunks.
+// bytesInUse returns the length of a file without the zeros at its end. An open log file has
+// hundreds of MiB of them, so it is read in chunks.
 func bytesInUse(t *testing.T, name string) (used int) {
 	t.Helper()
 	f, err := os.Open(name)
@@ -76,7 +76,8 @@ func damage(t *testing.T, name string, at int64, bit byte) {
 	check(t, err)
 }
 
-// unrepaired returns what node id still lacks. A repaired node votes in all groups, and holds want in each.
+// unrepaired returns what node id still lacks. A repaired node votes in all groups, and holds want
+// in each.
 func (c *testCluster) unrepaired(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) error {
 	h, view := c.hosts[id], c.hosts[other].View()
 	for g := range view.Live() {
@@ -151,8 +152,9 @@ func (c *testCluster) awaitRepaired(
 	}
 }
 
-// A random bit flips in one of a node's log files, while it is down or while it runs. Damaged data is never served, and is
-// repaired from the other nodes: replica by replica, or the whole disk if the log cannot be opened or group 0 is affected.
+// A random bit flips in one of a node's log files, while it is down or while it runs. Damaged data
+// is never served, and is repaired from the other nodes: replica by replica, or the whole disk if
+// the log cannot be opened or group 0 is affected.
 func TestCorruptionIsRepaired(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -235,8 +237,9 @@ func (c *testCluster) addToEachGroup(id flotilla.NodeID, want map[flotilla.Group
 	}
 }
 
-// A node whose replica of group 0 is damaged does not treat its data as orphaned. Alone, it keeps all of it. It discards it only
-// after the cluster has agreed, which requires that every group can do without it, and then gets all of it back.
+// A node whose replica of group 0 is damaged does not treat its data as orphaned. Alone, it keeps
+// all of it. It discards it only after the cluster has agreed, which requires that every group can
+// do without it, and then gets all of it back.
 func TestDamagedMetadataKeepsData(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -333,8 +336,8 @@ func (h logSignal) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// If no other node has the lost data, nothing is discarded. The replica stays out of service and says why, and a log that cannot
-// be opened is an error.
+// If no other node has the lost data, nothing is discarded. The replica stays out of service and
+// says why, and a log that cannot be opened is an error.
 func TestLastReplicaIsKept(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -379,7 +382,8 @@ func TestLastReplicaIsKept(t *testing.T) {
 	}
 }
 
-// A log that cannot be opened does not say which groups it had: the disk is replaced as a whole, by Open itself.
+// A log that cannot be opened does not say which groups it had: the disk is replaced as a whole, by
+// Open itself.
 func TestUnreadableLogIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -402,7 +406,8 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 	}
 }
 
-// Only the cluster can give up the node's data. The error has to say so, and give the reason of a peer that runs.
+// Only the cluster can give up the node's data. The error has to say so, and give the reason of a
+// peer that runs.
 func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -421,8 +426,9 @@ func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
 	})
 }
 
-// A replica whose snapshots are all corrupt, and whose log begins after them, has nothing to start from. It goes out of service, and is
-// rebuilt as a learner. A snapshot that becomes corrupt while the node runs is replaced at once.
+// A replica whose snapshots are all corrupt, and whose log begins after them, has nothing to start
+// from. It goes out of service, and is rebuilt as a learner. A snapshot that becomes corrupt while
+// the node runs is replaced at once.
 func TestCorruptSnapshots(t *testing.T) { simulated(t, 3, testCorruptSnapshots) }
 
 func testCorruptSnapshots(t *testing.T, c *testCluster) {

@@ -61,7 +61,8 @@ func TestRoundTripsAndEntries(t *testing.T) {
 	})
 }
 
-// The callers at a follower share frames and entries. One processor makes the counts independent of the machine's load.
+// The callers at a follower share frames and entries. One processor makes the counts independent of
+// the machine's load.
 func TestForwardedProposalsTravelInBatches(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	simulated(t, 3, func(t *testing.T, c *testCluster) {

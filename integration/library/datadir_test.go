@@ -13,8 +13,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// A data directory that the first start makes is durable under its name, at each new level: a power cut
-// must not take the votes of a node away together with the name of its directory.
+// A data directory that the first start makes is durable under its name, at each new level: a power
+// cut must not take the votes of a node away together with the name of its directory.
 func TestDataDirectoryIsDurable(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_DATA_DIR"); dir != "" {
 		firstStart(t, dir)

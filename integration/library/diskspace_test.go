@@ -12,7 +12,8 @@ import (
 	"flotilla"
 )
 
-// fakeKeyspaceStore stands in for package server/keyspaces. The node is low on disk space once sizes is set.
+// fakeKeyspaceStore stands in for package server/keyspaces. The node is low on disk space once
+// sizes is set.
 type fakeKeyspaceStore struct {
 	flotilla.EtcdFiles
 	sizes atomic.Pointer[map[flotilla.GroupID]int64]
@@ -28,7 +29,8 @@ func (k *fakeKeyspaceStore) ShortOfRoom() map[flotilla.GroupID]int64 {
 	return nil
 }
 
-// No write is needed for a node to give back the log and the snapshots that a keyspace has outlived.
+// No write is needed for a node to give back the log and the snapshots that a keyspace has
+// outlived.
 func TestNodeThatIsLowOnSpaceFreesIt(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		k := &fakeKeyspaceStore{}

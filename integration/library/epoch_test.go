@@ -31,7 +31,8 @@ func (c *testCluster) metaGroup(id flotilla.NodeID) (leader flotilla.NodeID, ter
 	return g.Leader, g.Term
 }
 
-// makeMetaLeader makes node id the leader of group 0 and waits until every node in listeners agrees and has applied its epoch.
+// makeMetaLeader makes node id the leader of group 0 and waits until every node in listeners agrees
+// and has applied its epoch.
 func (c *testCluster) makeMetaLeader(id flotilla.NodeID, listeners ...flotilla.NodeID) {
 	c.t.Helper()
 	eventually(c.t, "the node leads group 0", func() bool {
@@ -57,8 +58,8 @@ func (c *testCluster) makeMetaLeader(id flotilla.NodeID, listeners ...flotilla.N
 	})
 }
 
-// TestEpochCountsAcquisitions: each acquisition of group 0's leadership raises the epoch by exactly one, at every node,
-// and a node that wins again counts again.
+// TestEpochCountsAcquisitions: each acquisition of group 0's leadership raises the epoch by exactly
+// one, at every node, and a node that wins again counts again.
 func TestEpochCountsAcquisitions(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -86,8 +87,8 @@ func TestEpochCountsAcquisitions(t *testing.T) {
 	})
 }
 
-// TestEpochSurvivesKill: the applied epoch is in the catalog with group 0's applied index, so a killed node starts with
-// it and never below.
+// TestEpochSurvivesKill: the applied epoch is in the catalog with group 0's applied index, so a
+// killed node starts with it and never below.
 func TestEpochSurvivesKill(t *testing.T) {
 	c := newCluster(t, 1)
 	c.openAll()
@@ -108,8 +109,9 @@ func TestEpochSurvivesKill(t *testing.T) {
 	}
 }
 
-// A node that missed a change of group 0's leader observes the new epoch from any peer. Until it has applied that epoch,
-// it refuses administration with an error that names both numbers. Its data groups keep working, and it heals by itself.
+// A node that missed a change of group 0's leader observes the new epoch from any peer. Until it
+// has applied that epoch, it refuses administration with an error that names both numbers. Its data
+// groups keep working, and it heals by itself.
 func TestFenceAroundPartition(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -164,8 +166,8 @@ func transferTo(t *testing.T, c *testCluster, group flotilla.GroupID, to flotill
 	})
 }
 
-// A node that was isolated during a change of leader comes back with frames of an old epoch. Either they are refused,
-// or it observes the new epoch first. In both cases it serves again without help.
+// A node that was isolated during a change of leader comes back with frames of an old epoch. Either
+// they are refused, or it observes the new epoch first. In both cases it serves again without help.
 func TestIsolatedNodeIsFenced(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -15,7 +15,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// A program may replace the Config.EtcdFiles that package server/keyspaces has set. The node uses whatever the replacement has.
+// A program may replace the Config.EtcdFiles that package server/keyspaces has set. The node uses
+// whatever the replacement has.
 func TestProgramsOwnEtcdFiles(t *testing.T) {
 	type (
 		minimal struct{ flotilla.EtcdFiles }

@@ -39,7 +39,8 @@ func (k *largeKeyspace) serializable(id flotilla.NodeID, query []byte) ([]byte, 
 	return k.hosts[id].Group(k.id).Monotonic().QuerySerializable(ctx, query)
 }
 
-// No node has a copy, and no log reaches back. Each answer on the way must be the one from before the damage, or an error.
+// No node has a copy, and no log reaches back. Each answer on the way must be the one from before
+// the damage, or an error.
 func TestKeyspaceOutlivesFlippedBitsInEveryFile(t *testing.T) {
 	for seed := range *corruptionRounds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -112,7 +113,8 @@ func TestVolumeThatIsMountedLateIsUsed(t *testing.T) {
 	})
 }
 
-// Node 2 has shown all keys. It comes back without its file, and reaches only a voter that lacks half of them.
+// Node 2 has shown all keys. It comes back without its file, and reaches only a voter that lacks
+// half of them.
 func TestReadDoesNotGoBackWhileTheReplicaIsOutOfService(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.leaveBehind(1)

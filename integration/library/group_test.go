@@ -15,8 +15,9 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// TestNonMembersForward: in a cluster larger than the replication factor every node takes proposals and linearizable
-// reads for every group, by asking a member and following the leader it names once.
+// TestNonMembersForward: in a cluster larger than the replication factor every node takes proposals
+// and linearizable reads for every group, by asking a member and following the leader it
+// names once.
 func TestNonMembersForward(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -49,7 +50,8 @@ func TestNonMembersForward(t *testing.T) {
 	})
 }
 
-// TestSixthNodeFollowsGroupZero: nodes beyond the fifth get topology and epoch as learners of group 0.
+// TestSixthNodeFollowsGroupZero: nodes beyond the fifth get topology and epoch as learners of
+// group 0.
 func TestSixthNodeFollowsGroupZero(t *testing.T) {
 	simulated(t, 7, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -70,8 +72,9 @@ func TestSixthNodeFollowsGroupZero(t *testing.T) {
 	})
 }
 
-// TestMinorityRefusesReads: a node that has lost its majority refuses linearizable reads with a typed error long before
-// their deadline, and says that it knows no leader of any group; stale reads go on.
+// TestMinorityRefusesReads: a node that has lost its majority refuses linearizable reads with a
+// typed error long before their deadline, and says that it knows no leader of any group; stale
+// reads go on.
 func TestMinorityRefusesReads(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -116,7 +119,8 @@ func (h *blockedCounter) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return h.counter.Apply(batch)
 }
 
-// A replica that was made just now and has not caught up keeps nobody from reading: another member answers.
+// A replica that was made just now and has not caught up keeps nobody from reading: another member
+// answers.
 func TestReadsWhileANewReplicaCatchesUp(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		gate := make(chan struct{})
@@ -162,7 +166,8 @@ type failingCounter struct{ counter }
 
 func (*failingCounter) Apply([]flotilla.Command) ([][]byte, error) { return nil, errors.New("broken") }
 
-// TestReplicaOutOfService: a node whose own replica is out of service has the other members answer, as one that has no replica does.
+// TestReplicaOutOfService: a node whose own replica is out of service has the other members answer,
+// as one that has no replica does.
 func TestReplicaOutOfService(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
@@ -195,7 +200,8 @@ func TestReplicaOutOfService(t *testing.T) {
 	})
 }
 
-// Administrators ask any node: one without a replica of the group passes the transfer on to those that have one.
+// Administrators ask any node: one without a replica of the group passes the transfer on to those
+// that have one.
 func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -222,8 +228,8 @@ func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 	})
 }
 
-// A command that the catalog cannot decode never enters the log of group 0, where it would take the metadata group out
-// of service on every node.
+// A command that the catalog cannot decode never enters the log of group 0, where it would take the
+// metadata group out of service on every node.
 func TestMetadataGroupRefusesMalformedCommands(t *testing.T) {
 	simulated(t, 3, testMetadataGroupRefusesMalformedCommands)
 }

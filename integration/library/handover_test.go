@@ -13,8 +13,8 @@ import (
 	"flotilla"
 )
 
-// A node has been away, so the leaders of a quarter of the groups move back to it. Meanwhile all nodes propose to all groups, as
-// leaders, as followers and without a replica.
+// A node has been away, so the leaders of a quarter of the groups move back to it. Meanwhile all
+// nodes propose to all groups, as leaders, as followers and without a replica.
 func TestHandOversFailNoProposal(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		const groups = 64
@@ -74,7 +74,8 @@ func TestHandOversFailNoProposal(t *testing.T) {
 	})
 }
 
-// A leader that has led for a while follows the new preference by itself, and so races the call's own request.
+// A leader that has led for a while follows the new preference by itself, and so races the call's
+// own request.
 func TestTransferWaitsOutTheHandOverThatItCaused(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		const groups = 16

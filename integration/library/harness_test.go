@@ -19,8 +19,8 @@ import (
 	"flotilla/quictransport/quictest"
 )
 
-// counter adds up what it is given; its query returns the sum. Adding is not idempotent, so a command lost or
-// applied twice shows.
+// counter adds up what it is given; its query returns the sum. Adding is not idempotent, so a
+// command lost or applied twice shows.
 type counter struct{ sum uint64 }
 
 func (c *counter) Apply(batch []flotilla.Command) ([][]byte, error) {
@@ -176,7 +176,8 @@ func (c *testCluster) openAll() {
 	for id := range c.addrs {
 		c.awaitReady(id)
 	}
-	// Ready covers group 0 alone, and a split vote may delay a data group. Some tests break groups on purpose, so the wait may run out.
+	// Ready covers group 0 alone, and a split vote may delay a data group. Some tests break groups
+	// on purpose, so the wait may run out.
 	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
 	defer cancel()
 	electing := func(g flotilla.GroupStatus) bool { return g.Err == nil && g.Leader == 0 }
@@ -225,8 +226,8 @@ func add(t testing.TB, h *flotilla.Host, group flotilla.GroupID, n uint64) uint6
 	return binary.BigEndian.Uint64(r.Value)
 }
 
-// propose has a command applied. It retries after each definite refusal, since elections and epoch changes are transient.
-// The error is CodeUnknownOutcome, or the last refusal.
+// propose has a command applied. It retries after each definite refusal, since elections and epoch
+// changes are transient. The error is CodeUnknownOutcome, or the last refusal.
 func propose(h *flotilla.Host, group flotilla.GroupID, command string) (flotilla.Result, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()

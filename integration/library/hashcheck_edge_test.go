@@ -40,7 +40,8 @@ func TestVoteOfAReplicaOutOfServiceOutvotesNobody(t *testing.T) {
 	})
 }
 
-// outvoteAndKill has the replica on node 3 marked as diverged, and kills the node before the repair begins.
+// outvoteAndKill has the replica on node 3 marked as diverged, and kills the node before the
+// repair begins.
 func (c *checkedCluster) outvoteAndKill() {
 	c.diverge(map[flotilla.NodeID]string{3: "evil"})
 	for s, _ := c.hosts[3].Replica(c.group); s.Err == nil; s, _ = c.hosts[3].Replica(c.group) {
@@ -82,7 +83,8 @@ func TestDivergedReplicaIsKeptUntilOldEvidenceIsMoved(t *testing.T) {
 	})
 }
 
-// A version without hash checks creates the next replica and leaves the divergence marker file behind.
+// A version without hash checks creates the next replica and leaves the divergence marker
+// file behind.
 func TestLeftoverMarkerDoesNotAffectTheNextReplica(t *testing.T) {
 	withChecks(t, 3, "embedder", nil, func(t *testing.T, c *checkedCluster) {
 		c.outvoteAndKill()

@@ -236,7 +236,8 @@ func (c *checkedCluster) write(key, value string) flotilla.Result {
 	return result
 }
 
-// diverge has the given nodes store their own value for one write. It then has every node take a snapshot, and drop the log before it.
+// diverge has the given nodes store their own value for one write. It then has every node take a
+// snapshot, and drop the log before it.
 func (c *checkedCluster) diverge(values map[flotilla.NodeID]string) {
 	c.t.Helper()
 	for id, value := range values {
@@ -267,7 +268,8 @@ func (c *checkedCluster) evidence(id flotilla.NodeID, suffix string) string {
 	return filepath.Join(c.dirOf(id), "diverged", fmt.Sprint(c.group, suffix))
 }
 
-// wantFindings fails unless the nodes that report a diverged replica, and a dispute, are exactly these.
+// wantFindings fails unless the nodes that report a diverged replica, and a dispute, are
+// exactly these.
 func (c *checkedCluster) wantFindings(diverged, disputed []flotilla.NodeID) {
 	c.t.Helper()
 	for id, h := range c.hosts {
@@ -380,7 +382,8 @@ func TestTwoVotersThatDifferBothStay(t *testing.T) {
 	})
 }
 
-// The absent voter may side with either of the others, so the keyspace goes on taking writes until it is back.
+// The absent voter may side with either of the others, so the keyspace goes on taking writes until
+// it is back.
 func TestAbsentVoterDecidesWhenItRestarts(t *testing.T) {
 	withChecks(t, 3, "keyspace", nil, func(t *testing.T, c *checkedCluster) {
 		c.stop(3)
@@ -564,7 +567,8 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 
 					time.Sleep(10 * checkInterval)
 					for range 100 {
-						if awake := c.hosts[3].AwakeReplicas(); len(awake) > 1 { // group 0 never sleeps
+						// group 0 never sleeps
+						if awake := c.hosts[3].AwakeReplicas(); len(awake) > 1 {
 							t.Fatalf("awake: %+v", awake)
 						}
 						time.Sleep(checkInterval / 10)

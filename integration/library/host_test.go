@@ -49,11 +49,13 @@ func TestProposeAnywhere(t *testing.T) {
 	}
 }
 
-// rounds is the size of TestReopen; the promise is demonstrated with 200, and a quick run needs fewer.
+// rounds is the size of TestReopen; the promise is demonstrated with 200, and a quick run
+// needs fewer.
 var rounds = flag.Int("rounds", 40, "how often TestReopen opens and closes a node")
 
-// TestReopen opens and closes a node on the same directory many times in one process, by Close and by Kill in turn: each
-// time it becomes ready, holds every acknowledged write, and leaves neither a goroutine nor a file lock.
+// TestReopen opens and closes a node on the same directory many times in one process, by Close and
+// by Kill in turn: each time it becomes ready, holds every acknowledged write, and leaves neither a
+// goroutine nor a file lock.
 func TestReopen(t *testing.T) {
 	files := leak.Open(t)
 	c := newCluster(t, 1)
@@ -82,8 +84,8 @@ func TestReopen(t *testing.T) {
 	files.Check(t)
 }
 
-// leakedGoroutines asks the runtime for goroutines that can never run again (GOEXPERIMENT=goroutineleakprofile); without
-// the experiment there is nothing to ask.
+// leakedGoroutines asks the runtime for goroutines that can never run again
+// (GOEXPERIMENT=goroutineleakprofile); without the experiment there is nothing to ask.
 func leakedGoroutines() string {
 	p := pprof.Lookup("goroutineleak")
 	if p == nil {
@@ -97,8 +99,8 @@ func leakedGoroutines() string {
 	return ""
 }
 
-// TestCloseIsIdempotent: a second Close and a Kill after it change nothing; work after it is refused as stopped, and
-// what waited is answered.
+// TestCloseIsIdempotent: a second Close and a Kill after it change nothing; work after it is
+// refused as stopped, and what waited is answered.
 func TestCloseIsIdempotent(t *testing.T) {
 	c := newCluster(t, 1)
 	c.openAll()
@@ -120,8 +122,8 @@ func TestCloseIsIdempotent(t *testing.T) {
 	}
 }
 
-// TestReadyMeansApplied: a caller that has seen Ready can read what was acknowledged before the restart, and a node without
-// a majority never becomes ready.
+// TestReadyMeansApplied: a caller that has seen Ready can read what was acknowledged before the
+// restart, and a node without a majority never becomes ready.
 func TestReadyMeansApplied(t *testing.T) { simulated(t, 3, testReadyMeansApplied) }
 
 func testReadyMeansApplied(t *testing.T, c *testCluster) {
@@ -174,8 +176,8 @@ func testTwoClustersInOneProcess(t *testing.T, a *testCluster) {
 	}
 }
 
-// TestSwappedAddresses: a node that is given the addresses of another cluster's nodes is refused at the handshake, and
-// harms nobody.
+// TestSwappedAddresses: a node that is given the addresses of another cluster's nodes is refused at
+// the handshake, and harms nobody.
 func TestSwappedAddresses(t *testing.T) { simulated(t, 3, testSwappedAddresses) }
 
 func testSwappedAddresses(t *testing.T, a *testCluster) {

@@ -23,8 +23,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestRestartContradictions: a directory that has an identity restarts from it; each flag that contradicts it is an
-// error that names both sides, and nothing is changed by the attempt.
+// TestRestartContradictions: a directory that has an identity restarts from it; each flag that
+// contradicts it is an error that names both sides, and nothing is changed by the attempt.
 func TestRestartContradictions(t *testing.T) {
 	c := newCluster(t, 3)
 	c.open(1)
@@ -92,8 +92,8 @@ func moved(addrs map[flotilla.NodeID]string) map[flotilla.NodeID]string {
 	return out
 }
 
-// As long as a node has neither voted nor logged anything, a wrong initial cluster costs only its directory, and the error
-// says so. Afterwards the error must not say so.
+// As long as a node has neither voted nor logged anything, a wrong initial cluster costs only its
+// directory, and the error says so. Afterwards the error must not say so.
 func TestWrongFirstList(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -144,8 +144,8 @@ func TestDialledElsewhere(t *testing.T) {
 	}
 }
 
-// TestRestartAfterNewCA: a changed CA changes the derived cluster id, and the list given at the first start must still be
-// accepted on a restart.
+// TestRestartAfterNewCA: a changed CA changes the derived cluster id, and the list given at the
+// first start must still be accepted on a restart.
 func TestRestartAfterNewCA(t *testing.T) {
 	c := newCluster(t, 1)
 	c.open(1)
@@ -195,7 +195,8 @@ func TestFirstStartNeeds(t *testing.T) {
 	c.awaitReady(1)
 }
 
-// TestDirectoryInUse: a second node on the same directory is told which process holds it, and the first goes on.
+// TestDirectoryInUse: a second node on the same directory is told which process holds it, and the
+// first goes on.
 func TestDirectoryInUse(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -208,7 +209,8 @@ func TestDirectoryInUse(t *testing.T) {
 	add(t, c.hosts[1], 1, 1)
 }
 
-// TestLostFiles: a directory that lost a part of itself is refused, as an empty log could vote twice.
+// TestLostFiles: a directory that lost a part of itself is refused, as an empty log could
+// vote twice.
 func TestLostFiles(t *testing.T) {
 	for _, lost := range []string{"log", "catalog.db"} {
 		t.Run(lost, func(t *testing.T) {
@@ -227,9 +229,10 @@ func TestLostFiles(t *testing.T) {
 	}
 }
 
-// TestWipedNodeComesBack: a node that lost its disk and is started again with the same list does not vote under its old
-// identity, as the cluster knows its generation. It ends by itself, and with the next start, from the same list, it joins:
-// learner first, voter again in all its groups soon, without an operator.
+// TestWipedNodeComesBack: a node that lost its disk and is started again with the same list does
+// not vote under its old identity, as the cluster knows its generation. It ends by itself, and with
+// the next start, from the same list, it joins: learner first, voter again in all its groups soon,
+// without an operator.
 func TestWipedNodeComesBack(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -281,7 +284,8 @@ func TestRejoinAfterFullDisk(t *testing.T) {
 	})
 }
 
-// A node was down while a peer got a new disk, and that peer now leads group 0. No other node can tell it of the new disk.
+// A node was down while a peer got a new disk, and that peer now leads group 0. No other node can
+// tell it of the new disk.
 func TestLeaderHasADiskThatTheNodeMissed(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Replication = 5 }
@@ -341,7 +345,8 @@ func TestOpenCancelled(t *testing.T) {
 	c.openAll()
 }
 
-// countdown is a context that ends after its error was asked for so many times: Open asks once before each step.
+// countdown is a context that ends after its error was asked for so many times: Open asks once
+// before each step.
 type countdown struct {
 	context.Context
 	left int
@@ -355,8 +360,8 @@ func (c *countdown) Err() error {
 	return nil
 }
 
-// TestOpenUndoesEachStep: whichever step Open fails at, it leaves neither a lock nor a goroutine nor a half-initialized
-// directory: the next Open works at once.
+// TestOpenUndoesEachStep: whichever step Open fails at, it leaves neither a lock nor a goroutine
+// nor a half-initialized directory: the next Open works at once.
 func TestOpenUndoesEachStep(t *testing.T) {
 	c := newCluster(t, 1)
 	before := leak.Running()
@@ -457,7 +462,8 @@ func TestAddressListIsAppliedOnce(t *testing.T) {
 	})
 }
 
-// A node that was moved while it was down learns its address from the others. It warns only if it cannot catch up.
+// A node that was moved while it was down learns its address from the others. It warns only if it
+// cannot catch up.
 func TestMovedWhileDown(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -107,7 +107,8 @@ func querySummary(t *testing.T, h *flotilla.Host, id flotilla.GroupID) string {
 	}
 }
 
-// checkImported returns an error unless group id has the state of answer on all nodes, and takes further writes.
+// checkImported returns an error unless group id has the state of answer on all nodes, and takes
+// further writes.
 func checkImported(t *testing.T, c *testCluster, id flotilla.GroupID, answer string) {
 	t.Helper()
 	for n, h := range c.hosts {
@@ -126,8 +127,9 @@ func checkImported(t *testing.T, c *testCluster, id flotilla.GroupID, answer str
 	}
 }
 
-// An export becomes a group of its own, in the same cluster and in another one, and gives the same answers, while other groups take writes.
-// The exported group is unchanged. Two concurrent imports do not mix.
+// An export becomes a group of its own, in the same cluster and in another one, and gives the same
+// answers, while other groups take writes. The exported group is unchanged. Two concurrent imports
+// do not mix.
 func TestImportGroup(t *testing.T) { simulated(t, 3, testImportGroup) }
 
 func testImportGroup(t *testing.T, c *testCluster) {
@@ -200,7 +202,8 @@ func files(t *testing.T, c *testCluster, node flotilla.NodeID) (names []string) 
 	return names
 }
 
-// awaitCleanUp waits until node has no import under way, no files of a group that does not exist, and as many live groups as before.
+// awaitCleanUp waits until node has no import under way, no files of a group that does not exist,
+// and as many live groups as before.
 func awaitCleanUp(t *testing.T, c *testCluster, node flotilla.NodeID, live []flotilla.GroupID) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -228,7 +231,8 @@ func awaitCleanUp(t *testing.T, c *testCluster, node flotilla.NodeID, live []flo
 	}
 }
 
-// A refused import leaves nothing behind, and its error says why. Input that is no export does not even use up an id.
+// A refused import leaves nothing behind, and its error says why. Input that is no export does not
+// even use up an id.
 func TestImportRefused(t *testing.T) {
 	c := newCluster(t, 1)
 	c.change = withLineLog
@@ -291,8 +295,8 @@ func TestImportRefused(t *testing.T) {
 	}
 }
 
-// TestImportCutOff: a node that stops in the middle of an import, at any of its steps, has nothing of it after the next start, or all; and
-// it can be done again.
+// TestImportCutOff: a node that stops in the middle of an import, at any of its steps, has nothing
+// of it after the next start, or all; and it can be done again.
 func TestImportCutOff(t *testing.T) {
 	for _, step := range []string{"staged", "reserved", "named", "restored", "announced"} {
 		t.Run(step, func(t *testing.T) { cutOffAt(t, step) })
@@ -387,7 +391,8 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// TestCancelledImportLeavesNothing: an import that is cancelled, or whose group an operator deletes meanwhile, leaves nothing either.
+// TestCancelledImportLeavesNothing: an import that is cancelled, or whose group an operator deletes
+// meanwhile, leaves nothing either.
 func TestCancelledImportLeavesNothing(t *testing.T) {
 	c := newCluster(t, 1)
 	var meanwhile func(flotilla.GroupID)

@@ -158,7 +158,8 @@ func TestKeyspacesShareCommits(t *testing.T) {
 	})
 }
 
-// A node without the kind says what a version without keyspaces says, in its preface and when it joins.
+// A node without the kind says what a version without keyspaces says, in its preface and when
+// it joins.
 func TestKeyspacesWaitForEveryNode(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		old := flotilla.NodeID(3)
@@ -252,7 +253,8 @@ func TestImportKeyspaceState(t *testing.T) {
 	})
 }
 
-// Commands beyond the default limit, and answers beyond a frame of the forward lane, pass a node without a replica.
+// Commands beyond the default limit, and answers beyond a frame of the forward lane, pass a node
+// without a replica.
 func TestKeyspaceElsewhere(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
@@ -376,7 +378,8 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 	})
 }
 
-// A node that is down from a keyspace's deletion until its tombstone is garbage-collected still ends its replica, and no other.
+// A node that is down from a keyspace's deletion until its tombstone is garbage-collected still
+// ends its replica, and no other.
 func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

@@ -22,7 +22,8 @@ func corruptValue(t *testing.T, file string) {
 	check(t, os.WriteFile(file, bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")), 0o600))
 }
 
-// Every replica has a copy already, and each of those is corrupt. The one that stays must not rely on its own.
+// Every replica has a copy already, and each of those is corrupt. The one that stays must not rely
+// on its own.
 func TestLastVoterReadsTheCopyThatItHas(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)

@@ -28,7 +28,8 @@ func preferred(h *flotilla.Host) map[flotilla.GroupID]flotilla.NodeID {
 	return leaders
 }
 
-// The busy groups begin on one leader. They spread out and stay so, also under the next leader of group 0, and the others sleep on.
+// The busy groups begin on one leader. They spread out and stay so, also under the next leader of
+// group 0, and the others sleep on.
 func TestBusyGroupsSpreadOut(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

@@ -225,8 +225,9 @@ func (f frozenSum) WriteTo(w io.Writer) (int64, error) {
 
 func (f frozenSum) Close() error { return nil }
 
-// TestDurableResumesAtItsAppliedIndex: a machine that keeps its state gets at a start the commands that it lacks, and no more; one that has lost the
-// end of its state gets that again; one that has lost all of it gets a snapshot.
+// TestDurableResumesAtItsAppliedIndex: a machine that keeps its state gets at a start the commands
+// that it lacks, and no more; one that has lost the end of its state gets that again; one that has
+// lost all of it gets a snapshot.
 func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		machines := map[flotilla.GroupID]*persistentCounter{1: {}, 2: {}}
@@ -286,7 +287,8 @@ func (k *persistentCounter) Close() error {
 	return nil
 }
 
-// tolerantCounter is a counter that refuses what it cannot read in the result, where its caller sees it.
+// tolerantCounter is a counter that refuses what it cannot read in the result, where its caller
+// sees it.
 type tolerantCounter struct{ counter }
 
 func (m *tolerantCounter) Apply(batch []flotilla.Command) ([][]byte, error) {
@@ -302,8 +304,9 @@ func (m *tolerantCounter) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return results, nil
 }
 
-// TestCorrectedMachineRecovers: one command that the machine fails on takes its group out of service, also after a restart;
-// a corrected machine gets the whole log again, and the group is back with all that was acknowledged.
+// TestCorrectedMachineRecovers: one command that the machine fails on takes its group out of
+// service, also after a restart; a corrected machine gets the whole log again, and the group is
+// back with all that was acknowledged.
 func TestCorrectedMachineRecovers(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -341,8 +344,8 @@ func (c *testCluster) restart(change func(*flotilla.Config)) {
 	c.openAll()
 }
 
-// awaitQuarantine waits until the replicas of a group are out of service on so many nodes that it has no majority: a
-// node that never learned that the command is committed has not applied it.
+// awaitQuarantine waits until the replicas of a group are out of service on so many nodes that it
+// has no majority: a node that never learned that the command is committed has not applied it.
 func (c *testCluster) awaitQuarantine(group flotilla.GroupID) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)

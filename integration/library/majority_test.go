@@ -13,8 +13,9 @@ import (
 	"flotilla"
 )
 
-// Group 0 knows only of the damage that was reported, so it accepts the first of two reports although the group has no majority
-// left. That replica must stay, and must count again if its damage turns out to have been transient.
+// Group 0 knows only of the damage that was reported, so it accepts the first of two reports
+// although the group has no majority left. That replica must stay, and must count again if its
+// damage turns out to have been transient.
 func TestTwoDamagedReplicasAreBothKept(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -53,8 +54,8 @@ func TestTwoDamagedReplicasAreBothKept(t *testing.T) {
 	})
 }
 
-// A program may take its time to open a superseded node again. Each further replacement of the disk meanwhile would have group 0
-// remove the node and add it again.
+// A program may take its time to open a superseded node again. Each further replacement of the disk
+// meanwhile would have group 0 remove the node and add it again.
 func TestSupersededDiskIsReplacedOnce(t *testing.T) {
 	for name, marks := range map[string]bool{"the directory is marked": true, "the mark cannot be written": false} {
 		t.Run(name, func(t *testing.T) {

@@ -16,8 +16,9 @@ import (
 	"flotilla/internal/testutil/probe"
 )
 
-// A node that gets group 0's state from a snapshot does all that it would do after applying the commands: the fence rises and
-// stays up, peers are dialled, listeners are notified, and its own removal ends it.
+// A node that gets group 0's state from a snapshot does all that it would do after applying the
+// commands: the fence rises and stays up, peers are dialled, listeners are notified, and its own
+// removal ends it.
 func TestMetadataRestoredFromASnapshot(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -85,8 +86,8 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 	})
 }
 
-// A node whose disk has no space for what group 0 has committed keeps serving its data groups, gives no wrong answer
-// and halts nothing. Once there is space, it catches up without a restart.
+// A node whose disk has no space for what group 0 has committed keeps serving its data groups,
+// gives no wrong answer and halts nothing. Once there is space, it catches up without a restart.
 func TestCatalogWithoutSpace(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
@@ -123,8 +124,9 @@ func sleepFor(t testing.TB, d time.Duration) {
 	<-ctx.Done()
 }
 
-// If group 0 has committed a command that the node cannot store, the caller must get an unknown outcome. After a definite refusal, an
-// administrator would ask another node, and create two groups.
+// If group 0 has committed a command that the node cannot store, the caller must get an unknown
+// outcome. After a definite refusal, an administrator would ask another node, and create
+// two groups.
 func TestCommittedButUnstoredCommandHasUnknownOutcome(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
@@ -156,7 +158,8 @@ func TestNodeFailsWithItsCatalog(t *testing.T) {
 	})
 }
 
-// withCatalogDiskFull makes the disk of a node's catalog full whenever full returns true, from the next open on.
+// withCatalogDiskFull makes the disk of a node's catalog full whenever full returns true, from the
+// next open on.
 func (c *testCluster) withCatalogDiskFull(id flotilla.NodeID, full *atomic.Bool) {
 	c.probes[id] = &probe.Node{CatalogSpace: func(string) (int64, error) {
 		if full.Load() {

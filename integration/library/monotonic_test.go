@@ -53,7 +53,8 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 			t.Errorf("the follower reads %d, %v after its own command", got, err)
 		}
 
-		// A node without a replica sees a new term, and then reaches only a voter that has missed it.
+		// A node without a replica sees a new term, and then reaches only a voter that has
+		// missed it.
 		c.sim.Cut(c.addrs[lagging], c.addrs[leader])
 		c.sim.Cut(c.addrs[lagging], c.addrs[followers[1]])
 		check(t, c.hosts[leader].Group(1).TransferLeader(ctx, followers[1]))

@@ -98,7 +98,8 @@ func TestForeignStateIsNeverErased(t *testing.T) {
 	}
 }
 
-// A node that rejoins has dropped its logs. What its machines have kept is still its own, and is replaced from the peers.
+// A node that rejoins has dropped its logs. What its machines have kept is still its own, and is
+// replaced from the peers.
 func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		own := &persistentCounter{}
@@ -128,7 +129,8 @@ func (unfreezableCounter) Freeze() (flotilla.Frozen, error) {
 	return nil, errors.New("an unknown format")
 }
 
-// A node whose machines keep their files on another disk comes back by itself after the loss of its data directory.
+// A node whose machines keep their files on another disk comes back by itself after the loss of its
+// data directory.
 func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 	for _, state := range []string{"its own", "ahead of the group", "impossible to copy"} {
 		t.Run(state, func(t *testing.T) {
@@ -294,7 +296,8 @@ func TestSharedMachineIsNamed(t *testing.T) {
 	}
 }
 
-// A second group would take the applied index of the first for damage, and its repair would erase the state of both.
+// A second group would take the applied index of the first for damage, and its repair would erase
+// the state of both.
 func TestSharedMachineWithAnotherGroupsIndexIsRefused(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		m := &persistentCounter{}

@@ -69,7 +69,8 @@ func (c *testCluster) wantNoLeaders() {
 	}
 }
 
-// TestRevertedDirectory: only nodes 1 and 3 have a write, and node 3 forgets it. It must not form a majority with node 2.
+// TestRevertedDirectory: only nodes 1 and 3 have a write, and node 3 forgets it. It must not form a
+// majority with node 2.
 func TestRevertedDirectory(t *testing.T) {
 	for name, tc := range map[string]struct {
 		part    string
@@ -116,7 +117,8 @@ func TestRevertedDirectory(t *testing.T) {
 	}
 }
 
-// TestCloneStaysOut: a copy at another address never takes the place of its node, however often it starts, and even while the node is down.
+// TestCloneStaysOut: a copy at another address never takes the place of its node, however often it
+// starts, and even while the node is down.
 func TestCloneStaysOut(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		image, generation := c.image(3), c.registered(3)
@@ -164,7 +166,8 @@ func TestLoneNodeRefusesAnOlderLog(t *testing.T) {
 	})
 }
 
-// TestDivergedReplicaIsRebuilt: no node has evidence of the revert, so nodes 2 and 3 go on without writes that node 1 has committed.
+// TestDivergedReplicaIsRebuilt: no node has evidence of the revert, so nodes 2 and 3 go on without
+// writes that node 1 has committed.
 func TestDivergedReplicaIsRebuilt(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		transferTo(t, c, 0, 1)
@@ -217,7 +220,8 @@ func TestEmptyMajorityFoundsNothing(t *testing.T) {
 	})
 }
 
-// TestJoinRightAfterAKill: the connection of the killed process is still open when the empty one asks.
+// TestJoinRightAfterAKill: the connection of the killed process is still open when the empty
+// one asks.
 func TestJoinRightAfterAKill(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		check(t, c.hosts[3].Kill())
@@ -232,7 +236,8 @@ func TestJoinRightAfterAKill(t *testing.T) {
 	})
 }
 
-// TestMoveIsNotUndone: neither a registration nor an image from before the move writes the old address back.
+// TestMoveIsNotUndone: neither a registration nor an image from before the move writes the old
+// address back.
 func TestMoveIsNotUndone(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		c.close(3)
@@ -261,7 +266,8 @@ func TestMoveIsNotUndone(t *testing.T) {
 	})
 }
 
-// TestImageFromBeforeARejoin: the peers know node 3 by a newer directory, so they have no record of the image's starts.
+// TestImageFromBeforeARejoin: the peers know node 3 by a newer directory, so they have no record of
+// the image's starts.
 func TestImageFromBeforeARejoin(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		image, clone := c.image(3), c.image(3)
@@ -297,7 +303,8 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 	})
 }
 
-// TestNewlyFoundedDirectoryJoins: after a lost disk, node 3 is first started with a wrong list and then told to join.
+// TestNewlyFoundedDirectoryJoins: after a lost disk, node 3 is first started with a wrong list and
+// then told to join.
 func TestNewlyFoundedDirectoryJoins(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		c.close(3)
@@ -329,8 +336,8 @@ func TestJoinKeepsWritesOfANewlyFoundedNode(t *testing.T) {
 	})
 }
 
-// TestOneLiarStopsNobody: a peer with a valid certificate that tells the others that they were removed, or that their
-// disks were replaced, stops none of them.
+// TestOneLiarStopsNobody: a peer with a valid certificate that tells the others that they were
+// removed, or that their disks were replaced, stops none of them.
 func TestOneLiarStopsNobody(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -32,7 +32,8 @@ func (c *testCluster) shutOutAtNode1(gone ...flotilla.NodeID) {
 	c.open(1)
 }
 
-// wantNoWrites has clients try to write to every data group at some nodes, for four election timeouts.
+// wantNoWrites has clients try to write to every data group at some nodes, for four election
+// timeouts.
 func (c *testCluster) wantNoWrites(ids ...flotilla.NodeID) {
 	c.t.Helper()
 	ctx := testenv.Context(c.t, 2*time.Second)
@@ -55,7 +56,8 @@ func (c *testCluster) wantNoWrites(ids ...flotilla.NodeID) {
 	clients.Wait()
 }
 
-// wantOutForGood closes nodes that must have failed with a text, and checks that they do not start again.
+// wantOutForGood closes nodes that must have failed with a text, and checks that they do not
+// start again.
 func (c *testCluster) wantOutForGood(text string, ids ...flotilla.NodeID) {
 	c.t.Helper()
 	for _, id := range ids {
@@ -113,7 +115,8 @@ func TestNodesThatWereShutOutAcknowledgeNothing(t *testing.T) {
 	}
 }
 
-// The program closes a node as soon as it has failed. That must leave the time to tell a lost node that starts a little later.
+// The program closes a node as soon as it has failed. That must leave the time to tell a lost node
+// that starts a little later.
 func TestClosingNodePassesItsRefusalOn(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -174,7 +177,8 @@ func TestMembersGoOnAfterAPause(t *testing.T) {
 	})
 }
 
-// Two of the four peers of each removed node refuse it, which is no majority. Node 5 reaches none of them.
+// Two of the four peers of each removed node refuse it, which is no majority. Node 5 reaches none
+// of them.
 func TestNodesThatWereRemovedTogetherStayOut(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Groups = 5 }
@@ -196,7 +200,8 @@ func TestNodesThatWereRemovedTogetherStayOut(t *testing.T) {
 	})
 }
 
-// A group with one voter needs no election, so its first write shows when the replicas have started.
+// A group with one voter needs no election, so its first write shows when the replicas have
+// started.
 func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Replication, cfg.Groups = 1, 3 }
@@ -230,7 +235,8 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 	})
 }
 
-// If the recovered cluster is given up, the operator can bring the old nodes back as the message says.
+// If the recovered cluster is given up, the operator can bring the old nodes back as the
+// message says.
 func TestRemovingTheMarkerLetsOldNodesServe(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -64,7 +64,8 @@ func (l *lockedText) count(part string) int {
 	return strings.Count(l.text.String(), part)
 }
 
-// A snapshot transfer appears in the status of both sides. Each side reports its start and its end once, to listeners and in its log.
+// A snapshot transfer appears in the status of both sides. Each side reports its start and its end
+// once, to listeners and in its log.
 func TestTransfersAreShown(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		logs := map[flotilla.NodeID]*lockedText{1: {}, 2: {}, 3: {}}
@@ -159,7 +160,8 @@ func awaitTransfer(t *testing.T, h *flotilla.Host) flotilla.Transfer {
 	return found[0]
 }
 
-// A node that was down while group 0's log was compacted gets topology, epoch and applied index in one snapshot, and serves.
+// A node that was down while group 0's log was compacted gets topology, epoch and applied index in
+// one snapshot, and serves.
 func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
@@ -207,7 +209,8 @@ func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 	})
 }
 
-// TestOlderSnapshotFile: the log begins after the snapshot that is put back. The replica must not skip the entries between them.
+// TestOlderSnapshotFile: the log begins after the snapshot that is put back. The replica must not
+// skip the entries between them.
 func TestOlderSnapshotFile(t *testing.T) {
 	for name, renamed := range map[string]bool{"under its own name": false, "under the newer name": true} {
 		t.Run(name, func(t *testing.T) {
@@ -267,7 +270,8 @@ func (c *durableCounter) Restore(_ flotilla.Index, state io.Reader) error {
 	return nil
 }
 
-// TestSlowSnapshotsHaveSmallChunks: a transfer at a low rate is not cut off for the time that one chunk takes.
+// TestSlowSnapshotsHaveSmallChunks: a transfer at a low rate is not cut off for the time that one
+// chunk takes.
 func TestSlowSnapshotsHaveSmallChunks(t *testing.T) {
 	c := newDurableCluster(t, 1)
 	change := c.change
@@ -282,8 +286,9 @@ func TestSlowSnapshotsHaveSmallChunks(t *testing.T) {
 	}
 }
 
-// TestGroupExport: an export has everything that was acknowledged by any node before it, while writing goes on; a node that does not lead
-// names the one that does; a machine without snapshots is a plain refusal. Group 0 is exported as well.
+// TestGroupExport: an export has everything that was acknowledged by any node before it, while
+// writing goes on; a node that does not lead names the one that does; a machine without snapshots
+// is a plain refusal. Group 0 is exported as well.
 func TestGroupExport(t *testing.T) { simulated(t, 3, testGroupExport) }
 
 func testGroupExport(t *testing.T, c *testCluster) {
@@ -334,7 +339,8 @@ func testGroupExport(t *testing.T, c *testCluster) {
 	}
 }
 
-// exportAnywhere has the node that leads export a group, and counts those that refused and named it.
+// exportAnywhere has the node that leads export a group, and counts those that refused and
+// named it.
 func exportAnywhere(
 	t *testing.T,
 	c *testCluster,

@@ -13,7 +13,8 @@ import (
 	"flotilla"
 )
 
-// withLostBootstrapNode runs f after node 1 has bootstrapped a cluster, 2 and 3 have joined, and 1 has lost its disk.
+// withLostBootstrapNode runs f after node 1 has bootstrapped a cluster, 2 and 3 have joined, and 1
+// has lost its disk.
 func withLostBootstrapNode(t *testing.T, name string, wait time.Duration, f func(t *testing.T, c *testCluster)) {
 	t.Run(name, func(t *testing.T) {
 		simulated(t, 4, func(t *testing.T, c *testCluster) {

@@ -84,7 +84,8 @@ func (k *largeKeyspace) restartWithoutFile(ids ...flotilla.NodeID) {
 	}
 }
 
-// slowDownTransfers adds 8 MiB to the state, and gives the nodes that start from now on the lowest SnapshotRate.
+// slowDownTransfers adds 8 MiB to the state, and gives the nodes that start from now on the lowest
+// SnapshotRate.
 func (k *largeKeyspace) slowDownTransfers() {
 	for i := range 8 {
 		_, err := propose(k.hosts[2], k.id, string(etcdRequest(
@@ -96,7 +97,8 @@ func (k *largeKeyspace) slowDownTransfers() {
 	k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
 }
 
-// fetchSlowly has nodes 1 and 2 lose their files, and fetch the state from node 3 by transfers that take minutes.
+// fetchSlowly has nodes 1 and 2 lose their files, and fetch the state from node 3 by transfers that
+// take minutes.
 func (k *largeKeyspace) fetchSlowly() {
 	k.slowDownTransfers()
 	k.stops[3]()
@@ -213,7 +215,8 @@ func TestLastVoterKeepsACopy(t *testing.T) {
 	})
 }
 
-// The attempts that failed while the only donor was down must not count against the first one that could succeed.
+// The attempts that failed while the only donor was down must not count against the first one that
+// could succeed.
 func TestIntactReplicaThatStartsLateRepairsTheOthers(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
@@ -230,9 +233,11 @@ func TestIntactReplicaThatStartsLateRepairsTheOthers(t *testing.T) {
 	})
 }
 
-// One file has damage that no read has met. The intact replicas must not go before the one that stays has a copy.
+// One file has damage that no read has met. The intact replicas must not go before the one that
+// stays has a copy.
 func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
-	// The keyspace's leader is the one that stays. The corrupt file is at that node, and then at each of the others.
+	// The keyspace's leader is the one that stays. The corrupt file is at that node, and then at
+	// each of the others.
 	const stays = 1
 	for corrupted := flotilla.NodeID(1); corrupted <= 3; corrupted++ {
 		t.Run(fmt.Sprint("at node ", corrupted), func(t *testing.T) {
@@ -301,7 +306,8 @@ func TestExportDoesNotBeginAgainAfterItHasWritten(t *testing.T) {
 	})
 }
 
-// Nothing that a node waits for can repair such a keyspace, and its other tenants must not lose the node over it.
+// Nothing that a node waits for can repair such a keyspace, and its other tenants must not lose the
+// node over it.
 func TestKeyspaceThatIsLostEverywhereBlocksNothing(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
@@ -369,7 +375,8 @@ func TestNodeIsUnreadyWhileItFetchesAState(t *testing.T) {
 	})
 }
 
-// A donor reads its whole state before it offers it. Meanwhile its node must not be taken away, and nobody should begin a restore.
+// A donor reads its whole state before it offers it. Meanwhile its node must not be taken away, and
+// nobody should begin a restore.
 func TestStateIsExpectedWhileTheDonorReadsIt(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.slowDownTransfers()
@@ -381,8 +388,9 @@ func TestStateIsExpectedWhileTheDonorReadsIt(t *testing.T) {
 	})
 }
 
-// expectUnreadyBeforeTheTransfer checks that node 1 is unready while node 3, which has just started, reads its large state.
-// Health.Borrowing lists the groups for which a node is fetching the state from another.
+// expectUnreadyBeforeTheTransfer checks that node 1 is unready while node 3, which has just
+// started, reads its large state. Health.Borrowing lists the groups for which a node is fetching
+// the state from another.
 func (k *largeKeyspace) expectUnreadyBeforeTheTransfer() {
 	k.t.Helper()
 	eventually(k.t, "node 1 expects a state transfer", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
@@ -412,7 +420,8 @@ func TestNodeStaysUnreadyIfTheDonorRestartsWhileItReads(t *testing.T) {
 	})
 }
 
-// A replica that was found to differ has the state, and refuses to serve it until an operator has acted.
+// A replica that was found to differ has the state, and refuses to serve it until an operator
+// has acted.
 func TestRefusedTransfersKeepNoNodeUnreadyAndCostNoAttempts(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.slowDownTransfers()
@@ -434,7 +443,8 @@ func refuseToServe(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 	return nil, &flotilla.Error{Code: flotilla.CodeConflict}
 }
 
-// Node 2 has the state and refuses at once. The attempt is long only because node 3, which lacks the state, is slow to say so.
+// Node 2 has the state and refuses at once. The attempt is long only because node 3, which lacks
+// the state, is slow to say so.
 func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
@@ -460,7 +470,8 @@ func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 	})
 }
 
-// A peer that answers cannot necessarily serve the state. If the nodes stayed unready waiting for it, the other tenants would lose them.
+// A peer that answers cannot necessarily serve the state. If the nodes stayed unready waiting for
+// it, the other tenants would lose them.
 func TestPeersThatLackTheStateKeepNoNodeUnready(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.leaveBehind(3)
@@ -526,7 +537,8 @@ func TestTransferThatKeepsFailingBacksOff(t *testing.T) {
 	})
 }
 
-// The intact node offers its state again and again, and the others cannot store it. Waiting does not repair that.
+// The intact node offers its state again and again, and the others cannot store it. Waiting does
+// not repair that.
 func TestNodesThatCannotStoreAFetchedStateStayReady(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
@@ -556,7 +568,8 @@ func TestNodesThatCannotStoreAFetchedStateStayReady(t *testing.T) {
 	})
 }
 
-// A rolling restart must not go on to the donor at the moment it is back. But a donor that stays away must not keep the others unready.
+// A rolling restart must not go on to the donor at the moment it is back. But a donor that stays
+// away must not keep the others unready.
 func TestNodeIsUnreadyWhileItsDonorRestarts(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.fetchSlowly()

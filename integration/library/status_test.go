@@ -91,7 +91,8 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 			t.Errorf("the last voter: %+v", health)
 		}
 
-		// Without a leader of group 0, the node still names the vote that it lacks, but does not wait for it.
+		// Without a leader of group 0, the node still names the vote that it lacks, but does not
+		// wait for it.
 		stopped := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3, 4, 5}, func(id flotilla.NodeID) bool {
 			return slices.Contains(g.Voters, id)
 		})
@@ -138,7 +139,8 @@ func TestExpiryIsLogged(t *testing.T) {
 	})
 }
 
-// Topology never yields a state twice, nor an older one. Changes from before the iteration are included in the first state.
+// Topology never yields a state twice, nor an older one. Changes from before the iteration are
+// included in the first state.
 func TestTopologyOnlyRises(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -182,8 +184,8 @@ func TestListeningEndsWithTheNode(t *testing.T) {
 	})
 }
 
-// TestVersionsOfAllNodes: every node shows which version of the program each node runs, and learns of a new one when that
-// node has been restarted; an invalid version is refused at the start.
+// TestVersionsOfAllNodes: every node shows which version of the program each node runs, and learns
+// of a new one when that node has been restarted; an invalid version is refused at the start.
 func TestVersionsOfAllNodes(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		release := "v1.0.0"

@@ -15,7 +15,8 @@ import (
 	"flotilla/internal/testutil/probe"
 )
 
-// runAs makes node id tell its peers, from its next start on, that it knows only the levels up to top.
+// runAs makes node id tell its peers, from its next start on, that it knows only the levels up
+// to top.
 func (c *testCluster) runAs(top level.Level, id flotilla.NodeID) {
 	c.probes[id] = &probe.Node{TopLevel: top}
 }

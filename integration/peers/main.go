@@ -1,4 +1,5 @@
-// Command peers runs one workload over flotilla, hashicorp/raft and etcd, and compares them (docs/reference/performance.md).
+// Command peers runs one workload over flotilla, hashicorp/raft and etcd, and compares them
+// (docs/reference/performance.md).
 package main
 
 import (

@@ -51,14 +51,16 @@ func missingFrom(sorted, names []string) []string {
 	})
 }
 
-// importable reports whether f is part of a package for other modules. Of integration/ and examples/, only clustertest is.
+// importable reports whether f is part of a package for other modules. Of integration/ and
+// examples/, only clustertest is.
 func importable(f sourceFile) bool {
 	folders := strings.Split(f.pkg(), "/")
 	ours := folders[0] == "examples" || folders[0] == "integration" && f.pkg() != "integration/clustertest"
 	return !f.isTest() && f.ast.Name.Name != "main" && !slices.Contains(folders, "internal") && !ours
 }
 
-// exportedNames returns the exported declarations of a file. Methods and fields are named as Type.Name.
+// exportedNames returns the exported declarations of a file. Methods and fields are named as
+// Type.Name.
 func exportedNames(f *ast.File) (names []string) {
 	add := func(prefix string, ids ...*ast.Ident) {
 		for _, id := range ids {
@@ -90,7 +92,8 @@ func exportedNames(f *ast.File) (names []string) {
 	return names
 }
 
-// members returns the fields of a struct or the methods of an interface, embedded ones under their type's name.
+// members returns the fields of a struct or the methods of an interface, embedded ones under their
+// type's name.
 func members(t ast.Expr) (names []*ast.Ident) {
 	var list []*ast.Field
 	switch t := t.(type) {

@@ -9,14 +9,16 @@ import (
 )
 
 var (
-	// mayCallRaw matches the files that implement calls, and those that use flotilla as other programs do.
+	// mayCallRaw matches the files that implement calls, and those that use flotilla as other
+	// programs do.
 	mayCallRaw = regexp.MustCompile(`^(call\.go$|internal/cluster/peerrpc/|examples/|integration/)`)
-	// notAHost matches the receivers whose Handle or Call is another method: of a peerrpc.Service, an ops.Command, net/http or log/slog.
+	// notAHost matches the receivers whose Handle or Call is another method: of a peerrpc.Service,
+	// an ops.Command, net/http or log/slog.
 	notAHost = regexp.MustCompile(`[sS]ervice$|\bop$|^ops\.|^mux$|^http$|\.Handler$`)
 )
 
-// A raw Host.Handle, Host.Call or Group.Call encodes by hand, so nothing makes its two ends agree. The test goes by names, because
-// it has no type information.
+// A raw Host.Handle, Host.Call or Group.Call encodes by hand, so nothing makes its two ends agree.
+// The test goes by names, because it has no type information.
 func TestCallsBetweenNodesAreTyped(t *testing.T) {
 	for _, f := range sources(t) {
 		if f.isTest() || mayCallRaw.MatchString(f.path) {
@@ -27,7 +29,8 @@ func TestCallsBetweenNodesAreTyped(t *testing.T) {
 			if !ok || !isRawCall(call) {
 				continue
 			}
-			// The released steward.Gauge passes bytes, so the host only relays them. Package steward has the typed service.
+			// The released steward.Gauge passes bytes, so the host only relays them. Package
+			// steward has the typed service.
 			if f.pkg() != "." || !strings.Contains(types.ExprString(call), "loadService") {
 				t.Errorf("%s: %s passes raw bytes: declare a peerrpc.Service, in a variable whose name ends in Service",
 					fset.Position(call.Pos()), types.ExprString(call.Fun))

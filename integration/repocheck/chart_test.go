@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// A link would break a copy of the chart's folder. One in the other direction would break a download of the rules or the dashboard.
+// A link would break a copy of the chart's folder. One in the other direction would break a
+// download of the rules or the dashboard.
 func TestChartHasCopiesAndNoLinks(t *testing.T) {
 	const chart = "deploy/helm/flotilla"
 	check(t, filepath.WalkDir(chart, func(name string, entry fs.DirEntry, err error) error {

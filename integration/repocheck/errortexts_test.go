@@ -15,7 +15,8 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// foreignTexts are the errors that the troubleshooting guide quotes from libraries and other programs.
+// foreignTexts are the errors that the troubleshooting guide quotes from libraries and other
+// programs.
 var foreignTexts = []string{
 	rpctypes.ErrNoLeader.Error(),
 	rpctypes.ErrTimeout.Error(),
@@ -45,7 +46,8 @@ var foreignTexts = []string{
 
 var quotedErrors = regexp.MustCompile("(?ms)^```text\n(.*?)^```")
 
-// Operators search the guide for the text that they see, and so does "flotilla explain". Three dots stand for a part that varies.
+// Operators search the guide for the text that they see, and so does "flotilla explain". Three dots
+// stand for a part that varies.
 func TestTroubleshootingQuotesRealErrors(t *testing.T) {
 	texts := slices.Clone(foreignTexts)
 	for _, f := range productSources(t) {

@@ -27,7 +27,8 @@ func productSources(t *testing.T) []sourceFile {
 	})
 }
 
-// stringOf returns the value of a string literal or of a sum of them. Any other expression stands as a NUL.
+// stringOf returns the value of a string literal or of a sum of them. Any other expression stands
+// as a NUL.
 func stringOf(n ast.Node) string {
 	if sum, ok := n.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
 		return stringOf(sum.X) + stringOf(sum.Y)
@@ -63,9 +64,11 @@ func TestEveryFindingHasAnEntry(t *testing.T) {
 
 var (
 	declaredKind = regexp.MustCompile(`(?m)^\t(\w+) += `)
-	// emittedKind matches a kind that is passed on. Code that only recognizes a finding reads the kind's Code.
+	// emittedKind matches a kind that is passed on. Code that only recognizes a finding reads the
+	// kind's Code.
 	emittedKind = regexp.MustCompile(`\bfindings\.(\w+)(?:,|\.FaultIf)`)
-	// findingLiteral matches a finding that bypasses package emit, and so could have a code that is not declared.
+	// findingLiteral matches a finding that bypasses package emit, and so could have a code that is
+	// not declared.
 	findingLiteral = regexp.MustCompile(`protocol\.Finding\{[{\s]*\w+:`)
 )
 

@@ -30,7 +30,8 @@ var mayStartUnguarded = []string{
 	"backup.Start", "etcd.Serve", "etcd.passwordChecks.join",
 }
 
-// A panic in a goroutine without a guard ends the node for all tenants. The test goes by names, because it has no type information.
+// A panic in a goroutine without a guard ends the node for all tenants. The test goes by names,
+// because it has no type information.
 func TestGoroutinesForKeyspacesAreGuarded(t *testing.T) {
 	for _, f := range sources(t) {
 		if f.isTest() || !slices.Contains(worksForKeyspaces, f.pkg()) {

@@ -13,7 +13,8 @@ import (
 const (
 	// manualWords bounds all pages but the ADRs, as wc -w counts them.
 	manualWords = 78000
-	// guideWords is an hour of reading, at 220 words a minute. No page may take more than pageWords of it.
+	// guideWords is an hour of reading, at 220 words a minute. No page may take more than pageWords
+	// of it.
 	guideWords = 13200
 	pageWords  = 1600
 )
@@ -70,7 +71,8 @@ func TestEveryPageIsInTheContents(t *testing.T) {
 	}
 }
 
-// release matches a number like that of a release. It also takes the unit of a measurement, so that those can be distinguished.
+// release matches a number like that of a release. It also takes the unit of a measurement, so that
+// those can be distinguished.
 var release = regexp.MustCompile(`(?:[\s(]v?0\.[1-4]|(?i:before|since|from)\s(?:version\s)?0\.5)(\.?\d|(?: to [\d.]+)?\s?(?:%|(?:[mµ]?s|cores?|[KMG]iB)\b))?`)
 
 // A new user has no old nodes, and one who upgrades must find all that concerns them on one page.
@@ -122,7 +124,8 @@ func leadsSomewhere(t *testing.T, path, anchor string) bool {
 	return err == nil && (anchor == "" || slices.Contains(anchors(t, path), anchor))
 }
 
-// filesOfModule leaves out hidden folders other than .ci, built packages, and files too large to be sources.
+// filesOfModule leaves out hidden folders other than .ci, built packages, and files too large to be
+// sources.
 func filesOfModule(t *testing.T) (paths []string) {
 	check(t, filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {

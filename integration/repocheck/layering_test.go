@@ -11,8 +11,9 @@ import (
 	"testing"
 )
 
-// layers lists the folders from the bottom up, as docs/internals/architecture.md draws them. A package belongs to the longest entry
-// that contains it, and may import only its own layer and those below.
+// layers lists the folders from the bottom up, as docs/internals/architecture.md draws them. A
+// package belongs to the longest entry that contains it, and may import only its own layer and
+// those below.
 var layers = []struct {
 	name    string
 	folders []string
@@ -108,7 +109,8 @@ func ourPackage(imp string) (string, bool) {
 	return strings.CutPrefix(imp, "flotilla/")
 }
 
-// The packages that must be pure functions of their inputs import no clock, no scheduler and no I/O.
+// The packages that must be pure functions of their inputs import no clock, no scheduler and
+// no I/O.
 func TestPurePackages(t *testing.T) {
 	pure := []string{
 		"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire",
@@ -180,8 +182,9 @@ func TestRaftKnowsNothingOfNodes(t *testing.T) {
 	}
 }
 
-// The root package reaches keyspaces through internal/node/hooks. A program without keyspaces compiles only two formats of mvcc: the
-// commands that hooks writes, and the state whose revision Restore can raise.
+// The root package reaches keyspaces through internal/node/hooks. A program without keyspaces
+// compiles only two formats of mvcc: the commands that hooks writes, and the state whose revision
+// Restore can raise.
 func TestRootImportsNothingOfMVCC(t *testing.T) {
 	for _, f := range sources(t) {
 		for _, imp := range f.ast.Imports {

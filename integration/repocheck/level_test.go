@@ -12,8 +12,9 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// formatOf says which stored format of the table of levels a constant numbers. An empty name stands for a constant that numbers none:
-// one of a protocol that both sides negotiate, or of another program.
+// formatOf says which stored format of the table of levels a constant numbers. An empty name stands
+// for a constant that numbers none: one of a protocol that both sides negotiate, or of another
+// program.
 var formatOf = map[string]string{
 	"catalog.commandVersion":                       "catalog command",
 	"catalog.currentFormat":                        "catalog",
@@ -48,7 +49,8 @@ var formatOf = map[string]string{
 	"internal/format/etcdfield.CompareVersion":  "",
 }
 
-// constants yields the constants that f declares at its top level, each with the position that iota has for it.
+// constants yields the constants that f declares at its top level, each with the position that iota
+// has for it.
 func constants(f sourceFile) iter.Seq2[int, *ast.ValueSpec] {
 	return func(yield func(int, *ast.ValueSpec) bool) {
 		for _, decl := range f.ast.Decls {
@@ -65,7 +67,8 @@ func constants(f sourceFile) iter.Seq2[int, *ast.ValueSpec] {
 
 var formatConstant = regexp.MustCompile(`(?i)format|version$|magic`)
 
-// formatNumber returns the number that c gives a format: a small one by itself, or the last byte of a text like "FLKS\x02".
+// formatNumber returns the number that c gives a format: a small one by itself, or the last byte of
+// a text like "FLKS\x02".
 func formatNumber(c *ast.ValueSpec) (_ uint64, found bool) {
 	if c.Type != nil || len(c.Values) == 0 || !formatConstant.MatchString(c.Names[0].Name) {
 		return 0, false
@@ -81,8 +84,8 @@ func formatNumber(c *ast.ValueSpec) (_ uint64, found bool) {
 	return number, err == nil
 }
 
-// A format that a constant numbers is written whatever the operator has finalized, so version 0.3 must know it. A writer gets any
-// newer number from Level.Format, with the level of its cluster.
+// A format that a constant numbers is written whatever the operator has finalized, so version 0.3
+// must know it. A writer gets any newer number from Level.Format, with the level of its cluster.
 func TestEveryStoredFormatNamesItsLevel(t *testing.T) {
 	seen := map[string]bool{}
 	for _, f := range sources(t) {
@@ -128,7 +131,8 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 	}
 }
 
-// A level goes by a command's operation alone. An older replica would skip a new field of a known operation, and so diverge.
+// A level goes by a command's operation alone. An older replica would skip a new field of a known
+// operation, and so diverge.
 func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
 	const known = 32
 	found := 0

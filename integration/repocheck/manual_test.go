@@ -33,7 +33,8 @@ func TestPromisesNameTests(t *testing.T) {
 
 var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
 
-// A block of Go in the manual names the file that it quotes. Its lines must appear there in the same order, so they compile.
+// A block of Go in the manual names the file that it quotes. Its lines must appear there in the
+// same order, so they compile.
 func TestManualQuotesRealCode(t *testing.T) {
 	for _, page := range []string{
 		"README.md",

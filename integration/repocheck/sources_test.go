@@ -23,7 +23,8 @@ func TestRootFolderIsSmall(t *testing.T) {
 	}
 }
 
-// Every package has a comment that says what it hides and guarantees, and every exported name of the API has one too.
+// Every package has a comment that says what it hides and guarantees, and every exported name of
+// the API has one too.
 func TestPackageComments(t *testing.T) {
 	commented := map[string]bool{}
 	for _, f := range sources(t) {
@@ -45,7 +46,8 @@ func TestPackageComments(t *testing.T) {
 	}
 }
 
-// undocumented returns the first exported name of a top-level declaration that has no comment at all.
+// undocumented returns the first exported name of a top-level declaration that has no comment
+// at all.
 func undocumented(decl ast.Decl) (string, bool) {
 	switch d := decl.(type) {
 	case *ast.FuncDecl:
@@ -76,8 +78,8 @@ func exportedReceiver(fn *ast.FuncDecl) bool {
 	return exported
 }
 
-// A sleep that makes a race go away only hides a bug. Tests that run in bubbles of fake time may sleep, because there a
-// sleep is an exact step.
+// A sleep that makes a race go away only hides a bug. Tests that run in bubbles of fake time may
+// sleep, because there a sleep is an exact step.
 func TestNoSleepOutsideProcessTests(t *testing.T) {
 	files := sources(t)
 	bubbles := map[string]bool{}
@@ -95,7 +97,8 @@ func TestNoSleepOutsideProcessTests(t *testing.T) {
 	}
 }
 
-// The examples show what users write, who cannot import testenv. CI gives them one processor under the race detector.
+// The examples show what users write, who cannot import testenv. CI gives them one processor under
+// the race detector.
 func TestBubblesAreSafeForTheRaceDetector(t *testing.T) {
 	for _, f := range sources(t) {
 		if uses(f, "synctest", "Test") && f.pkg() != "internal/testutil/testenv" && f.pkg() != "examples/counter" {
@@ -118,7 +121,8 @@ func uses(f sourceFile, pkg, name string) bool {
 
 var mappedFile = regexp.MustCompile(`[\w*]+\.go\b`)
 
-// A section "Files" in a package comment is how a reader finds a subject. So it must name every source file, and no file that is gone.
+// A section "Files" in a package comment is how a reader finds a subject. So it must name every
+// source file, and no file that is gone.
 func TestMapsOfFilesAreComplete(t *testing.T) {
 	for _, doc := range sources(t) {
 		_, section, hasMap := strings.Cut(doc.ast.Doc.Text(), "\n# Files\n")

@@ -1,10 +1,11 @@
-// Command s3server is the server of S3 that the scripts for the packages and the chart back up to. It keeps the bucket "backups" in
-// memory, and prints its address.
+// Command s3server is the server of S3 that the scripts for the packages and the chart back up to.
+// It keeps the bucket "backups" in memory, and prints its address.
 //
 //	s3server ADDRESS CERTIFICATE KEY
 //
-// It is as restrictive as the strictest providers. It speaks only TLS and deletes only one key at a time. Unless it is called by its
-// IP address, it demands the bucket's name in the host. It wants the key id "trial", and checks no signatures.
+// It is as restrictive as the strictest providers. It speaks only TLS and deletes only one key at a
+// time. Unless it is called by its IP address, it demands the bucket's name in the host. It wants
+// the key id "trial", and checks no signatures.
 package main
 
 import (

@@ -8,8 +8,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// caIssuer is the certificate issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node
-// mounts it.
+// caIssuer is the certificate issuer of a release without cert-manager. Its Secret has the files of
+// "flotilla cert init", and no node mounts it.
 type caIssuer struct {
 	release *Release
 	signer  *pki.Authority

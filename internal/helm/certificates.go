@@ -82,7 +82,8 @@ func (r *Release) nodeSecret(ordinal int) string {
 	return fmt.Sprintf("%s-node-%d", r.Name, ordinal)
 }
 
-// nodeCertificate returns the certificate that a pod has now, or nil if its Secret is missing or holds none of a node.
+// nodeCertificate returns the certificate that a pod has now, or nil if its Secret is missing or
+// holds none of a node.
 func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certificate, pki.Name, error) {
 	data, err := r.readSecret(ctx, r.nodeSecret(ordinal))
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -134,7 +135,8 @@ func (r *Release) ensureCertificates(ctx context.Context, certIssuer issuer, lis
 	return nil
 }
 
-// leafIn returns the certificate in a Secret's data. It fails unless that is one for c, with a CA beside it.
+// leafIn returns the certificate in a Secret's data. It fails unless that is one for c, with a CA
+// beside it.
 func (c certificate) leafIn(data files) (*x509.Certificate, error) {
 	block, _ := pem.Decode(data[certKey])
 	if block == nil || len(data[pki.CAFile]) == 0 || len(data[privateKey]) == 0 {
@@ -168,7 +170,8 @@ func (r *Release) adminCredentials(ctx context.Context) (*pki.Credentials, error
 	return r.admin().load(data, data)
 }
 
-// load checks the certificate and key of one Secret as their holder would, against the ca.crt of the same Secret or of another.
+// load checks the certificate and key of one Secret as their holder would, against the ca.crt of
+// the same Secret or of another.
 func (c certificate) load(data, trust files) (credentials *pki.Credentials, err error) {
 	given := files{
 		pki.CAFile:        trust[pki.CAFile],
@@ -209,8 +212,9 @@ func keyPairIn(data files) (tls.Certificate, bool) {
 	return pair, err == nil
 }
 
-// inDirectory runs do on a temporary directory with the given files, and returns the files that it has afterwards. Package pki
-// reads and writes only directories. The chart keeps the temporary ones in memory.
+// inDirectory runs do on a temporary directory with the given files, and returns the files that it
+// has afterwards. Package pki reads and writes only directories. The chart keeps the temporary ones
+// in memory.
 func inDirectory(given files, do func(dir string) error) (after files, err error) {
 	dir, err := os.MkdirTemp("", "flotilla-secret-")
 	if err != nil {

@@ -17,8 +17,9 @@ type Issuer struct {
 	Group string `json:"group,omitempty"`
 }
 
-// certManager has cert-manager issue and renew the certificates. The chart's templates cannot hold the Certificates, because a
-// node's certificate has its id, which only the roster (roster.go) knows.
+// certManager has cert-manager issue and renew the certificates. The chart's templates cannot hold
+// the Certificates, because a node's certificate has its id, which only the roster
+// (roster.go) knows.
 type certManager struct{ release *Release }
 
 func (m certManager) ensure(ctx context.Context, c certificate) error {
@@ -46,7 +47,8 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 			"digital signature", "client auth", "server auth",
 		}
 	} else {
-		// without a common name, etcd grpc-proxy would take the certificate and grant its rights to every caller
+		// without a common name, etcd grpc-proxy would take the certificate and grant its rights to
+		// every caller
 		spec["commonName"] = "flotilla-client"
 	}
 

@@ -16,17 +16,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the two steps that the chart's value "disaster" orders: Recover and Restore. Their job runs after Prepare.
+// This file has the two steps that the chart's value "disaster" orders: Recover and Restore. Their
+// job runs after Prepare.
 //
-// A value outlives the upgrade that it was set for, and may outlive the roster. So a step is confirmed by a time, which counts once
-// and only for confirmationLife. Without a confirmation, a step only shows its plan.
+// A value outlives the upgrade that it was set for, and may outlive the roster. So a step is
+// confirmed by a time, which counts once and only for confirmationLife. Without a confirmation, a
+// step only shows its plan.
 
 const (
 	// confirmationLife leaves time for a review and a sync of GitOps.
 	confirmationLife = time.Hour
 	// clockSlack is how far the operator's clock may be ahead of the job's.
 	clockSlack = 5 * time.Minute
-	// evidenceTimeout is how long pods that were just deleted have to come back and say what they hold.
+	// evidenceTimeout is how long pods that were just deleted have to come back and say what
+	// they hold.
 	evidenceTimeout = time.Minute
 	// confirmAdvice says how a step is confirmed.
 	confirmAdvice = "add --confirm=$(date -u +%FT%TZ) to the value 'disaster'"
@@ -44,7 +47,8 @@ type disasterRecord struct {
 	Confirmed time.Time `json:"confirmed,omitzero"`
 	// Unfinished is that step's name until Finish has seen the cluster serve.
 	Unfinished string `json:"unfinished,omitzero"`
-	// Gone are the nodes that a recovery has begun to shut out. Once they are removed, their pods no longer answer under these ids.
+	// Gone are the nodes that a recovery has begun to shut out. Once they are removed, their pods
+	// no longer answer under these ids.
 	Gone []wire.NodeID `json:"gone,omitzero"`
 	// Backup is the one that Finish is to start again.
 	Backup catalog.Backup `json:"backup,omitzero"`
@@ -53,13 +57,15 @@ type disasterRecord struct {
 // Recovery is the work of "flotilla cluster recover" that Recover asks for.
 type Recovery struct {
 	Client client.Config
-	// Gone is empty if the pods that lost their volumes were taken in again, because group 0 has kept its quorum.
+	// Gone is empty if the pods that lost their volumes were taken in again, because group 0 has
+	// kept its quorum.
 	Gone   []wire.NodeID
 	DryRun bool
 }
 
-// Recover brings back the groups that have lost their quorum with the volumes of some pods, and has those pods join as new nodes.
-// It calls run at most once, and only if every pod either serves or says that it has no data. With a zero confirmed, that is a dry run.
+// Recover brings back the groups that have lost their quorum with the volumes of some pods, and has
+// those pods join as new nodes. It calls run at most once, and only if every pod either serves or
+// says that it has no data. With a zero confirmed, that is a dry run.
 func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(context.Context, Recovery) error) error {
 	list, err := r.existingRoster(ctx)
 	if err != nil {
@@ -107,7 +113,8 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 	return cmp.Or(failed, r.renumber(ctx, list, before))
 }
 
-// findGone returns the nodes to recover without. It fails while some pod neither serves nor says that it has no data.
+// findGone returns the nodes to recover without. It fails while some pod neither serves nor says
+// that it has no data.
 func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeID, _ error) {
 	empty, err := r.askEmpty(ctx, list.Replicas)
 	if err != nil {
@@ -155,7 +162,8 @@ func (r *Release) refuseUnproven(ordinal int, prefix string) error {
 	}
 }
 
-// retireRemoved gives new ids to the pods whose nodes are removed. After a recovery it waits for all of those; otherwise it asks once.
+// retireRemoved gives new ids to the pods whose nodes are removed. After a recovery it waits for
+// all of those; otherwise it asks once.
 func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered bool) error {
 	ask := func() error {
 		nodes, st, err := r.connect(ctx, list.Replicas)
@@ -185,11 +193,12 @@ type Restoration struct {
 	DryRun       bool
 }
 
-// Restore makes a new cluster in the first pod's volume, which is mounted at volume. The pod gets a new id, and so a new directory.
-// The other pods join it as they would any cluster, and no pod is ever told to restore.
+// Restore makes a new cluster in the first pod's volume, which is mounted at volume. The pod gets a
+// new id, and so a new directory. The other pods join it as they would any cluster, and no pod is
+// ever told to restore.
 //
-// It calls run at most once, and only if no pod has data. With a zero confirmed, that is a dry run. run returns the backup that Finish
-// is to start, or a zero one.
+// It calls run at most once, and only if no pod has data. With a zero confirmed, that is a dry run.
+// run returns the backup that Finish is to start, or a zero one.
 func (r *Release) Restore(
 	ctx context.Context,
 	confirmed time.Time,
@@ -237,7 +246,8 @@ func (r *Release) Restore(
 	return r.renumber(ctx, list, before)
 }
 
-// isRestored reports whether the first pod's volume still has what an unfinished restore has written.
+// isRestored reports whether the first pod's volume still has what an unfinished restore has
+// written.
 func (r *Release) isRestored(ctx context.Context, list *roster, volume string) bool {
 	empty, err := r.askEmpty(ctx, 1)
 	return err == nil && empty[0] != list.IDs[0] && hasCatalog(volume, list.IDs[0])
@@ -263,7 +273,8 @@ func refusePlan(err error) error {
 	})
 }
 
-// isDue reports whether a step is to be planned or carried out. If not, the error is the job's result.
+// isDue reports whether a step is to be planned or carried out. If not, the error is the
+// job's result.
 func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) (bool, error) {
 	last, age := list.Disaster, time.Since(confirmed)
 	switch {
@@ -294,8 +305,9 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 	return false, nil
 }
 
-// renumber makes the ids in list those of the pods. It restarts the pods that had other ids before, or still wait under another.
-// They would get their new files only after a minute or more, and a node that waits does not read them again.
+// renumber makes the ids in list those of the pods. It restarts the pods that had other ids before,
+// or still wait under another. They would get their new files only after a minute or more, and a
+// node that waits does not read them again.
 func (r *Release) renumber(ctx context.Context, list *roster, before []wire.NodeID) error {
 	if err := r.writeRoster(ctx, list); err != nil {
 		return err
@@ -349,7 +361,8 @@ func (r *Release) survey(ctx context.Context, pods int) (client.Status, error) {
 	return st, err
 }
 
-// finishDisaster waits until every pod is a member and every group serves after a step, and then starts the backup again.
+// finishDisaster waits until every pod is a member and every group serves after a step, and then
+// starts the backup again.
 func (r *Release) finishDisaster(ctx context.Context, list *roster) error {
 	if list.Disaster.Unfinished == "" {
 		return nil

@@ -32,8 +32,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// testEnv is a release with an API server that only stores objects, and a cluster that does at once what it is asked.
-// scripts/helm.sh has the real ones.
+// testEnv is a release with an API server that only stores objects, and a cluster that does at once
+// what it is asked. scripts/helm.sh has the real ones.
 type testEnv struct {
 	*testing.T
 	*Release
@@ -43,7 +43,8 @@ type testEnv struct {
 	objects map[string][]byte // by "secrets/NAME" and the like
 	// applied is called with each object that is written, and may be nil.
 	applied func(key string, object []byte)
-	// read is called with the key of each object that is read, before the answer is sent, and may be nil.
+	// read is called with the key of each object that is read, before the answer is sent, and may
+	// be nil.
 	read func(key string)
 }
 
@@ -215,7 +216,8 @@ type fakeNodes struct {
 	inBackup []string
 	// voters is the number that the one data group wants.
 	voters int
-	// leaderless takes group 0's leader away. slow keeps a node that is removed in the state "leaving".
+	// leaderless takes group 0's leader away. slow keeps a node that is removed in the state
+	// "leaving".
 	leaderless, slow bool
 	level            level.Level
 }

@@ -24,8 +24,9 @@ func (r *Release) keyspaceCertificates() (list []certificate) {
 	return list
 }
 
-// noteKeyspaces adds the names that l lacks. A name that has a Secret already counts as used, because it is from a roster that was lost
-// or written by version 0.4. So a new name gets its Secret only after l is stored.
+// noteKeyspaces adds the names that l lacks. A name that has a Secret already counts as used,
+// because it is from a roster that was lost or written by version 0.4. So a new name gets its
+// Secret only after l is stored.
 func (r *Release) noteKeyspaces(ctx context.Context, l *roster) error {
 	for _, name := range r.Keyspaces {
 		if _, noted := l.Keyspaces[name]; noted {
@@ -43,8 +44,9 @@ func (r *Release) noteKeyspaces(ctx context.Context, l *roster) error {
 	return nil
 }
 
-// provideKeyspaces creates the keyspaces that are new. It then refuses if a Secret does not open its keyspace, because that is lost or
-// suspended. A client would take an empty keyspace in the place of a lost one for the truth.
+// provideKeyspaces creates the keyspaces that are new. It then refuses if a Secret does not open
+// its keyspace, because that is lost or suspended. A client would take an empty keyspace in the
+// place of a lost one for the truth.
 func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, l *roster) error {
 	if len(r.Keyspaces) == 0 {
 		return nil
@@ -121,7 +123,8 @@ func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, names []stri
 	})
 }
 
-// recordKeyspaces notes that these keyspaces exist. It reads the roster again, because the job may have waited through a later upgrade.
+// recordKeyspaces notes that these keyspaces exist. It reads the roster again, because the job may
+// have waited through a later upgrade.
 func (r *Release) recordKeyspaces(ctx context.Context, names []string) error {
 	l, err := r.existingRoster(ctx)
 	if err != nil || !slices.ContainsFunc(names, func(name string) bool { return !l.Keyspaces[name] }) {

@@ -44,7 +44,8 @@ var (
 
 // KubeClient talks to one API server. Safe for concurrent use.
 //
-// The jobs of the Helm chart need no more than single objects of one namespace, so the program does without client-go.
+// The jobs of the Helm chart need no more than single objects of one namespace, so the program does
+// without client-go.
 type KubeClient struct {
 	// Namespace is the pod's.
 	Namespace string
@@ -62,7 +63,8 @@ func InPod() (*KubeClient, error) {
 	return OpenKube(net.JoinHostPort(host, port), accountDir)
 }
 
-// OpenKube returns a client of the API server at HOST:PORT, with the service account whose files are in dir.
+// OpenKube returns a client of the API server at HOST:PORT, with the service account whose files
+// are in dir.
 func OpenKube(addr, dir string) (*KubeClient, error) {
 	namespace, err := os.ReadFile(filepath.Join(dir, "namespace"))
 	if err != nil {
@@ -100,8 +102,9 @@ func (c *KubeClient) Get(ctx context.Context, kind Kind, name string, object any
 	return nil
 }
 
-// Apply makes or changes an object so that it has these labels and fields and the KeepAnnotations, and no others from an earlier Apply.
-// Unlike a plain creation it has the name in its URL, so a Role can allow it for certain names only.
+// Apply makes or changes an object so that it has these labels and fields and the KeepAnnotations,
+// and no others from an earlier Apply. Unlike a plain creation it has the name in its URL, so a
+// Role can allow it for certain names only.
 func (c *KubeClient) Apply(
 	ctx context.Context,
 	kind Kind,
@@ -112,7 +115,8 @@ func (c *KubeClient) Apply(
 	return c.applyAt(ctx, kind, name, "", labels, fields)
 }
 
-// applyAt is Apply. If version is set and is not the object's resourceVersion, the API server refuses with a conflict.
+// applyAt is Apply. If version is set and is not the object's resourceVersion, the API server
+// refuses with a conflict.
 func (c *KubeClient) applyAt(
 	ctx context.Context,
 	kind Kind,

@@ -9,13 +9,15 @@ import (
 // InstanceLabel has the name of the release.
 const InstanceLabel = "app.kubernetes.io/instance"
 
-// Labels returns those of every object in a release's namespace. The manual's uninstall deletes by them.
+// Labels returns those of every object in a release's namespace. The manual's uninstall deletes
+// by them.
 func Labels(release string) map[string]string {
 	return map[string]string{"app.kubernetes.io/name": "flotilla", InstanceLabel: release}
 }
 
-// KeepAnnotations returns those of an object that has Labels and is not in the chart's templates. If Argo CD tracks by label, it takes
-// such an object for a leftover of the release. Without them it would prune the object, and delete it with the Application.
+// KeepAnnotations returns those of an object that has Labels and is not in the chart's templates.
+// If Argo CD tracks by label, it takes such an object for a leftover of the release. Without them
+// it would prune the object, and delete it with the Application.
 func KeepAnnotations() map[string]string {
 	return map[string]string{
 		"argocd.argoproj.io/sync-options":    "Prune=false,Delete=false",
@@ -23,7 +25,8 @@ func KeepAnnotations() map[string]string {
 	}
 }
 
-// keepSecrets annotates the Secrets that an earlier version has written. cert-manager annotates its own.
+// keepSecrets annotates the Secrets that an earlier version has written. cert-manager annotates
+// its own.
 func (r *Release) keepSecrets(ctx context.Context, l *roster) error {
 	if r.Issuer.Name != "" {
 		return nil
@@ -35,8 +38,9 @@ func (r *Release) keepSecrets(ctx context.Context, l *roster) error {
 	return err
 }
 
-// keepClaims annotates the claims of the volumes. Their template cannot do that, because Kubernetes allows no change of it.
-// A failure is only logged, because the Role of an earlier chart has no rights to claims.
+// keepClaims annotates the claims of the volumes. Their template cannot do that, because Kubernetes
+// allows no change of it. A failure is only logged, because the Role of an earlier chart has no
+// rights to claims.
 func (r *Release) keepClaims(ctx context.Context, l *roster) {
 	for ordinal := range l.IDs {
 		if err := r.keep(ctx, claimKind, r.claim(ordinal)); err != nil {

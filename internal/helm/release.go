@@ -1,9 +1,10 @@
-// Package helm is what the jobs of the Helm chart in deploy/helm do. The pods run a plain "flotilla serve". The jobs decide which
-// node each pod is, record that in the roster (a ConfigMap), and provide the certificates (ADR 0024).
+// Package helm is what the jobs of the Helm chart in deploy/helm do. The pods run a plain "flotilla
+// serve". The jobs decide which node each pod is, record that in the roster (a ConfigMap), and
+// provide the certificates (ADR 0024).
 //
-// Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. The controller calls RenewDue, and a release
-// without one has a CronJob that calls Renew. After a disaster, Recover or Restore runs between the two.
-// Each may be repeated after it was cut short.
+// Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. The controller calls
+// RenewDue, and a release without one has a CronJob that calls Renew. After a disaster, Recover or
+// Restore runs between the two. Each may be repeated after it was cut short.
 //
 // The names of objects and the ports must agree with the chart's templates.
 package helm
@@ -33,13 +34,15 @@ import (
 const (
 	// MaxReplicas is the size of the largest initial cluster.
 	MaxReplicas = 64
-	// answerTimeout is how long a cluster has to answer before it counts as down. That is several elections.
+	// answerTimeout is how long a cluster has to answer before it counts as down. That is several
+	// elections.
 	answerTimeout = 15 * time.Second
 	// pollInterval is the interval between two polls of something that is awaited.
 	pollInterval = time.Second
 )
 
-// Nodes is the running cluster, as *client.Client shows it. One goroutine calls it, except as declared.Target says.
+// Nodes is the running cluster, as *client.Client shows it. One goroutine calls it, except as
+// declared.Target says.
 type Nodes interface {
 	Status(context.Context) (client.Status, error)
 	Survey(context.Context) (client.Status, error)
@@ -66,9 +69,11 @@ type Release struct {
 	Keyspaces []string
 	// Validity is the lifetime of a certificate.
 	Validity time.Duration
-	// Issuer is the one of cert-manager that makes the certificates. If it has no name, the jobs make them.
+	// Issuer is the one of cert-manager that makes the certificates. If it has no name, the jobs
+	// make them.
 	Issuer Issuer
-	// UpgradeLevel is the level that Finish raises the cluster to. With 0 it leaves the level alone.
+	// UpgradeLevel is the level that Finish raises the cluster to. With 0 it leaves the
+	// level alone.
 	UpgradeLevel level.Level
 	// RestoreClaim is set if Restore is to follow Prepare. It is the spec of the pods' claims.
 	RestoreClaim json.RawMessage
@@ -77,7 +82,8 @@ type Release struct {
 	// Dial connects to the nodes.
 	Dial func(context.Context, client.Config) (Nodes, error)
 	Log  *slog.Logger
-	// Revoked may be nil. It returns the cluster's revocations if the caller knows them, which saves a renewal its own connection.
+	// Revoked may be nil. It returns the cluster's revocations if the caller knows them, which
+	// saves a renewal its own connection.
 	Revoked func() (_ []catalog.Revocation, known bool)
 
 	// Tests set these, to reach the pods without DNS and to wait less.
@@ -91,8 +97,9 @@ type RefusalError struct{ What, Next string }
 // Error returns what is refused.
 func (e *RefusalError) Error() string { return e.What }
 
-// Prepare makes ready for a StatefulSet of this many pods. It removes the nodes of pods that are to go, and gives each of the others
-// its id and certificate. If the number of pods stays, the cluster need not answer, because an upgrade may be what repairs it.
+// Prepare makes ready for a StatefulSet of this many pods. It removes the nodes of pods that are to
+// go, and gives each of the others its id and certificate. If the number of pods stays, the cluster
+// need not answer, because an upgrade may be what repairs it.
 func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	return r.repeatIfOvertaken(func() error { return r.prepare(ctx, replicas) })
 }
@@ -142,7 +149,8 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 
 	first := list.Replicas == 0
 	list.setReplicas(replicas)
-	// before any node has a certificate, or recoverRoster would take an installation that was cut short for an old cluster
+	// before any node has a certificate, or recoverRoster would take an installation that was cut
+	// short for an old cluster
 	if first {
 		list.Founding = r.RestoreClaim == nil
 		if err := r.writeRoster(ctx, list); err != nil {
@@ -168,14 +176,16 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	return r.keepSecrets(ctx, list)
 }
 
-// refuseRenaming fails if a bootstrapped cluster would get another name or other addresses, as after an upgrade without its values.
+// refuseRenaming fails if a bootstrapped cluster would get another name or other addresses, as
+// after an upgrade without its values.
 func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 	leaf, name, err := r.nodeCertificate(ctx, 0)
 	if leaf == nil || name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0)) {
 		return err
 	}
 	if list.Founding {
-		// A pod that runs has written the old addresses to its volume, and would refuse the new ones.
+		// A pod that runs has written the old addresses to its volume, and would refuse the
+		// new ones.
 		if !r.anyPodAnswers(ctx, list.Replicas) {
 			return nil
 		}
@@ -193,7 +203,8 @@ func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 	}
 }
 
-// resize brings list up to date with the cluster, and removes the nodes of the pods from ordinal replicas on.
+// resize brings list up to date with the cluster, and removes the nodes of the pods from ordinal
+// replicas on.
 func (r *Release) resize(ctx context.Context, list *roster, replicas int) error {
 	nodes, st, err := r.connect(ctx, max(list.Replicas, replicas))
 	switch {
@@ -252,8 +263,9 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	})
 }
 
-// refuseTooFewNodes fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
-// go on with fewer. A pod whose node is drained, removed or has never started takes none.
+// refuseTooFewNodes fails if nodes are to leave, and a data group wants more voters than the nodes
+// that stay can take. Placement would go on with fewer. A pod whose node is drained, removed or has
+// never started takes none.
 func refuseTooFewNodes(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
 	eligible := 0
 	for _, n := range stay {
@@ -280,8 +292,9 @@ func refuseTooFewNodes(ctx context.Context, nodes Nodes, st client.Status, stay,
 	return nil
 }
 
-// Finish waits until the cluster serves, records that it is bootstrapped, makes the keyspaces that are new, checks that the
-// Secrets work, and raises the upgrade level if the operator asks for that.
+// Finish waits until the cluster serves, records that it is bootstrapped, makes the keyspaces that
+// are new, checks that the Secrets work, and raises the upgrade level if the operator asks
+// for that.
 func (r *Release) Finish(ctx context.Context) error {
 	return r.repeatIfOvertaken(func() error { return r.finish(ctx) })
 }
@@ -330,7 +343,8 @@ func (r *Release) finish(ctx context.Context) error {
 	return err
 }
 
-// connect asks the first pods for the status. It fails unless group 0 has a leader, because the status could be out of date otherwise.
+// connect asks the first pods for the status. It fails unless group 0 has a leader, because the
+// status could be out of date otherwise.
 func (r *Release) connect(ctx context.Context, pods int) (Nodes, client.Status, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, answerTimeout, protocol.NoAnswer(answerTimeout))
 	defer cancel()
@@ -399,7 +413,8 @@ func (r *Release) awaitOrRefuse(ctx context.Context, check func() error) error {
 	return cmp.Or(err, last)
 }
 
-// reinstallAdvice names the namespace and both labels. Another namespace may have a release of this name, and other charts this instance.
+// reinstallAdvice names the namespace and both labels. Another namespace may have a release of this
+// name, and other charts this instance.
 func (r *Release) reinstallAdvice() string {
 	return fmt.Sprintf("uninstall, run 'kubectl -n %s delete pvc,secret,configmap,service -l %s', and install again",
 		r.API.Namespace, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance="+r.Name)

@@ -174,7 +174,8 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 	w.refuses(w.Prepare(t.Context(), 1), "f-ca is gone")
 }
 
-// The stand-in for cert-manager signs what a Certificate asks for, so the jobs pass only if that is what the nodes need.
+// The stand-in for cert-manager signs what a Certificate asks for, so the jobs pass only if that is
+// what the nodes need.
 func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
 	w := newTestEnv(t)
 	w.must(w.createCA(t.Context()))

@@ -9,8 +9,9 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// renewalAge is the age at which a certificate is due, unless a third of its validity is less. Early renewal leaves nearly the whole
-// validity to a client that reads its Secret only when it starts.
+// renewalAge is the age at which a certificate is due, unless a third of its validity is less.
+// Early renewal leaves nearly the whole validity to a client that reads its Secret only when
+// it starts.
 const renewalAge = 7 * 24 * time.Hour
 
 // Renew replaces all certificates of the release.
@@ -27,7 +28,8 @@ func (r *Release) Renew(ctx context.Context) error {
 
 // RenewDue replaces the certificates that are due or revoked. If there are none, it writes nothing.
 //
-// It does not compare names and hosts. During a "helm upgrade", Prepare writes them from newer values than this process has.
+// It does not compare names and hosts. During a "helm upgrade", Prepare writes them from newer
+// values than this process has.
 func (r *Release) RenewDue(ctx context.Context) error {
 	list, certIssuer, err := r.openRenewal(ctx)
 	if err != nil {
@@ -44,7 +46,8 @@ func (r *Release) RenewDue(ctx context.Context) error {
 	return errors.Join(failures, certIssuer.replaceRevoked(ctx, list))
 }
 
-// openRenewal reads what a renewal needs. A renewal leaves the roster alone, so it cannot undo a change of size that runs beside it.
+// openRenewal reads what a renewal needs. A renewal leaves the roster alone, so it cannot undo a
+// change of size that runs beside it.
 func (r *Release) openRenewal(ctx context.Context) (*roster, *caIssuer, error) {
 	list, err := r.existingRoster(ctx)
 	if err != nil {
@@ -54,8 +57,9 @@ func (r *Release) openRenewal(ctx context.Context) (*roster, *caIssuer, error) {
 	return list, certIssuer, err
 }
 
-// isDue reports whether a Secret's certificate is missing, damaged, from another CA, or old. One with less than half of the validity left
-// is due too, because it was issued before the validity was raised.
+// isDue reports whether a Secret's certificate is missing, damaged, from another CA, or old. One
+// with less than half of the validity left is due too, because it was issued before the validity
+// was raised.
 func (a *caIssuer) isDue(data files) bool {
 	pair, ok := keyPairIn(data)
 	if !ok || !bytes.Equal(data[pki.CAFile], a.trusted) || pair.Leaf.CheckSignatureFrom(a.signer.Certificate) != nil {

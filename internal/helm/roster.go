@@ -15,32 +15,38 @@ import (
 
 var configMapKind = Kind{APIVersion: "v1", Name: "ConfigMap"}
 
-// rosterKey has the roster in its ConfigMap. The other keys are the pods' configuration files, which follow from it.
+// rosterKey has the roster in its ConfigMap. The other keys are the pods' configuration files,
+// which follow from it.
 const rosterKey = "roster.json"
 
-// idStep is added to a pod's id when its node has been removed, because an id is never used again. So pod 3 is node 4, then 104,
-// then 204. The step is above MaxReplicas, so no two pods get the same id.
+// idStep is added to a pod's id when its node has been removed, because an id is never used again.
+// So pod 3 is node 4, then 104, then 204. The step is above MaxReplicas, so no two pods get the
+// same id.
 const idStep = 100
 
-// errRosterChanged keeps a job from undoing the work of another. A job outlives a Helm that has stopped waiting for it, so it may run
-// beside the jobs of a later upgrade.
+// errRosterChanged keeps a job from undoing the work of another. A job outlives a Helm that has
+// stopped waiting for it, so it may run beside the jobs of a later upgrade.
 var errRosterChanged = &RefusalError{"another job has changed the roster while this one ran", "run helm upgrade again"}
 
 func ordinalOf(id wire.NodeID) int { return int((id - 1) % idStep) }
 
 // roster says which node each pod is. It is the zero value before the first installation.
 type roster struct {
-	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty volume bootstrap it.
+	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty
+	// volume bootstrap it.
 	Founding bool `json:"founding"`
 	Replicas int  `json:"replicas"`
-	// IDs are by ordinal. From Replicas on, they are those that the pods will have if they are added again.
+	// IDs are by ordinal. From Replicas on, they are those that the pods will have if they are
+	// added again.
 	IDs []wire.NodeID `json:"ids"`
 	// Disaster is about the last recovery or restore.
 	Disaster disasterRecord `json:"disaster,omitzero"`
-	// Keyspaces has each name that has been in the value "keyspaces". It is true once a keyspace of that name has existed.
+	// Keyspaces has each name that has been in the value "keyspaces". It is true once a keyspace of
+	// that name has existed.
 	Keyspaces map[string]bool `json:"keyspaces,omitempty"`
 
-	// stored is the JSON that this job has last read or written. It is empty if there was no ConfigMap.
+	// stored is the JSON that this job has last read or written. It is empty if there was no
+	// ConfigMap.
 	stored string
 }
 
@@ -51,7 +57,8 @@ func (l *roster) setReplicas(n int) {
 	}
 }
 
-// updateFromStatus corrects l by the status of a cluster that has a leader. Members that are no pods of this release play no part.
+// updateFromStatus corrects l by the status of a cluster that has a leader. Members that are no
+// pods of this release play no part.
 func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) string) {
 	l.Founding = false
 	for _, n := range st.Nodes {
@@ -68,7 +75,8 @@ func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) st
 	}
 }
 
-// split returns the members that are pods with an ordinal below replicas, and those that are the other pods.
+// split returns the members that are pods with an ordinal below replicas, and those that are the
+// other pods.
 func (l *roster) split(st client.Status, replicas int) (stay, leave []client.NodeStatus) {
 	for _, n := range st.Nodes {
 		switch ordinal := slices.Index(l.IDs, n.ID); {
@@ -81,8 +89,8 @@ func (l *roster) split(st client.Status, replicas int) (stay, leave []client.Nod
 	return stay, leave
 }
 
-// settings returns the configuration file of a pod. Each id has its own directory, so a volume that is left from a removed node
-// does no harm.
+// settings returns the configuration file of a pod. Each id has its own directory, so a volume that
+// is left from a removed node does no harm.
 func (r *Release) settings(l *roster, ordinal int) string {
 	key, list := "join", []string{}
 	for other := range l.Replicas {
@@ -127,7 +135,8 @@ func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	return l, nil
 }
 
-// recoverRoster fills an empty roster from the nodes' certificates. If there are any, a roster has been lost, and the cluster may hold data.
+// recoverRoster fills an empty roster from the nodes' certificates. If there are any, a roster has
+// been lost, and the cluster may hold data.
 func (r *Release) recoverRoster(ctx context.Context, l *roster) error {
 	for ordinal := range MaxReplicas {
 		leaf, name, err := r.nodeCertificate(ctx, ordinal)
@@ -153,7 +162,8 @@ func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
 	return l, err
 }
 
-// writeRoster stores l. It returns errRosterChanged if the ConfigMap no longer has the roster that l was made from.
+// writeRoster stores l. It returns errRosterChanged if the ConfigMap no longer has the roster that
+// l was made from.
 func (r *Release) writeRoster(ctx context.Context, l *roster) error {
 	var present rosterObject
 	err := r.API.Get(ctx, configMapKind, r.rosterName(), &present)

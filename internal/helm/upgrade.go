@@ -8,9 +8,9 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// refuseOlderImage fails if the cluster's upgrade level is one that this program does not know. The jobs run the image that the pods
-// are about to get, so a rollback stops here, before the first pod is lost. Nodes that cannot report their level are older than this
-// program.
+// refuseOlderImage fails if the cluster's upgrade level is one that this program does not know. The
+// jobs run the image that the pods are about to get, so a rollback stops here, before the first pod
+// is lost. Nodes that cannot report their level are older than this program.
 func refuseOlderImage(ctx context.Context, nodes Nodes) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -23,8 +23,9 @@ func refuseOlderImage(ctx context.Context, nodes Nodes) error {
 	return nil
 }
 
-// finalize raises the cluster to r.UpgradeLevel, once all pods run a version that knows it. It never goes further, so a value that
-// is left over from an earlier upgrade still allows a rollback of the next one.
+// finalize raises the cluster to r.UpgradeLevel, once all pods run a version that knows it. It
+// never goes further, so a value that is left over from an earlier upgrade still allows a rollback
+// of the next one.
 func (r *Release) finalize(ctx context.Context, pods int) error {
 	if r.UpgradeLevel == 0 {
 		return nil

@@ -11,11 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// revocationsTimeout is short, because a job that mends a cluster should not wait long for it. Finish checks in any case.
+// revocationsTimeout is short, because a job that mends a cluster should not wait long for it.
+// Finish checks in any case.
 const revocationsTimeout = 5 * time.Second
 
-// verifyCertificates refuses unless each Secret of the release has what the nodes accept. The administrator's has just been used,
-// so its ca.crt stands for the CAs that the nodes trust.
+// verifyCertificates refuses unless each Secret of the release has what the nodes accept. The
+// administrator's has just been used, so its ca.crt stands for the CAs that the nodes trust.
 func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster) error {
 	revoked, err := nodes.Revocations(ctx)
 	if err != nil {
@@ -52,8 +53,8 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster
 	return nil
 }
 
-// replaceRevoked issues the certificates again that the cluster has revoked. That gives nobody more than the next renewal would.
-// It does nothing while the cluster does not answer.
+// replaceRevoked issues the certificates again that the cluster has revoked. That gives nobody more
+// than the next renewal would. It does nothing while the cluster does not answer.
 func (a *caIssuer) replaceRevoked(ctx context.Context, l *roster) error {
 	r := a.release
 	revoked, err := a.revocations(ctx, l)
@@ -73,7 +74,8 @@ func (a *caIssuer) replaceRevoked(ctx context.Context, l *roster) error {
 	return failures
 }
 
-// revocations returns those of the cluster, or none if it does not answer. If the administrator's certificate is refused, it replaces that first.
+// revocations returns those of the cluster, or none if it does not answer. If the administrator's
+// certificate is refused, it replaces that first.
 func (a *caIssuer) revocations(ctx context.Context, l *roster) ([]catalog.Revocation, error) {
 	r := a.release
 	if r.Revoked != nil {

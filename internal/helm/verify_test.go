@@ -15,7 +15,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// useRealNode has the jobs work on a real cluster of one node, and returns the client of another administrator.
+// useRealNode has the jobs work on a real cluster of one node, and returns the client of another
+// administrator.
 func (w *testEnv) useRealNode() *client.Client {
 	cluster := etcdtest.Start(w.T, etcdtest.Options{TLS: true, Complete: true})
 	endpoints := []string{cluster.Node(1).Host.View().Topology.Nodes[0].Addr}

@@ -22,13 +22,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the evidence that a volume is lost. Silence is none, because a node may be slow or cut off. But a StatefulSet runs each
-// pod only once, so if the pod itself says that it has no data, its old node runs nowhere.
+// This file has the evidence that a volume is lost. Silence is none, because a node may be slow or
+// cut off. But a StatefulSet runs each pod only once, so if the pod itself says that it has no
+// data, its old node runs nowhere.
 
 const (
 	// emptyHeader is in each answer of a pod that has no data and waits to be taken in.
 	emptyHeader = "Flotilla-Empty"
-	// probeTimeout bounds one question to a pod. A node that reads its log accepts the connection and says nothing.
+	// probeTimeout bounds one question to a pod. A node that reads its log accepts the connection
+	// and says nothing.
 	probeTimeout = 3 * time.Second
 	// nodeDirPrefix and a node's id name its directory on the volume.
 	nodeDirPrefix = "node-"
@@ -41,8 +43,9 @@ var (
 
 func (r *Release) claim(ordinal int) string { return "data-" + r.pod(ordinal) }
 
-// HoldsData reports whether a volume may have data of node id, or of a later node of the same pod, which an outdated roster does not know.
-// Earlier nodes were removed. What cannot be read counts as data. No node may run on the volume.
+// HoldsData reports whether a volume may have data of node id, or of a later node of the same pod,
+// which an outdated roster does not know. Earlier nodes were removed. What cannot be read counts as
+// data. No node may run on the volume.
 func HoldsData(volume string, id wire.NodeID) bool {
 	entries, err := os.ReadDir(volume)
 	if err != nil {
@@ -71,8 +74,9 @@ func hasCatalog(volume string, id wire.NodeID) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// AnnounceEmpty answers all requests at a node's HTTPS port by saying that the node has no data. It returns the listener to give to the
-// node. The answers end when the node first accepts from that listener, or closes it.
+// AnnounceEmpty answers all requests at a node's HTTPS port by saying that the node has no data. It
+// returns the listener to give to the node. The answers end when the node first accepts from that
+// listener, or closes it.
 func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logger) net.Listener {
 	server := &http.Server{
 		ReadHeaderTimeout: probeTimeout, ErrorLog: errorLog,
@@ -120,7 +124,8 @@ func (l *returnedListener) Close() error {
 	return l.Listener.Close()
 }
 
-// askEmpty returns, by ordinal, the node that each pod is if it says that it has no data, and NoNode for the other pods.
+// askEmpty returns, by ordinal, the node that each pod is if it says that it has no data, and
+// NoNode for the other pods.
 func (r *Release) askEmpty(ctx context.Context, pods int) ([]wire.NodeID, error) {
 	return r.askPods(ctx, pods, func(h http.Header) bool { return h.Get(emptyHeader) != "" })
 }
@@ -133,7 +138,8 @@ func (r *Release) anyPodAnswers(ctx context.Context, pods int) bool {
 
 func isNode(id wire.NodeID) bool { return id != wire.NoNode }
 
-// askPods returns, by ordinal, the node that answers at each pod's HTTPS port if the answer counts, and otherwise NoNode.
+// askPods returns, by ordinal, the node that answers at each pod's HTTPS port if the answer counts,
+// and otherwise NoNode.
 func (r *Release) askPods(ctx context.Context, pods int, counts func(http.Header) bool) ([]wire.NodeID, error) {
 	credentials, err := r.adminCredentials(ctx)
 	if err != nil {
@@ -161,7 +167,8 @@ func (r *Release) askPods(ctx context.Context, pods int, counts func(http.Header
 				return
 			}
 			defer response.Body.Close()
-			// A stale address may lead to another pod, so the certificate says whose answer this is.
+			// A stale address may lead to another pod, so the certificate says whose answer
+			// this is.
 			name, err := pki.PeerName(*response.TLS)
 			if err == nil && counts(response.Header) && ordinalOf(name.Node) == ordinal {
 				nodes[ordinal] = name.Node
@@ -182,7 +189,8 @@ func (r *Release) neverStarted(ctx context.Context, ordinal int) bool {
 	return r.isMissing(ctx, podKind, r.pod(ordinal)) && r.isMissing(ctx, claimKind, r.claim(ordinal))
 }
 
-// provideClaim makes the first pod's claim if it is missing, as the StatefulSet would. The job that restores mounts it before there are pods.
+// provideClaim makes the first pod's claim if it is missing, as the StatefulSet would. The job that
+// restores mounts it before there are pods.
 func (r *Release) provideClaim(ctx context.Context) error {
 	if r.RestoreClaim == nil {
 		return nil

@@ -10,11 +10,13 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// correctAddress gives an existing link other settings in the two cases that the rest of Follow refuses: the source is down, or the
-// keyspace has switched and has yet to fence the source or watch it. info and unidentified are the outcome of asking the source with
-// the new settings. If handled is false, neither case applies.
+// correctAddress gives an existing link other settings in the two cases that the rest of Follow
+// refuses: the source is down, or the keyspace has switched and has yet to fence the source or
+// watch it. info and unidentified are the outcome of asking the source with the new settings. If
+// handled is false, neither case applies.
 //
-// URLs that cannot be checked do no harm, because the link goes on checking the cluster id of every answer.
+// URLs that cannot be checked do no harm, because the link goes on checking the cluster id of
+// every answer.
 func (m *Manager) correctAddress(
 	ctx context.Context,
 	name string,
@@ -61,7 +63,8 @@ func (m *Manager) correctAddress(
 	return flotilla.Imported{Group: id, Revision: revision, Notes: []string{note}}, true, err
 }
 
-// addressService is configureService that never has a diverged copy replaced. While the source is down, that copy may be all there is.
+// addressService is configureService that never has a diverged copy replaced. While the source is
+// down, that copy may be all there is.
 var addressService = newLeaderService[linkwire.Source, peerrpc.None]("link.address")
 
 func (r *runner) serveAddress(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {

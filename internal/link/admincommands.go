@@ -13,7 +13,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// reportTimeout bounds the wait for the progress of a link. A suspended keyspace has no runner that would answer.
+// reportTimeout bounds the wait for the progress of a link. A suspended keyspace has no runner that
+// would answer.
 const reportTimeout = time.Second
 
 // Admin implements ops.Links and prometheus.Collector for one node.
@@ -37,7 +38,8 @@ func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) 
 	return g.ID(), nil
 }
 
-// linksAllowed reports whether a keyspace can have a link. Before that, replicas of an earlier release may not know the query.
+// linksAllowed reports whether a keyspace can have a link. Before that, replicas of an earlier
+// release may not know the query.
 func (a Admin) linksAllowed() bool { return a.Keyspaces.Host().View().Level() >= level.Numbered }
 
 // Follow implements ops.Links.
@@ -206,7 +208,8 @@ func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
 	return nil
 }
 
-// settle is Manager.Settle by name. It leaves an unknown name, and half of the time, to the operation that follows.
+// settle is Manager.Settle by name. It leaves an unknown name, and half of the time, to the
+// operation that follows.
 func (a Admin) settle(ctx context.Context, name string) (flotilla.GroupID, error) {
 	if a.Manager() == nil {
 		return 0, errStarting

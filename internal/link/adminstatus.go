@@ -61,7 +61,8 @@ func (a Admin) led() (list []protocol.KeyspaceStatus) {
 	return list
 }
 
-// Figures is keyspaces.Node.Figures with the links. Every replica reports its link, so that one without a leader is shown too.
+// Figures is keyspaces.Node.Figures with the links. Every replica reports its link, so that one
+// without a leader is shown too.
 func (a Admin) Figures() []protocol.KeyspaceStatus {
 	list := a.Keyspaces.Figures()
 	led := map[flotilla.GroupID]*protocol.KeyspaceLink{}
@@ -143,8 +144,8 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 	return "", false
 }
 
-// Findings has one finding for each kind of problem of the links that this node leads. All are warnings, because a source is no part of
-// the cluster, and must not block a rolling restart.
+// Findings has one finding for each kind of problem of the links that this node leads. All are
+// warnings, because a source is no part of the cluster, and must not block a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
 	led := a.led()
 	if len(led) == 0 {
@@ -153,7 +154,8 @@ func (a Admin) Findings() []protocol.Finding {
 
 	declared := a.Keyspaces.Host().View().Standby()
 	for _, k := range led {
-		// The standby reports a deleted source as standby_orphan, and the advice to correct the URLs would mislead.
+		// The standby reports a deleted source as standby_orphan, and the advice to correct the
+		// URLs would mislead.
 		l, _ := a.Keyspaces.LocalLink(k.Group)
 		if SourceDeleted(l) &&
 			declared.Covers(k.Name) &&
@@ -166,8 +168,8 @@ func (a Admin) Findings() []protocol.Finding {
 	return findingsOf(a.Keyspaces.Host().NodeID(), led, declared.Of...)
 }
 
-// SiteUnreachable returns the finding for the declared source of a standby. It names no node and no keyspace, so the status of the
-// cluster has it once, however many nodes and links report it.
+// SiteUnreachable returns the finding for the declared source of a standby. It names no node and no
+// keyspace, so the status of the cluster has it once, however many nodes and links report it.
 func SiteUnreachable(ports []string) protocol.Finding {
 	return emit.Finding(
 		findings.SourceUnreachable,
@@ -176,7 +178,8 @@ func SiteUnreachable(ports []string) protocol.Finding {
 	)
 }
 
-// findingsOf describes the links in led. declared has the ports of the source whose standby the cluster is.
+// findingsOf describes the links in led. declared has the ports of the source whose standby the
+// cluster is.
 func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ...string) (list []protocol.Finding) {
 	for _, f := range problems {
 		var names, texts []string

@@ -15,21 +15,28 @@ import (
 )
 
 const (
-	// maxPause is how long an attempt may take before it is aborted. Forwarded writes wait meanwhile, so it is below their timeout.
+	// maxPause is how long an attempt may take before it is aborted. Forwarded writes wait
+	// meanwhile, so it is below their timeout.
 	maxPause = 3 * time.Second
-	// abortTimeout is how long an attempt tries to commit its abort, and abortRetry the wait between two tries.
+	// abortTimeout is how long an attempt tries to commit its abort, and abortRetry the wait
+	// between two tries.
 	abortTimeout = 2 * time.Second
 	abortRetry   = 100 * time.Millisecond
-	// lastCompactionTimeout is how much of the pause the copying of the source's compact revision may take.
+	// lastCompactionTimeout is how much of the pause the copying of the source's compact revision
+	// may take.
 	lastCompactionTimeout = 250 * time.Millisecond
 )
 
-// attempt is one try to fence the source and take over. Its leader may fail or be deposed at any step, and any request may take
-// effect after its sender has given up. These invariants keep the two sides from both taking writes (ADR 0040, model/switch.pml):
+// attempt is one try to fence the source and take over. Its leader may fail or be deposed at any
+// step, and any request may take effect after its sender has given up. These invariants keep the
+// two sides from both taking writes (ADR 0040, model/switch.pml):
 //
-//  1. The alarm is raised at most once, with the attempt's id, and after the keyspace's log has that id.
-//  2. Only run proposes the commit, after it has seen the source refuse a write, and still at the final revision.
-//  3. The alarm is lifted only if the commit can never take effect: the abort is committed, or the commit was never proposed.
+//  1. The alarm is raised at most once, with the attempt's id, and after the keyspace's log has
+//     that id.
+//  2. Only run proposes the commit, after it has seen the source refuse a write, and still at the
+//     final revision.
+//  3. The alarm is lifted only if the commit can never take effect: the abort is committed, or the
+//     commit was never proposed.
 type attempt struct {
 	*runner
 	id    uint64
@@ -74,8 +81,8 @@ func (a *attempt) run(ctx context.Context) error {
 	return nil
 }
 
-// prepare renews the source's leases, and returns when the attempt must end. A lease that expires under the alarm cannot be
-// renewed, and would be gone after an abort.
+// prepare renews the source's leases, and returns when the attempt must end. A lease that expires
+// under the alarm cannot be renewed, and would be gone after an abort.
 func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, outcomeTimeout)
 	defer cancel()
@@ -151,8 +158,8 @@ func (a *attempt) raiseAlarm(ctx context.Context) error {
 	return err
 }
 
-// drain takes the final revision from a linearizable read, because etcd 3.4 answers an alarm without one. It also copies a
-// compaction that the source has made since the last poll.
+// drain takes the final revision from a linearizable read, because etcd 3.4 answers an alarm
+// without one. It also copies a compaction that the source has made since the last poll.
 func (a *attempt) drain(ctx context.Context) (err error) {
 	a.final, err = a.catchUp(ctx)
 	if err != nil {
@@ -165,8 +172,8 @@ func (a *attempt) drain(ctx context.Context) (err error) {
 	return nil
 }
 
-// recheck also keeps two standbys of one source from both taking over. Each lists the alarms after it has raised its own, so at
-// least one sees the other's.
+// recheck also keeps two standbys of one source from both taking over. Each lists the alarms after
+// it has raised its own, so at least one sees the other's.
 func (a *attempt) recheck(ctx context.Context) error {
 	users, err := a.readSourceUsers(ctx)
 	if err != nil {
@@ -214,7 +221,8 @@ func (a *attempt) commit(ctx context.Context) error {
 	return err
 }
 
-// undo ends an attempt that has failed with cause. It returns nil if the commit turns out to have taken effect.
+// undo ends an attempt that has failed with cause. It returns nil if the commit turns out to have
+// taken effect.
 func (a *attempt) undo(ctx context.Context, cause error) error {
 	switched, abortErr := a.abort(ctx)
 	switch {
@@ -246,7 +254,8 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	return conflictf("the switch was aborted, and has left no fence at the source: %v", cause)
 }
 
-// abort commits the abort, through whichever node leads now. The log orders it with a commit whose outcome is unknown.
+// abort commits the abort, through whichever node leads now. The log orders it with a commit whose
+// outcome is unknown.
 func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()

@@ -15,10 +15,12 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// For each watchBatch revisions that etcd sends to a watch that is behind, it reads the whole backlog again, and applies no writes
-// meanwhile. So the cost of a watch grows with the square of the backlog. A snapshot has the same revisions, blocks no writes, and costs
-// the same for any backlog. Where it is cheaper, the runner replays the backlog out of a snapshot. The keyspace stays the same group, so
-// the watches of its clients go on. What the source has written meanwhile is the next, shorter backlog.
+// For each watchBatch revisions that etcd sends to a watch that is behind, it reads the whole
+// backlog again, and applies no writes meanwhile. So the cost of a watch grows with the square of
+// the backlog. A snapshot has the same revisions, blocks no writes, and costs the same for any
+// backlog. Where it is cheaper, the runner replays the backlog out of a snapshot. The keyspace
+// stays the same group, so the watches of its clients go on. What the source has written meanwhile
+// is the next, shorter backlog.
 
 // errLongBacklog ends a session, so that the runner can call replayBacklog.
 var errLongBacklog = errors.New("the copy is so far behind that a snapshot costs the source less than a watch")
@@ -44,8 +46,8 @@ func sampleOfWatch(events []*mvccpb.Event) (s sample) {
 	return s
 }
 
-// watchCost estimates what etcd spends on sending a backlog of revisions through a watch, as the size of a snapshot that costs as
-// much. The backlog is known to have at least minBytes.
+// watchCost estimates what etcd spends on sending a backlog of revisions through a watch, as the
+// size of a snapshot that costs as much. The backlog is known to have at least minBytes.
 func watchCost(backlog int64, like sample, minBytes int64) float64 {
 	scale := float64(backlog) / float64(max(like.revisions, 1))
 	events := scale * float64(max(like.events, 1))
@@ -55,7 +57,8 @@ func watchCost(backlog int64, like sample, minBytes int64) float64 {
 	return (events*eventCost + bytes/2) * (passes + sendPasses)
 }
 
-// checkBacklog returns errLongBacklog if so many revisions should not come through a watch. A keyspace reads only what it sends.
+// checkBacklog returns errLongBacklog if so many revisions should not come through a watch. A
+// keyspace reads only what it sends.
 func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) error {
 	if backlog <= watchBatch || leaderStateOf(s.r.link()).Flotilla {
 		return nil
@@ -64,15 +67,17 @@ func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) 
 	if err != nil {
 		return err
 	}
-	// etcd's pages are at least half full, so what its database has beyond twice the copy's size is part of the backlog.
+	// etcd's pages are at least half full, so what its database has beyond twice the copy's size is
+	// part of the backlog.
 	if watchCost(backlog, like, inUse-2*s.r.machine.Summary().Size) > float64(max(size, minSnapshotCost)) {
 		return errLongBacklog
 	}
 	return nil
 }
 
-// checkLiveBacklog is checkBacklog for a watch that has just delivered events. If this node has stalled, it asks for the source's
-// revision before it reads on, because etcd spends nothing on a watch that is not read.
+// checkLiveBacklog is checkBacklog for a watch that has just delivered events. If this node has
+// stalled, it asks for the source's revision before it reads on, because etcd spends nothing on a
+// watch that is not read.
 func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, stalled bool) error {
 	if stalled && !leaderStateOf(s.r.link()).Flotilla {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -87,8 +92,8 @@ func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, 
 	return nil // on a slow network, the size of the database may be stuck behind many events
 }
 
-// replayBacklog replays the revisions that the copy lacks out of a snapshot, and takes the users and roles from it too. It checks
-// the source's history as a session does.
+// replayBacklog replays the revisions that the copy lacks out of a snapshot, and takes the users
+// and roles from it too. It checks the source's history as a session does.
 func (r *runner) replayBacklog(ctx context.Context) error {
 	return r.withSnapshot(ctx, func(snapshot io.Reader, revision int64) error {
 		reservation := r.tenant.Memory.Reservation()
@@ -116,7 +121,8 @@ func (r *runner) replayBacklog(ctx context.Context) error {
 // backlogReplay takes the records of a snapshot by rising revision.
 type backlogReplay struct {
 	r *runner
-	// copied is the revision of the copy at the start. Records before revision from are skipped, and through is the last one taken.
+	// copied is the revision of the copy at the start. Records before revision from are skipped,
+	// and through is the last one taken.
 	copied, from, through int64
 	// compacted is the source's compact revision.
 	compacted int64
@@ -128,7 +134,8 @@ type backlogReplay struct {
 	encoder linkwire.Encoder
 }
 
-// begin fails with errNeedsSnapshot if a compaction has taken away what the history could be checked by.
+// begin fails with errNeedsSnapshot if a compaction has taken away what the history could be
+// checked by.
 func (b *backlogReplay) begin(head state.Head) (err error) {
 	b.copied, b.compacted = b.r.revision(), head.Compacted
 	b.known, err = b.r.lastEvents(b.copied, head.Compacted)

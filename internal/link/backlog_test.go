@@ -16,7 +16,8 @@ import (
 	"flotilla/internal/link"
 )
 
-// heavyValue in the copy's last revisions makes a backlog of little more than one batch look dearer than a snapshot.
+// heavyValue in the copy's last revisions makes a backlog of little more than one batch look dearer
+// than a snapshot.
 var heavyValue = strings.Repeat("v", 64<<10)
 
 // writeBacklog makes a little more than one of etcd's batches of revisions, and returns the last.

@@ -20,11 +20,12 @@ type barrierReply struct {
 	Blocked  blockedError
 }
 
-// Barrier returns a revision that includes every write which the source had acknowledged before the call. The keyspace's leader has
-// applied it. Deadline and errors are those of Send.
+// Barrier returns a revision that includes every write which the source had acknowledged before the
+// call. The keyspace's leader has applied it. Deadline and errors are those of Send.
 //
-// The leader that answers may have been deposed, and its source fenced long ago. So the revision is only a lower bound, and the read
-// that follows must itself be a linearizable read of the keyspace (linkwire.AfterBarrier).
+// The leader that answers may have been deposed, and its source fenced long ago. So the revision is
+// only a lower bound, and the read that follows must itself be a linearizable read of the keyspace
+// (linkwire.AfterBarrier).
 func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
 	err = retryWhileBlocked(ctx, func() error {
 		revision, err = f.barrier.do(ctx, f.askBarrier)
@@ -34,7 +35,8 @@ func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
 }
 
 func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
-	// With a replica that knows of forwarding, the usual case, the link is read only after a failure.
+	// With a replica that knows of forwarding, the usual case, the link is read only after a
+	// failure.
 	if l, here := f.m.node.LocalLink(f.group.ID()); !here || Refusal(l) != nil {
 		if err := f.refusal(ctx); err != nil {
 			return 0, err
@@ -81,8 +83,9 @@ func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, er
 	return barrierReply{Revision: revision}, nil
 }
 
-// sharedBarrier lets the reads at one node share their requests to the source. One request is under way at a time. It may miss a
-// write that was acknowledged after it began, so the reads that come meanwhile wait, and share the next.
+// sharedBarrier lets the reads at one node share their requests to the source. One request is under
+// way at a time. It may miss a write that was acknowledged after it began, so the reads that come
+// meanwhile wait, and share the next.
 type sharedBarrier struct {
 	inFlight *semaphore.Weighted // a lock that can be waited for with a context
 	begun    atomic.Uint64       // counts the requests

@@ -27,21 +27,26 @@ type Options struct {
 	Credentials string
 	// Forward has the keyspace pass its clients' writes to the source.
 	Forward bool
-	// Quota is in bytes. With 0, a new keyspace gets one that fits the source, and an existing one keeps its own.
+	// Quota is in bytes. With 0, a new keyspace gets one that fits the source, and an existing one
+	// keeps its own.
 	Quota int64
-	// Anew gives up the keyspace's content for a new copy of the source. A follower is replaced even if the source does not continue
-	// its history. A fenced keyspace is replaced even if the source cannot show that it has raised the fence.
+	// Anew gives up the keyspace's content for a new copy of the source. A follower is replaced
+	// even if the source does not continue its history. A fenced keyspace is replaced even if the
+	// source cannot show that it has raised the fence.
 	Anew bool
-	// NoAdvice skips the checks of limits, quota and fence that follow a first copy, for a caller that shows no notes.
+	// NoAdvice skips the checks of limits, quota and fence that follow a first copy, for a caller
+	// that shows no notes.
 	NoAdvice bool `record:",optional"`
 }
 
 var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.configure")
 
-// Follow makes a keyspace that follows a source, and waits for its first copy. If ctx ends before that, the copy goes on.
+// Follow makes a keyspace that follows a source, and waits for its first copy. If ctx ends before
+// that, the copy goes on.
 //
-// If the keyspace follows that source already, Follow changes the link's options, and has a diverged copy replaced. If the source has
-// taken over from the keyspace and fenced it, the keyspace becomes its standby (wayback.go).
+// If the keyspace follows that source already, Follow changes the link's options, and has a
+// diverged copy replaced. If the source has taken over from the keyspace and fenced it, the
+// keyspace becomes its standby (wayback.go).
 func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.Imported, error) {
 	return m.follow(ctx, name, o, true)
 }
@@ -174,15 +179,15 @@ func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info,
 	return info, err
 }
 
-// fittingQuota returns a quota that the copy does not reach before the source reaches its own. That is not always
-// known, so the copy may also grow to twice the size of that database, in whole GiB.
+// fittingQuota returns a quota that the copy does not reach before the source reaches its own. That
+// is not always known, so the copy may also grow to twice the size of that database, in whole GiB.
 func fittingQuota(info source.Info) int64 {
 	const gib = 1 << 30
 	return max(mvccwire.DefaultQuota, info.Quota, (2*info.Size+gib-1)/gib*gib)
 }
 
-// refuseCycle fails if the source is the keyspace name itself, or another follower in this cluster. No cycle can form through other
-// clusters either: a follower refuses to be a source.
+// refuseCycle fails if the source is the keyspace name itself, or another follower in this cluster.
+// No cycle can form through other clusters either: a follower refuses to be a source.
 func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64) error {
 	view := m.host.View()
 	for g := range view.Live() {
@@ -264,7 +269,8 @@ func (m *Manager) followAgain(
 	return imported, nil
 }
 
-// copyAnew sets the follower id aside, for a keyspace that copies the source in info from the beginning.
+// copyAnew sets the follower id aside, for a keyspace that copies the source in info from the
+// beginning.
 func (m *Manager) copyAnew(
 	ctx context.Context,
 	name string,
@@ -300,8 +306,8 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	return peerrpc.None{}, err
 }
 
-// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Problem of a try that has failed,
-// unless that is of a passing kind.
+// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the
+// *Problem of a try that has failed, unless that is of a passing kind.
 func (m *Manager) awaitCopy(
 	ctx context.Context,
 	name string,

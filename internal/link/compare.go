@@ -23,7 +23,8 @@ const Differs Kind = "link_differs"
 
 // CompareOptions say how much to compare.
 type CompareOptions struct {
-	// Hash also compares the history. The member of etcd that hashes it applies no writes meanwhile.
+	// Hash also compares the history. The member of etcd that hashes it applies no writes
+	// meanwhile.
 	Hash bool
 }
 
@@ -45,7 +46,8 @@ type Comparison struct {
 
 // Difference is something in which a keyspace differs from its source.
 type Difference struct {
-	// Kind is missing, extra, value, revisions or lease for a key, and otherwise leases, users, roles, hash or diverged.
+	// Kind is missing, extra, value, revisions or lease for a key, and otherwise leases, users,
+	// roles, hash or diverged.
 	Kind string
 	Key  []byte
 	// Detail is a sentence. It may name a key, but never shows a value.
@@ -60,7 +62,8 @@ type compareReply struct {
 
 var compareService = newLeaderService[CompareOptions, compareReply]("link.compare")
 
-// Compare compares a keyspace with its source, and records the result in a link that follows. A difference is not an error.
+// Compare compares a keyspace with its source, and records the result in a link that follows. A
+// difference is not an error.
 func (m *Manager) Compare(ctx context.Context, id flotilla.GroupID, o CompareOptions) (Comparison, error) {
 	reply, err := compareService.call(ctx, m, id, o)
 	if reply.Difference.Kind != "" {
@@ -89,13 +92,15 @@ type compareProgress struct {
 
 // comparer is one comparison.
 //
-// A link that has diverged serves no reads, so a false alarm is an outage. Both sides keep changing, and three things look like a
-// difference without being one:
+// A link that has diverged serves no reads, so a false alarm is an outage. Both sides keep
+// changing, and three things look like a difference without being one:
 //
-//   - A read that overlaps a compaction can miss keys. The same read is then refused, so each difference must show twice.
-//   - A source that was just restored has another history, but the copy is good. So both reads must fall into one verified session.
-//   - Leases and users have no revision to read at, and reach the copy by polling. They are brought up to date first, and differ only
-//     if the source has provably not changed.
+//   - A read that overlaps a compaction can miss keys. The same read is then refused, so each
+//     difference must show twice.
+//   - A source that was just restored has another history, but the copy is good. So both reads must
+//     fall into one verified session.
+//   - Leases and users have no revision to read at, and reach the copy by polling. They are brought
+//     up to date first, and differ only if the source has provably not changed.
 //
 // Whatever stays uncertain is an error. That blocks a switch too, but changes nothing.
 type comparer struct {
@@ -156,7 +161,8 @@ func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err 
 	return err
 }
 
-// recordDifference keeps the key out of the link, because status is shown to people who may not read the keyspace.
+// recordDifference keeps the key out of the link, because status is shown to people who may not
+// read the keyspace.
 func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 	c.result.Difference = d
 	reason := d.Detail
@@ -197,7 +203,8 @@ func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkw
 // compareStep returns the first difference in some part, or nil.
 type compareStep func(context.Context) (*Difference, error)
 
-// confirmed runs step, and returns a difference only if a second run in the same session finds it too.
+// confirmed runs step, and returns a difference only if a second run in the same session finds
+// it too.
 func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference, error) {
 	s := c.r.verified.Load()
 	first, err := step(ctx)
@@ -248,7 +255,8 @@ func (c *comparer) catchUp(ctx context.Context) (int64, error) {
 	return c.r.catchUp(ctx)
 }
 
-// withSource calls do with the member whose history is verified, or with any if the copy no longer follows.
+// withSource calls do with the member whose history is verified, or with any if the copy no longer
+// follows.
 func (c *comparer) withSource(ctx context.Context, do func(context.Context, *source.Client) error) error {
 	if c.live {
 		return c.r.withMember(ctx, do)

@@ -25,7 +25,8 @@ func (w *testCluster) comparison(o link.CompareOptions) link.Comparison {
 	return c
 }
 
-// putNumbered writes the keys from k0000 up to n, with each keys in one revision. The key numbered odd is called k0499+ instead.
+// putNumbered writes the keys from k0000 up to n, with each keys in one revision. The key numbered
+// odd is called k0499+ instead.
 func (w *testCluster) putNumbered(to etcdClient, n, each, odd int) {
 	txn := &pb.TxnRequest{}
 	for i := range n {
@@ -41,8 +42,8 @@ func (w *testCluster) putNumbered(to etcdClient, n, each, odd int) {
 	}
 }
 
-// followFromTwin makes a copy of another keyspace, which fill has written, follow the source. The last revisions of both are equal,
-// so that the stream notices nothing.
+// followFromTwin makes a copy of another keyspace, which fill has written, follow the source. The
+// last revisions of both are equal, so that the stream notices nothing.
 func (w *testCluster) followFromTwin(fill func(twin etcdClient)) {
 	ctx := w.t.Context()
 	w.Create("twin")

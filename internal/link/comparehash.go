@@ -29,7 +29,8 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	})
 }
 
-// compareHashesAt asks the source last, and only if its answer can be used, because hashing stalls the member.
+// compareHashesAt asks the source last, and only if its answer can be used, because hashing stalls
+// the member.
 func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Difference, error) {
 	c.result.Hashed = false
 	var ours pb.HashKVResponse
@@ -70,8 +71,9 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 	return nil, nil
 }
 
-// compareWithSnapshot decides whether histories with different hashes differ. etcd also hashes records that are no keys, and that
-// no client can read, such as the one that a restore with --bump-revision leaves for good.
+// compareWithSnapshot decides whether histories with different hashes differ. etcd also hashes
+// records that are no keys, and that no client can read, such as the one that a restore with
+// --bump-revision leaves for good.
 func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (same bool, _ error) {
 	if err := c.r.m.snapshots.Acquire(ctx, 1); err != nil {
 		return false, err
@@ -98,7 +100,8 @@ func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (sam
 	return same, nil
 }
 
-// whyNotComparable returns why equal histories could have different hashes at revision, or "". compacted is the copy's compact revision.
+// whyNotComparable returns why equal histories could have different hashes at revision, or "".
+// compacted is the copy's compact revision.
 func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int64) (string, error) {
 	var first pb.RangeResponse
 	request := &pb.RangeRequest{

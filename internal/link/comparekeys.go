@@ -26,8 +26,9 @@ type keyPage struct {
 	keys, bytes int64
 }
 
-// compareKeys compares all keys in their order. If a compaction takes its revision away, it goes on from the same key at a newer one.
-// Starting over would never end for a keyspace that takes longer to read than its source keeps history.
+// compareKeys compares all keys in their order. If a compaction takes its revision away, it goes on
+// from the same key at a newer one. Starting over would never end for a keyspace that takes longer
+// to read than its source keeps history.
 func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 	first := c.result.Revision
 	for p, races := (keyPage{from: []byte{0}, limit: comparePageKeys}), 0; p.from != nil; {
@@ -63,8 +64,9 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 	return nil, nil
 }
 
-// comparePage takes the end of its range from the copy, which stops at a number of keys or of bytes. A limit alone would not protect
-// the source: etcd walks its index to the end of the range in order to count, and has no limit in bytes.
+// comparePage takes the end of its range from the copy, which stops at a number of keys or of
+// bytes. A limit alone would not protect the source: etcd walks its index to the end of the range
+// in order to count, and has no limit in bytes.
 func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, error) {
 	reservation := c.r.tenant.Memory.Reservation()
 	defer reservation.Close()
@@ -111,7 +113,8 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	return d, throttleSource(ctx, asked)
 }
 
-// throttleSource waits as long as a request to the source has taken, so a busy source is read more slowly.
+// throttleSource waits as long as a request to the source has taken, so a busy source is read
+// more slowly.
 func throttleSource(ctx context.Context, asked time.Time) error {
 	return syncutil.Sleep(ctx, min(time.Since(asked), maxCompareSleep))
 }

@@ -13,8 +13,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareLeases checks every lease against the source. Leases come and go between two polls, and an id can return with another TTL,
-// so what can be corrected is corrected. The difference that remains is a lease that only the copy has, and that has keys.
+// compareLeases checks every lease against the source. Leases come and go between two polls, and an
+// id can return with another TTL, so what can be corrected is corrected. The difference that
+// remains is a lease that only the copy has, and that has keys.
 func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
 	return c.confirmedWithRetry(ctx, "leases", func(ctx context.Context) (d *Difference, err error) {
 		if err := c.r.reconcileLeases(ctx); err != nil {
@@ -75,8 +76,9 @@ func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours 
 	return c.r.copyTTLs(ctx, member, ours)
 }
 
-// findOrphan examines a lease that was missing in a list which the source made after revision listed. If the lease was revoked, its
-// keys are gone there. If it was granted later, they are newer. An older key that still exists has lost its lease at the source.
+// findOrphan examines a lease that was missing in a list which the source made after revision
+// listed. If the lease was revoked, its keys are gone there. If it was granted later, they are
+// newer. An older key that still exists has lost its lease at the source.
 func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, listed int64) (*Difference, error) {
 	var ours pb.LeaseTimeToLiveResponse
 	err := c.r.callCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours)

@@ -15,7 +15,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareUsers compares users, roles and whether Auth is on. No API shows passwords, so the Auth revision stands in for them.
+// compareUsers compares users, roles and whether Auth is on. No API shows passwords, so the Auth
+// revision stands in for them.
 func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
 	return c.confirmedWithRetry(ctx, "users and roles", func(ctx context.Context) (d *Difference, err error) {
 		if err := c.r.users.gate.Acquire(ctx, 1); err != nil {
@@ -30,8 +31,8 @@ func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
 	})
 }
 
-// compareAccess copies the users again if they differ. It reports a difference only if that does not help, and the source's Auth
-// revision has stayed the same throughout.
+// compareAccess copies the users again if they differ. It reports a difference only if that does
+// not help, and the source's Auth revision has stayed the same throughout.
 func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*Difference, error) {
 	auth, err := member.Auth(ctx)
 	if err != nil {

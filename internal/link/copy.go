@@ -21,9 +21,11 @@ type copyProgress struct {
 	bytes  atomic.Int64
 }
 
-// copyOrWait brings the keyspace up to date from a snapshot of the source. cause is why the stream cannot go on, or nil if there is no
-// good copy to lose. It returns the errors that came before the snapshot, and those that step deals with: the first sign of a restored
-// source, and a quota that has filled. After any other it backs off, because each try costs the source a snapshot, and returns nil.
+// copyOrWait brings the keyspace up to date from a snapshot of the source. cause is why the stream
+// cannot go on, or nil if there is no good copy to lose. It returns the errors that came before the
+// snapshot, and those that step deals with: the first sign of a restored source, and a quota that
+// has filled. After any other it backs off, because each try costs the source a snapshot, and
+// returns nil.
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	quota, replays := f.machine.Summary().Quota, errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
@@ -73,8 +75,9 @@ func quotaProblem(err error) error {
 	return err
 }
 
-// copySnapshot replaces the keyspace by a new copy. If there is an old one to lose, the keys of the new one must descend from it.
-// They are read here and not at the source, where that would cost several times as much as the snapshot.
+// copySnapshot replaces the keyspace by a new copy. If there is an old one to lose, the keys of the
+// new one must descend from it. They are read here and not at the source, where that would cost
+// several times as much as the snapshot.
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
@@ -111,7 +114,8 @@ func (r *runner) withSnapshot(ctx context.Context, use func(snapshot io.Reader, 
 	})
 }
 
-// withSnapshotOf waits for this node's turn, and calls use with a snapshot of the member that pin returns, and with pin's revision.
+// withSnapshotOf waits for this node's turn, and calls use with a snapshot of the member that pin
+// returns, and with pin's revision.
 func (r *runner) withSnapshotOf(ctx context.Context, pin func(context.Context) (*source.Client, int64, error),
 	use func(snapshot io.Reader, revision int64) error,
 ) error {
@@ -140,9 +144,10 @@ func (r *runner) discardReplaced(ctx context.Context) {
 	}
 }
 
-// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest and the newest. Those two stay until
-// they expire, because the check of the keys (lineage.go) can miss a restore of the source. It keeps a keyspace that a restore has
-// replaced, which may have writes of its own.
+// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest
+// and the newest. Those two stay until they expire, because the check of the keys (lineage.go) can
+// miss a restore of the source. It keeps a keyspace that a restore has replaced, which may have
+// writes of its own.
 func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()

@@ -13,13 +13,15 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// coverage says how many of the source's voting members the link's URLs lead to. Nodes dial no other address, so the members that are
-// left out may live and take writes while every URL is dead. The zero value stands for a source whose members are not known.
+// coverage says how many of the source's voting members the link's URLs lead to. Nodes dial no
+// other address, so the members that are left out may live and take writes while every URL is dead.
+// The zero value stands for a source whose members are not known.
 //
-// A member counts as named once it has served a read at one of the URLs. What it advertises proves nothing, since that may be an
-// address that no node can reach.
+// A member counts as named once it has served a read at one of the URLs. What it advertises proves
+// nothing, since that may be an address that no node can reach.
 type coverage struct {
-	// MemberIDs and URLs are digests of the members' ids and of the endpoints for which Named was counted.
+	// MemberIDs and URLs are digests of the members' ids and of the endpoints for which Named was
+	// counted.
 	MemberIDs, URLs uint64
 	Members, Named  int
 }
@@ -53,7 +55,8 @@ func digest(b []byte) uint64 {
 	return h.Sum64()
 }
 
-// after returns c with what an earlier count has found, because a member stays named while it is down.
+// after returns c with what an earlier count has found, because a member stays named while it
+// is down.
 func (c coverage) after(earlier coverage) coverage {
 	if c.MemberIDs == earlier.MemberIDs && c.URLs == earlier.URLs {
 		c.Named = max(c.Named, earlier.Named)
@@ -61,7 +64,8 @@ func (c coverage) after(earlier coverage) coverage {
 	return c
 }
 
-// at returns c for the present endpoints. If they were changed while the source was down, each is believed to name a member.
+// at returns c for the present endpoints. If they were changed while the source was down, each is
+// believed to name a member.
 func (c coverage) at(endpoints []string) coverage {
 	if c.URLs != digestOfURLs(endpoints) {
 		c.Named = min(len(endpoints), c.Members)
@@ -100,8 +104,8 @@ func (s surveyResult) remembered() coverage {
 	return c
 }
 
-// knownCoverage is the coverage of a source that cannot be asked for its members. The voters' memory stands in for the link until the
-// upgrade is finalized.
+// knownCoverage is the coverage of a source that cannot be asked for its members. The voters'
+// memory stands in for the link until the upgrade is finalized.
 func (r *runner) knownCoverage(s surveyResult) coverage {
 	if stored := leaderStateOf(r.link()).Coverage; stored.Members > 0 {
 		return stored.at(s.endpoints)
@@ -131,8 +135,8 @@ func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterI
 	return surveyResult{endpoints: s.Endpoints, views: []voterView{{View: view}}}.remembered()
 }
 
-// storeCoverage leaves c for later leaders. If that fails, the next survey tries again. It waits for a copy under way, which any change
-// of the link's settings would discard.
+// storeCoverage leaves c for later leaders. If that fails, the next survey tries again. It waits
+// for a copy under way, which any change of the link's settings would discard.
 func (r *runner) storeCoverage(ctx context.Context, c coverage) {
 	l := r.link()
 	if c == leaderStateOf(l).Coverage ||

@@ -12,10 +12,12 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// A source that its clients have left makes no more revisions, so its standby looks as if it had no lag. This file looks for the
-// signs of that: a fence that another keyspace has raised, a restore that has retired the source, and members that disagree.
+// A source that its clients have left makes no more revisions, so its standby looks as if it had no
+// lag. This file looks for the signs of that: a fence that another keyspace has raised, a restore
+// that has retired the source, and members that disagree.
 
-// Moved is the problem of a copy that has all of its source, while the tenant's clients may write elsewhere.
+// Moved is the problem of a copy that has all of its source, while the tenant's clients may write
+// elsewhere.
 var Moved = Kind(findings.SourceMoved.Code)
 
 const (
@@ -25,12 +27,15 @@ const (
 
 const retiredSource = "a restore has replaced the source, and the node that answers has not heard of it"
 
-// sourceWatch finds out whether the source is still where its tenant writes. Its fields belong to the goroutine of runner.watchSource.
+// sourceWatch finds out whether the source is still where its tenant writes. Its fields belong to
+// the goroutine of runner.watchSource.
 type sourceWatch struct {
 	*runner
-	// These say when the source's standing was last checked, when its other members were, and when a successor may next be sought.
+	// These say when the source's standing was last checked, when its other members were, and when
+	// a successor may next be sought.
 	standingChecked, membersChecked, nextSearch time.Time
-	// searchDelay and copyDelay are the last backoffs after a search that has found nothing, and after a copy that has failed.
+	// searchDelay and copyDelay are the last backoffs after a search that has found nothing, and
+	// after a copy that has failed.
 	searchDelay, copyDelay time.Duration
 }
 
@@ -61,7 +66,8 @@ func (w *sourceWatch) step(ctx context.Context) {
 	}
 }
 
-// checkCurrent makes the checks that are due. One that gets no answer leaves its last result standing.
+// checkCurrent makes the checks that are due. One that gets no answer leaves its last result
+// standing.
 func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	now := time.Now()
 	if now.Sub(w.standingChecked) > mirrorInterval-idleProbeInterval/2 {
@@ -86,8 +92,8 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	}
 }
 
-// whyNoWrites returns why a source takes no writes, or "". An alarm may be the link's own if the link had its attempt before the source
-// was asked, or has it afterwards.
+// whyNoWrites returns why a source takes no writes, or "". An alarm may be the link's own if the
+// link had its attempt before the source was asked, or has it afterwards.
 func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	if s.Retired {
 		return retiredSource
@@ -102,8 +108,8 @@ func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	return ""
 }
 
-// whyMembersDiffer returns how one of the source's URLs leads to writes that the followed member lacks, or "". Only a member that serves
-// a linearizable read counts, since no other takes writes.
+// whyMembersDiffer returns how one of the source's URLs leads to writes that the followed member
+// lacks, or "". Only a member that serves a linearizable read counts, since no other takes writes.
 func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Client) (string, error) {
 	var ahead *source.Client
 	var highest int64
@@ -130,7 +136,8 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 	return "", err
 }
 
-// recordMoved records the result of a check. reason is empty if it has passed. Otherwise the lag counts from the check before.
+// recordMoved records the result of a check. reason is empty if it has passed. Otherwise the lag
+// counts from the check before.
 func (w *sourceWatch) recordMoved(work, reason string, lastChecked time.Time) {
 	if reason != "" {
 		w.lag.doubt(lastChecked)
@@ -143,7 +150,8 @@ func (w *sourceWatch) recordMoved(work, reason string, lastChecked time.Time) {
 	}
 }
 
-// movedProblem returns a *Problem while the tenant's clients may write elsewhere than at the source.
+// movedProblem returns a *Problem while the tenant's clients may write elsewhere than at
+// the source.
 func (r *runner) movedProblem() error {
 	for _, p := range r.problemSet.all() {
 		if p.Kind == Moved {
@@ -153,8 +161,8 @@ func (r *runner) movedProblem() error {
 	return nil
 }
 
-// checkSoleWriter fails if the tenant may take writes that the followed member lacks, and that a switch would lose. The alarms have a
-// check of their own.
+// checkSoleWriter fails if the tenant may take writes that the followed member lacks, and that a
+// switch would lose. The alarms have a check of their own.
 func (r *runner) checkSoleWriter(ctx context.Context) error {
 	if p := r.problemSet.all()[checkingMembers]; p.Kind != "" {
 		return &p

@@ -1,12 +1,15 @@
-// Package link keeps a keyspace equal to a running etcd, or to a keyspace of another cluster, until it takes over from that source.
+// Package link keeps a keyspace equal to a running etcd, or to a keyspace of another cluster, until
+// it takes over from that source.
 //
-// The state of a link is in the keyspace's own log (package linkwire), and the keyspace's machine enforces it. This package does the
-// I/O. Each node has a Manager, which has one runner for each linked keyspace that the node leads. A runner keeps nothing that its
-// successor needs, and its commands count only in its own term.
+// The state of a link is in the keyspace's own log (package linkwire), and the keyspace's machine
+// enforces it. This package does the I/O. Each node has a Manager, which has one runner for each
+// linked keyspace that the node leads. A runner keeps nothing that its successor needs, and its
+// commands count only in its own term.
 //
-// While it follows, a runner changes nothing at the source. It takes nothing from a source before it has checked that the source
-// continues the history of the copy, so a source that has lost data or was replaced leaves a standby as it is. Only a keyspace
-// that shows the source's tenant id after a restore is copied again.
+// While it follows, a runner changes nothing at the source. It takes nothing from a source before
+// it has checked that the source continues the history of the copy, so a source that has lost data
+// or was replaced leaves a standby as it is. Only a keyspace that shows the source's tenant id
+// after a restore is copied again.
 //
 // # Files
 //
@@ -83,7 +86,8 @@
 //	promote.go       taking over from a lost source
 //	finish.go        ending a link
 //
-// What an operator sees. The status is open to callers who may not read keys, so its texts name none, while the replies of commands may.
+// What an operator sees. The status is open to callers who may not read keys, so its texts name
+// none, while the replies of commands may.
 //
 //	admincommands.go  carries out the commands, as ops.Links
 //	adminstatus.go    describes each link, and makes the findings

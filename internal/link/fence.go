@@ -17,7 +17,8 @@ import (
 
 // The problems of a fence.
 var (
-	// Disarmed means that the fence was lifted after the switch, and either cannot be raised again or has just been.
+	// Disarmed means that the fence was lifted after the switch, and either cannot be raised again
+	// or has just been.
 	Disarmed = Kind(findings.SourceDisarmed.Code)
 	// Written means that the source has changes that the switched keyspace lacks.
 	Written = Kind(findings.SourceWritten.Code)
@@ -28,21 +29,27 @@ var (
 )
 
 const (
-	// fenceInterval is how often the fence is checked while one matters. Each check costs etcd a write to its WAL for each member.
+	// fenceInterval is how often the fence is checked while one matters. Each check costs etcd a
+	// write to its WAL for each member.
 	fenceInterval = 2 * time.Second
-	// Once one member has refused a write, a check waits watchGrace for the others, or pauseGrace while clients wait for the switch.
+	// Once one member has refused a write, a check waits watchGrace for the others, or pauseGrace
+	// while clients wait for the switch.
 	watchGrace = time.Second
 	pauseGrace = 100 * time.Millisecond
-	// raisedAgainFor is how long status reports a fence that was lifted and raised again. It outlasts the delays of monitoring.
+	// raisedAgainFor is how long status reports a fence that was lifted and raised again. It
+	// outlasts the delays of monitoring.
 	raisedAgainFor = 10 * time.Minute
-	// sourceTimeout bounds a few small calls to the source. It allows for skipping two hung members.
+	// sourceTimeout bounds a few small calls to the source. It allows for skipping two hung
+	// members.
 	sourceTimeout = 6 * time.Second
 )
 
-// raisingAgain is the activity whose problem reports such a fence. It sorts after "fence", so a fence that is down now comes first.
+// raisingAgain is the activity whose problem reports such a fence. It sorts after "fence", so a
+// fence that is down now comes first.
 const raisingAgain = "raising the fence again"
 
-// watchFence keeps the source's alarms in line with the link. While the link has no attempt, it has no timer and makes no call.
+// watchFence keeps the source's alarms in line with the link. While the link has no attempt, it has
+// no timer and makes no call.
 func (r *runner) watchFence(ctx context.Context) {
 	timer := time.NewTimer(fenceInterval)
 	defer timer.Stop()
@@ -61,7 +68,8 @@ func (r *runner) watchFence(ctx context.Context) {
 	}
 }
 
-// reconcileFence waits for an attempt under way, and then does what the link's state calls for. It reports and returns what is wrong.
+// reconcileFence waits for an attempt under way, and then does what the link's state calls for. It
+// reports and returns what is wrong.
 func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	if err := r.fencing.Acquire(ctx, 1); err != nil {
 		return err
@@ -89,8 +97,8 @@ func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	return err
 }
 
-// verifyFence keeps the source of a switched keyspace fenced. It records a breach in the link, so that the breach is still
-// reported after the source has been shut down.
+// verifyFence keeps the source of a switched keyspace fenced. It records a breach in the link, so
+// that the breach is still reported after the source has been shut down.
 func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	if l.Attempt == 0 {
 		return &Problem{
@@ -125,7 +133,8 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// raiseFence fences the source of a switched keyspace. The alarm may be sent more than once, because a late copy only fences again.
+// raiseFence fences the source of a switched keyspace. The alarm may be sent more than once,
+// because a late copy only fences again.
 func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	member, _, err := r.source.Pin(ctx)
 	if err == nil {
@@ -153,8 +162,9 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// mayFence returns nil if this keyspace is still the one that takes the writes. A deposed leader must not fence a source that an operator
-// has taken back into use after the link has ended. And if a later switch has fenced this keyspace, the source may be its successor.
+// mayFence returns nil if this keyspace is still the one that takes the writes. A deposed leader
+// must not fence a source that an operator has taken back into use after the link has ended. And if
+// a later switch has fenced this keyspace, the source may be its successor.
 func (r *runner) mayFence(ctx context.Context, l linkwire.Link) error {
 	switch now, _, err := r.m.node.ReadLink(ctx, r.id); {
 	case err != nil:
@@ -170,8 +180,8 @@ func (r *runner) mayFence(ctx context.Context, l linkwire.Link) error {
 	return nil
 }
 
-// renewAlarm restores the effect of an alarm that is listed and has none. etcd 3.4 and 3.5 act only on the first alarm CORRUPT, so all
-// must be lifted before it is raised again.
+// renewAlarm restores the effect of an alarm that is listed and has none. etcd 3.4 and 3.5 act only
+// on the first alarm CORRUPT, so all must be lifted before it is raised again.
 func (r *runner) renewAlarm(ctx context.Context, member *source.Client, l linkwire.Link) error {
 	alarms, err := member.Alarms(ctx)
 	if err != nil {
@@ -202,8 +212,9 @@ func (r *runner) renewAlarm(ctx context.Context, member *source.Client, l linkwi
 	return errors.New("it takes writes despite the alarm CORRUPT")
 }
 
-// fenceHolds reports whether the source refuses writes. Each member of etcd is tried. A keyspace lists its alarms from the very state by
-// which it refuses a write, on all replicas alike. So there the list is as good as a try, and costs no entry in its log.
+// fenceHolds reports whether the source refuses writes. Each member of etcd is tried. A keyspace
+// lists its alarms from the very state by which it refuses a write, on all replicas alike. So there
+// the list is as good as a try, and costs no entry in its log.
 func (r *runner) fenceHolds(ctx context.Context, l linkwire.Link, grace time.Duration) (bool, error) {
 	if !leaderStateOf(l).Flotilla {
 		return r.source.RefusesWrites(ctx, grace)
@@ -212,7 +223,8 @@ func (r *runner) fenceHolds(ctx context.Context, l linkwire.Link, grace time.Dur
 	return hasFence(alarms, l.Attempt), err
 }
 
-// findBreach raises the fence again if it was lifted. It returns the zero Problem if the source is then fenced and unchanged.
+// findBreach raises the fence again if it was lifted. It returns the zero Problem if the source is
+// then fenced and unchanged.
 func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, error) {
 	holds, err := r.fenceHolds(ctx, l, watchGrace)
 	if err != nil {
@@ -260,8 +272,8 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	return Problem{}, err
 }
 
-// reportRaisedAgain keeps a fence that was lifted in the status for a while, because whatever has lifted it will do so again, also after
-// the link has ended. The caller holds r.fencing.
+// reportRaisedAgain keeps a fence that was lifted in the status for a while, because whatever has
+// lifted it will do so again, also after the link has ended. The caller holds r.fencing.
 func (r *runner) reportRaisedAgain() {
 	var problem error
 	if time.Since(r.raisedAgain) < raisedAgainFor {

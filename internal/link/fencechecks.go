@@ -10,8 +10,9 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// firstSoundFence is the minor version from which etcd keeps its alarms apart. An earlier one replaces its whole chain of checks at each change
-// of an alarm: with the refusal of that alarm alone, or with none. That drops the check of permissions too.
+// firstSoundFence is the minor version from which etcd keeps its alarms apart. An earlier one
+// replaces its whole chain of checks at each change of an alarm: with the refusal of that alarm
+// alone, or with none. That drops the check of permissions too.
 const firstSoundFence = 6
 
 // hasOldEtcd reports whether any member of the source is etcd 3.4 or 3.5.
@@ -50,7 +51,8 @@ func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
 	return passed("the source has no alarm")
 }
 
-// checkFence tries the calls that raise and verify the fence. That also connects to every member, for which the pause has no time.
+// checkFence tries the calls that raise and verify the fence. That also connects to every member,
+// for which the pause has no time.
 func (p *preflight) checkFence(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()

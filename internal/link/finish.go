@@ -11,7 +11,8 @@ import (
 
 // FinishOptions are the choices of Manager.Finish.
 type FinishOptions struct {
-	// Force ends the link although the source is not fenced, or has changes that the keyspace lacks.
+	// Force ends the link although the source is not fenced, or has changes that the
+	// keyspace lacks.
 	Force bool
 }
 
@@ -22,7 +23,8 @@ var (
 	settleService = newLeaderService[struct{}, struct{}]("link.settle")
 )
 
-// Finish ends the link of a switched keyspace, and returns sentences for the operator. The source keeps its alarm.
+// Finish ends the link of a switched keyspace, and returns sentences for the operator. The source
+// keeps its alarm.
 func (m *Manager) Finish(ctx context.Context, id flotilla.GroupID, o FinishOptions) (notes []string, err error) {
 	reply, err := finishService.call(ctx, m, id, o)
 	return reply.Notes, err
@@ -74,10 +76,12 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 	return reply, err
 }
 
-// Settle is called before a keyspace is deleted, suspended or replaced, after which no leader would lift a fence. It waits for an
-// attempt under way, and lifts the alarms of aborted ones. An error means that the source may stay fenced.
+// Settle is called before a keyspace is deleted, suspended or replaced, after which no leader would
+// lift a fence. It waits for an attempt under way, and lifts the alarms of aborted ones. An error
+// means that the source may stay fenced.
 //
-// A keyspace without a quorum must remain deletable. So if nothing shows an attempt, Settle returns nil.
+// A keyspace without a quorum must remain deletable. So if nothing shows an attempt, Settle
+// returns nil.
 func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 	l, here := m.node.LocalLink(id)
 	if !here || l.Follows() {

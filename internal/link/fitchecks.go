@@ -16,16 +16,16 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// These checks name what works at the source and would not work at the keyspace. They only warn, because just the operator knows
-// whether a client relies on it.
+// These checks name what works at the source and would not work at the keyspace. They only warn,
+// because just the operator knows whether a client relies on it.
 
 // adviceTimeout bounds those checks after a first copy. It allows for reading a few gigabytes here.
 const adviceTimeout = time.Minute
 
 var adviceService = newLeaderService[peerrpc.None, []string]("link.advice")
 
-// advise returns what a switch would find that is better known from the start: a standby is promoted without these checks. A failure is no
-// reason to fail the copy.
+// advise returns what a switch would find that is better known from the start: a standby is
+// promoted without these checks. A failure is no reason to fail the copy.
 func (m *Manager) advise(ctx context.Context, id flotilla.GroupID) []string {
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
@@ -52,7 +52,8 @@ func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []strin
 	return notes, nil
 }
 
-// checkLimits reads the copy only if the source allows more than the nodes do, to tell whether its clients have made use of that.
+// checkLimits reads the copy only if the source allows more than the nodes do, to tell whether its
+// clients have made use of that.
 func (p *preflight) checkLimits(ctx context.Context) Check {
 	ours, err := p.m.node.LowestRequestLimits(ctx)
 	if err != nil {
@@ -98,7 +99,8 @@ func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits
 		largest.PairBytes, largest.RevisionPuts, largest.RevisionBytes)
 }
 
-// sourceLimits returns the largest request of the source, and the operations of its largest transaction if those exceed floor.
+// sourceLimits returns the largest request of the source, and the operations of its largest
+// transaction if those exceed floor.
 func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()

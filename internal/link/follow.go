@@ -11,7 +11,8 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// The activities of following. Each has one problem at most, which ends when that activity next succeeds.
+// The activities of following. Each has one problem at most, which ends when that activity next
+// succeeds.
 const (
 	connecting      = "connecting to the source"
 	replaying       = "replaying revisions"
@@ -26,7 +27,8 @@ func (r *runner) wantsCopy(l linkwire.Link) bool {
 	return l.State == linkwire.Copying || l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id
 }
 
-// follower is the loop that keeps a copy up to date. Its fields belong to the goroutine of runner.follow.
+// follower is the loop that keeps a copy up to date. Its fields belong to the goroutine of
+// runner.follow.
 type follower struct {
 	*runner
 	// reconnect and recopy are the last backoffs after a failure.
@@ -107,8 +109,8 @@ func (f *follower) step(ctx context.Context) {
 	_ = syncutil.Sleep(ctx, f.reconnect)
 }
 
-// awaitSpace waits until the quota here has changed or the source has compacted, but no longer than limit. It keeps no watch open,
-// because one that is not read burdens the source.
+// awaitSpace waits until the quota here has changed or the source has compacted, but no longer than
+// limit. It keeps no watch open, because one that is not read burdens the source.
 func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
 	before := r.machine.Summary()
 	for end := time.Now().Add(limit); time.Now().Before(end) &&
@@ -125,7 +127,8 @@ func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// untilNext returns the time until the next multiple of interval, so that the timers of all links wake the process together.
+// untilNext returns the time until the next multiple of interval, so that the timers of all links
+// wake the process together.
 func untilNext(interval time.Duration) time.Duration {
 	return interval - time.Duration(time.Now().UnixNano())%interval
 }

@@ -172,7 +172,8 @@ func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
 	})
 }
 
-// Locks come and go without a trace, which must not look like a restore that has lost the last of them.
+// Locks come and go without a trace, which must not look like a restore that has lost the last
+// of them.
 func TestCompactedLocksAreNotMistakenForARestore(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		lock := &pb.PutRequest{Key: []byte("lock"), Lease: 1}

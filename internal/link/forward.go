@@ -18,25 +18,29 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file is the leader's part of forwarding. All requests pass the leader, so that it can distinguish them from the source's own writers.
+// This file is the leader's part of forwarding. All requests pass the leader, so that it can
+// distinguish them from the source's own writers.
 
 const (
 	// writeTimeout bounds the wait for the source's answer to a write. It is etcd's own timeout.
 	writeTimeout = 7 * time.Second
-	// drainTimeout is how long a runner that ends waits for such answers, so that a transfer of the leadership fails no write.
+	// drainTimeout is how long a runner that ends waits for such answers, so that a transfer of the
+	// leadership fails no write.
 	drainTimeout = time.Second
 	// forwardMemory is counted for a request at the leader, besides two copies of its bytes.
 	forwardMemory = 16 << 10
 )
 
 var (
-	// forwardService sends a request to the source, at most once with effect. The calling node has checked the client's rights.
+	// forwardService sends a request to the source, at most once with effect. The calling node has
+	// checked the client's rights.
 	forwardService = newLeaderService[forwardRequest, forwardReply]("link.forward")
 	// largeRequestService answers a forwardRequest's Ticket with its message.
 	largeRequestService = peerrpc.NewService("link.request", peerrpc.Record[uint64](new(record.Codec)), peerrpc.Bytes)
 )
 
-// forwardRequest has etcd's request of Size bytes in Message, or says at which Node it waits under which Ticket.
+// forwardRequest has etcd's request of Size bytes in Message, or says at which Node it waits under
+// which Ticket.
 type forwardRequest struct {
 	Op      mvccwire.Op
 	Size    int64
@@ -103,7 +107,8 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 
 	memory.Count(int64(len(reply.Response)))
 	if op.changesKeys && reply.Revision > 0 {
-		// The wait only saves the calling node from polling, so the reply stands whatever becomes of it.
+		// The wait only saves the calling node from polling, so the reply stands whatever becomes
+		// of it.
 		limited, cancel := context.WithTimeout(ctx, tryTimeout)
 		defer cancel()
 		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
@@ -113,8 +118,9 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	return reply, err
 }
 
-// copyGrant gives the copy a lease that the source has just granted. If the source were lost before the next poll, the lease would be
-// missing, or have the TTL of a placeholder and expire between two keep-alives. After a failure here, that poll copies it.
+// copyGrant gives the copy a lease that the source has just granted. If the source were lost before
+// the next poll, the lease would be missing, or have the TTL of a placeholder and expire between
+// two keep-alives. After a failure here, that poll copies it.
 func (r *runner) copyGrant(ctx context.Context, response []byte) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
@@ -136,7 +142,8 @@ func (r *runner) whyNotForward() blockedError {
 	return ""
 }
 
-// awaitStream returns "" if revisions reach the copy. Otherwise a write would take effect, and could not be acknowledged.
+// awaitStream returns "" if revisions reach the copy. Otherwise a write would take effect, and
+// could not be acknowledged.
 func (r *runner) awaitStream(ctx context.Context) blockedError {
 	ctx, cancel := context.WithTimeout(ctx, maxRetryDelay)
 	defer cancel()
@@ -149,7 +156,8 @@ func (r *runner) awaitStream(ctx context.Context) blockedError {
 	return ""
 }
 
-// sendWrite waits for the source's answer even if the client has left. Without it, the write would be mistaken for one of a direct writer.
+// sendWrite waits for the source's answer even if the client has left. Without it, the write would
+// be mistaken for one of a direct writer.
 func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply, error) {
 	defer r.writers.sending()()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)

@@ -62,7 +62,8 @@ func (c etcdClient) keepAliveOnce(ctx context.Context, lease int64) (ttl int64, 
 	return r.GetTTL(), err
 }
 
-// wantHTTP requires a text in the answer of the keyspace "copy" at node 1. A request with a body is a POST.
+// wantHTTP requires a text in the answer of the keyspace "copy" at node 1. A request with a body is
+// a POST.
 func (w *testCluster) wantHTTP(path, body, want string) {
 	w.t.Helper()
 	request, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, w.URL(1)+path, strings.NewReader(body))
@@ -229,7 +230,8 @@ func TestCutOffLeaderServesNothingFromTheSource(t *testing.T) {
 		w.readK(c, getK)
 		w.ok(c.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 60}))
 		defer w.Isolate(old)()
-		// For an election timeout it still believes that it is the leader, and the source still answers it.
+		// For an election timeout it still believes that it is the leader, and the source still
+		// answers it.
 		var requests sync.WaitGroup
 		for what, request := range map[string]func() error{
 			"read":       func() error { return errorOf(c.Range(t.Context(), getK)) },

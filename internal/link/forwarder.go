@@ -19,26 +19,31 @@ import (
 )
 
 const (
-	// forwardBytes bounds the requests of one keyspace that a node has under way to the leader, and each counts as minForward or
-	// more. So a keyspace whose source hangs leaves most of the calls between two nodes to its neighbours.
+	// forwardBytes bounds the requests of one keyspace that a node has under way to the leader, and
+	// each counts as minForward or more. So a keyspace whose source hangs leaves most of the calls
+	// between two nodes to its neighbours.
 	forwardBytes = 512 << 10
 	minForward   = 2 << 10
 	// renewalBytes is the same bound for keep-alives.
 	renewalBytes = 128 << 10
-	// maxInline is the largest request that travels in a call. The leader fetches a larger one, since only replies are sent in chunks.
+	// maxInline is the largest request that travels in a call. The leader fetches a larger one,
+	// since only replies are sent in chunks.
 	maxInline = 64 << 10
-	// tryTimeout bounds one try of something that can be repeated. It lets the client of the source skip one hung member.
+	// tryTimeout bounds one try of something that can be repeated. It lets the client of the source
+	// skip one hung member.
 	tryTimeout = 3 * time.Second
-	// A request that is blocked tries again after an eighth of the time that it has waited, within these bounds.
+	// A request that is blocked tries again after an eighth of the time that it has waited, within
+	// these bounds.
 	minRetryDelay = 2 * time.Millisecond
 	maxRetryDelay = 250 * time.Millisecond
 )
 
-// ErrSwitched says that the keyspace no longer follows its source, and that the request is to run at the keyspace itself.
+// ErrSwitched says that the keyspace no longer follows its source, and that the request is to run
+// at the keyspace itself.
 var ErrSwitched = errors.New("the keyspace no longer follows a source")
 
-// blockedError is why a request cannot be served at the moment. It has had no effect. Tenants read the text, so it names neither the
-// source's addresses nor files.
+// blockedError is why a request cannot be served at the moment. It has had no effect. Tenants read
+// the text, so it names neither the source's addresses nor files.
 type blockedError string
 
 const (
@@ -59,16 +64,21 @@ func (e blockedError) GRPCStatus() *status.Status {
 	return status.New(codes.Unavailable, e.Error())
 }
 
-// Forwarder serves the clients that one node has for a keyspace which follows a source. It is safe for concurrent use.
+// Forwarder serves the clients that one node has for a keyspace which follows a source. It is safe
+// for concurrent use.
 //
-// Any node may be cut off or paused while the others switch, and that includes the leader, which talks to the source. So the
-// Forwarder trusts no node's view of the state of the link, and puts each request between two linearizable reads of the keyspace:
+// Any node may be cut off or paused while the others switch, and that includes the leader, which
+// talks to the source. So the Forwarder trusts no node's view of the state of the link, and puts
+// each request between two linearizable reads of the keyspace:
 //
 //  1. The first checks the caller's rights, and that the keyspace follows.
-//  2. The leader sends the request to the source (forward.go). It is sent again only if it has certainly had no effect.
-//  3. The second checks that the keyspace has the request's revision, or for a lease that no switch has missed it.
+//  2. The leader sends the request to the source (forward.go). It is sent again only if it has
+//     certainly had no effect.
+//  3. The second checks that the keyspace has the request's revision, or for a lease that no switch
+//     has missed it.
 //
-// So an acknowledged write is in the copy. Every later read and watch sees it, and it survives the loss of the source.
+// So an acknowledged write is in the copy. Every later read and watch sees it, and it survives the
+// loss of the source.
 type Forwarder struct {
 	m     *Manager
 	group *flotilla.Group
@@ -78,7 +88,8 @@ type Forwarder struct {
 	barrier  *sharedBarrier
 }
 
-// Forwarder returns a Forwarder for the keyspace g. If g is monotonic, its serializable reads see the forwarded writes.
+// Forwarder returns a Forwarder for the keyspace g. If g is monotonic, its serializable reads see
+// the forwarded writes.
 func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
 	return &Forwarder{
 		m:        m,
@@ -89,9 +100,10 @@ func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
 	}
 }
 
-// Send has the source carry out a command or query whose op Forwards accepts, and returns the answer in the machine's form.
-// During a switch it blocks the request, until shortly before the deadline that ctx must have.
-// Errors are ErrSwitched, a mvccwire.Refusal, a *flotilla.Error or a gRPC status.
+// Send has the source carry out a command or query whose op Forwards accepts, and returns the
+// answer in the machine's form. During a switch it blocks the request, until shortly before the
+// deadline that ctx must have. Errors are ErrSwitched, a mvccwire.Refusal, a *flotilla.Error or a
+// gRPC status.
 func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	q, err := readClientRequest(command)
 	if err != nil {
@@ -148,7 +160,8 @@ func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
 	return Refusal(l)
 }
 
-// Refusal returns nil if a keyspace with the link l forwards requests, ErrSwitched if it serves them itself, and else their refusal.
+// Refusal returns nil if a keyspace with the link l forwards requests, ErrSwitched if it serves
+// them itself, and else their refusal.
 func Refusal(l linkwire.Link) error {
 	switch {
 	case !l.Follows():
@@ -207,7 +220,8 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 	return reply, err
 }
 
-// compactCopy compacts the copy as q has compacted the source, so that no read gets a revision which the client knows to be gone.
+// compactCopy compacts the copy as q has compacted the source, so that no read gets a revision
+// which the client knows to be gone.
 func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
 	_, err := f.m.node.Replay(
 		ctx,
@@ -250,7 +264,8 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	return rpctypes.ErrGRPCTimeout
 }
 
-// withoutEffect returns the error of something that can safely be repeated, which therefore has no unknown outcome.
+// withoutEffect returns the error of something that can safely be repeated, which therefore has no
+// unknown outcome.
 func withoutEffect(err error) error {
 	if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: err.Error()}
@@ -258,13 +273,14 @@ func withoutEffect(err error) error {
 	return err
 }
 
-// retryWhileBlocked repeats try while it returns a blockedError. Waiting for a leader of the keyspace is left to the caller.
+// retryWhileBlocked repeats try while it returns a blockedError. Waiting for a leader of the
+// keyspace is left to the caller.
 func retryWhileBlocked(ctx context.Context, try func() error) error {
 	return repeatWhile(ctx, isBlocked, try)
 }
 
-// retryUntilDone is retryWhileBlocked that also waits for a leader. It is for the steps after the source's answer, which the caller
-// cannot repeat.
+// retryUntilDone is retryWhileBlocked that also waits for a leader. It is for the steps after the
+// source's answer, which the caller cannot repeat.
 func retryUntilDone(ctx context.Context, try func() error) error {
 	return repeatWhile(ctx, func(err error) bool {
 		e, ok := errors.AsType[*flotilla.Error](err)
@@ -277,7 +293,8 @@ func isBlocked(err error) bool {
 	return blocked
 }
 
-// repeatWhile gives up shortly before the deadline of ctx, because a refusal after that is an unknown outcome to the client.
+// repeatWhile gives up shortly before the deadline of ctx, because a refusal after that is an
+// unknown outcome to the client.
 func repeatWhile(ctx context.Context, retryable func(error) bool, try func() error) error {
 	began := time.Now()
 	deadline, _ := ctx.Deadline()

@@ -23,7 +23,8 @@ type forwardedOp struct {
 	namesLease bool
 }
 
-// forwardedOps has all that goes to the source. Alarms and users are missing on purpose: no client may lift the fence.
+// forwardedOps has all that goes to the source. Alarms and users are missing on purpose: no client
+// may lift the fence.
 var forwardedOps = map[mvccwire.Op]forwardedOp{
 	mvccwire.OpPut: {
 		method:      pb.KV_Put_FullMethodName,
@@ -70,16 +71,19 @@ func Forwards(op mvccwire.Op) bool {
 type clientRequest struct {
 	forwardedOp
 	op mvccwire.Op
-	// message is etcd's request. command is the same with its op and its caller, as the copy checks it.
+	// message is etcd's request. command is the same with its op and its caller, as the copy
+	// checks it.
 	message, command []byte
 	// hasUser says that the caller is one of the keyspace's users, and so may lack rights.
 	hasUser bool
 }
 
-// readClientRequest decodes a command and encodes it again, without the fields that etcd does not know.
+// readClientRequest decodes a command and encodes it again, without the fields that etcd does
+// not know.
 //
-// The source runs the request with the link's rights, so it must read the bytes exactly as the copy did when it checked the caller's.
-// Protobuf has many encodings of one message, such as a field that comes twice, and this leaves only the plain one.
+// The source runs the request with the link's rights, so it must read the bytes exactly as the copy
+// did when it checked the caller's. Protobuf has many encodings of one message, such as a field
+// that comes twice, and this leaves only the plain one.
 func readClientRequest(command []byte) (q clientRequest, err error) {
 	q.op = mvccwire.Op(command[0])
 	q.forwardedOp = forwardedOps[q.op]
@@ -103,7 +107,8 @@ func readClientRequest(command []byte) (q clientRequest, err error) {
 	return q, nil
 }
 
-// withoutHeader returns a response of the source without its header, which has the source's cluster id, member and term.
+// withoutHeader returns a response of the source without its header, which has the source's cluster
+// id, member and term.
 func withoutHeader(response []byte) []byte {
 	if f := (mvccwire.Fields{Rest: response}); f.Next() && f.Number == etcdfield.AnyResponseHeader {
 		return f.Rest
@@ -127,7 +132,8 @@ func numberIn(message []byte, field int) (value int64) {
 	return value
 }
 
-// madeRevision reports whether a response shows a put or a deleted key. Otherwise its header names somebody else's revision.
+// madeRevision reports whether a response shows a put or a deleted key. Otherwise its header names
+// somebody else's revision.
 func madeRevision(op mvccwire.Op, response []byte) bool {
 	switch op {
 	case mvccwire.OpPut:
@@ -147,7 +153,8 @@ func madeRevision(op mvccwire.Op, response []byte) bool {
 	return false
 }
 
-// opOfResponse has the fields of etcd's ResponseOp that can show a change. They have the numbers of their requests.
+// opOfResponse has the fields of etcd's ResponseOp that can show a change. They have the numbers of
+// their requests.
 var opOfResponse = map[int]mvccwire.Op{
 	etcdfield.RequestOpRequestPut:         mvccwire.OpPut,
 	etcdfield.RequestOpRequestDeleteRange: mvccwire.OpDeleteRange,

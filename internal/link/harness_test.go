@@ -24,7 +24,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// testCluster is a simulated cluster whose keyspace "copy" can follow its keyspace "default", through one proxy for each node.
+// testCluster is a simulated cluster whose keyspace "copy" can follow its keyspace "default",
+// through one proxy for each node.
 type testCluster struct {
 	*etcdtest.Cluster
 	t            *testing.T

@@ -17,13 +17,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// An etcd that was restored from a snapshot can have its old cluster id, and may have passed the copy's revision by the time that it
-// is reached again. Then only its contents show it. If both sides still have the copy's last revisions, those must be equal
-// (checkOverlap). Otherwise the source's keys must be able to descend from those of the copy (checkLineage).
+// An etcd that was restored from a snapshot can have its old cluster id, and may have passed the
+// copy's revision by the time that it is reached again. Then only its contents show it. If both
+// sides still have the copy's last revisions, those must be equal (checkOverlap). Otherwise the
+// source's keys must be able to descend from those of the copy (checkLineage).
 //
-// The reasons name revisions and no keys, because status is shown to people who may not read the keyspace.
+// The reasons name revisions and no keys, because status is shown to people who may not read the
+// keyspace.
 
-// checkNotBehind compares a linearizable revision of the source with one that the copy had before that read.
+// checkNotBehind compares a linearizable revision of the source with one that the copy had before
+// that read.
 func checkNotBehind(revision, applied int64) error {
 	if revision < applied {
 		return restoredf("it went back to revision %d, and the copy has %d", revision, applied)
@@ -31,7 +34,8 @@ func checkNotBehind(revision, applied int64) error {
 	return nil
 }
 
-// lastEvents returns some whole revisions of the copy that end with last, and that no compaction has touched on either side.
+// lastEvents returns some whole revisions of the copy that end with last, and that no compaction
+// has touched on either side.
 func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 	oldest := max(compacted, r.machine.Summary().Compacted) + 1
 	for span := int64(overlapRevisions); span > 0 && oldest <= last; span /= 4 {
@@ -47,7 +51,8 @@ func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 	return nil, nil
 }
 
-// checkOverlap reads from watch the events that the copy knows, and returns those that came with the last of them.
+// checkOverlap reads from watch the events that the copy knows, and returns those that came with
+// the last of them.
 func (s *session) checkOverlap(
 	ctx context.Context,
 	watch *source.Watch,
@@ -83,8 +88,9 @@ func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), keyValueOf(theirs.Kv).Append(nil))
 }
 
-// checkLastPut looks at the source for the newest put among known. That takes one read, so a source that was found restored can be
-// asked again and again, whereas each watch would make it read its whole backlog.
+// checkLastPut looks at the source for the newest put among known. That takes one read, so a source
+// that was found restored can be asked again and again, whereas each watch would make it read its
+// whole backlog.
 func (s *session) checkLastPut(ctx context.Context, known []mvcc.Event) error {
 	for _, ours := range slices.Backward(known) {
 		if ours.Deleted {
@@ -151,8 +157,9 @@ func (s *session) readKeys(ctx context.Context, request *pb.RangeRequest) (*pb.R
 	return response, err
 }
 
-// checkLineage reads the keys of both sides without their values. revision and compacted are the source's. This is weaker evidence
-// than an overlap, so it never clears a source that was found restored.
+// checkLineage reads the keys of both sides without their values. revision and compacted are the
+// source's. This is weaker evidence than an overlap, so it never clears a source that was found
+// restored.
 func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, compacted int64) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}

@@ -6,11 +6,13 @@ import (
 	"time"
 )
 
-// lagMeter measures the age of the oldest write that the copy may lack. etcd's events carry no time, and a watch that delivers
-// nothing may be idle or stuck. So the meter relies on linearizable reads of the source's revision, and on this node's clock alone.
+// lagMeter measures the age of the oldest write that the copy may lack. etcd's events carry no
+// time, and a watch that delivers nothing may be idle or stuck. So the meter relies on linearizable
+// reads of the source's revision, and on this node's clock alone.
 //
-// A revision counts from the probe that first saw it. After a time without answers it counts from the last answer, since it may have
-// been written right then. While answers are missing, the lag grows for the same reason.
+// A revision counts from the probe that first saw it. After a time without answers it counts from
+// the last answer, since it may have been written right then. While answers are missing, the lag
+// grows for the same reason.
 type lagMeter struct {
 	mu sync.Mutex
 	// pending has the revisions that the copy had not reached when last checked, in rising order.
@@ -19,9 +21,11 @@ type lagMeter struct {
 	latest observation
 	// lastContact is when the source last answered anything.
 	lastContact time.Time
-	// connected says that no connection has failed since latest. confirmed says that the copy has reached some probe's revision.
+	// connected says that no connection has failed since latest. confirmed says that the copy has
+	// reached some probe's revision.
 	connected, confirmed bool
-	// doubted, unless it is zero, is the time since which the tenant's clients may have written elsewhere than at the source.
+	// doubted, unless it is zero, is the time since which the tenant's clients may have written
+	// elsewhere than at the source.
 	doubted time.Time
 }
 
@@ -32,7 +36,8 @@ type observation struct {
 
 func (m *lagMeter) start(now time.Time) { m.latest.at, m.lastContact = now, now }
 
-// observe records the answer to a probe that was sent at sentAt. applied is the revision of the copy.
+// observe records the answer to a probe that was sent at sentAt. applied is the revision of
+// the copy.
 func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -54,7 +59,8 @@ func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	m.dropApplied(applied)
 }
 
-// probesMissing reports whether the source may have taken writes that the probes should have shown by now.
+// probesMissing reports whether the source may have taken writes that the probes should have shown
+// by now.
 func (m *lagMeter) probesMissing(now time.Time) bool {
 	return !m.connected || now.Sub(m.latest.at) > idleProbeInterval+time.Second
 }
@@ -100,7 +106,8 @@ func (m *lagMeter) sinceContact(now time.Time) time.Duration {
 	return max(now.Sub(m.lastContact), 0)
 }
 
-// read returns the lag of a copy at revision applied, and the highest revision that the source is known to have had.
+// read returns the lag of a copy at revision applied, and the highest revision that the source is
+// known to have had.
 func (m *lagMeter) read(now time.Time, applied int64) (lag time.Duration, revision int64, confirmed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

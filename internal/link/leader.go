@@ -16,13 +16,15 @@ import (
 // ErrNoLink says that a keyspace has no link. It comes with CodeConflict.
 var ErrNoLink = errors.New("the keyspace follows no source")
 
-// errInterrupted is what a handler returns if its runner has ended before the request had any effect. The next runner then gets the
-// request, because leaders also move in a healthy cluster, and most of all right after a copy.
+// errInterrupted is what a handler returns if its runner has ended before the request had any
+// effect. The next runner then gets the request, because leaders also move in a healthy cluster,
+// and most of all right after a copy.
 var errInterrupted = errors.New("the keyspace's leader or link has changed")
 
 var leaderCodec = record.Codec{SkipUnknown: true}
 
-// leaderService is a call from any node to the runner of a keyspace. It needs neither a replica at the caller nor group 0.
+// leaderService is a call from any node to the runner of a keyspace. It needs neither a replica at
+// the caller nor group 0.
 type leaderService[Q, R any] struct {
 	service peerrpc.Service[leaderRequest[Q], leaderReply[R]]
 }

@@ -14,13 +14,15 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Only a keyspace's leader calls the source, whether to copy, follow, forward, fence or lift a fence. So a leader that cannot reach the
-// source hands over to a voter that can. That voter's surveys then keep the leadership from moving back (limitLeaders).
+// Only a keyspace's leader calls the source, whether to copy, follow, forward, fence or lift a
+// fence. So a leader that cannot reach the source hands over to a voter that can. That voter's
+// surveys then keep the leadership from moving back (limitLeaders).
 
 // suspectAccess has watchAccess look at once. It does not block.
 func (r *runner) suspectAccess() { syncutil.Notify(r.suspicion) }
 
-// watchAccess looks for a successor while the link's work fails. It makes no call while all is well.
+// watchAccess looks for a successor while the link's work fails. It makes no call while all
+// is well.
 func (r *runner) watchAccess(ctx context.Context) {
 	timer := time.NewTimer(idleProbeInterval)
 	defer timer.Stop()
@@ -53,7 +55,8 @@ func (r *runner) watchAccess(ctx context.Context) {
 	}
 }
 
-// inTrouble reports whether some work has failed, or a probe is overdue. A call that hangs takes much longer to fail.
+// inTrouble reports whether some work has failed, or a probe is overdue. A call that hangs takes
+// much longer to fail.
 func (r *runner) inTrouble() bool {
 	return r.problemSet.any() ||
 		r.link().Replays() &&
@@ -61,8 +64,8 @@ func (r *runner) inTrouble() bool {
 			r.lag.sinceContact(time.Now()) > idleProbeInterval+probeTimeout
 }
 
-// handOver gives the leadership to a voter that gets further with the source than this node. All get the same timeout, so that a slow
-// source does not look better from elsewhere.
+// handOver gives the leadership to a voter that gets further with the source than this node. All
+// get the same timeout, so that a slow source does not look better from elsewhere.
 func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	candidates := slices.DeleteFunc(slices.Clone(r.voters()), func(n flotilla.NodeID) bool {
 		return !r.maySucceed(n)
@@ -94,7 +97,8 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	time.AfterFunc(handOverInterval, func() { r.m.handedOver.Delete(r.id) })
 }
 
-// ownAccess asks on the connections with which the runner works: first the member that is in use, and soon afterwards all at once.
+// ownAccess asks on the connections with which the runner works: first the member that is in use,
+// and soon afterwards all at once.
 func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -122,7 +126,8 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	return slices.Max(got)
 }
 
-// mayLead reports whether placement would leave the leadership at node n. It takes that from a node that is drained or loses its replica.
+// mayLead reports whether placement would leave the leadership at node n. It takes that from a node
+// that is drained or loses its replica.
 func (r *runner) mayLead(n flotilla.NodeID) bool {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
@@ -138,8 +143,8 @@ func (r *runner) maySucceed(n flotilla.NodeID) bool {
 		!slices.Contains(slices.Concat(replica.Unfit, replica.Behind, replica.Refusing), n)
 }
 
-// chooseSuccessor takes one of the voters that get furthest: the preferred leader, or one in its zone, or any. The group's id decides
-// among equals, so that many keyspaces spread over them.
+// chooseSuccessor takes one of the voters that get furthest: the preferred leader, or one in its
+// zone, or any. The group's id decides among equals, so that many keyspaces spread over them.
 func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
@@ -165,7 +170,8 @@ func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	return choice[uint64(r.id)%uint64(len(choice))]
 }
 
-// handsOver reports whether the leader of a keyspace that has a problem is about to give way to a voter that lacks it.
+// handsOver reports whether the leader of a keyspace that has a problem is about to give way to a
+// voter that lacks it.
 func (m *Manager) handsOver(ctx context.Context, id flotilla.GroupID, p Problem) bool {
 	if p.Kind != Credentials && p.Kind != Unreachable {
 		return false

@@ -10,9 +10,11 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// leaderState is what a runner's successors must know, though the machine need not. It is stored in linkwire.Source.Options.
+// leaderState is what a runner's successors must know, though the machine need not. It is stored in
+// linkwire.Source.Options.
 type leaderState struct {
-	// Restored says how the source has contradicted the copy. Later writes and compactions there can erase the evidence.
+	// Restored says how the source has contradicted the copy. Later writes and compactions there
+	// can erase the evidence.
 	Restored string `cut:"note"`
 	// Discard is the group of a diverged copy that an administrator wants replaced.
 	Discard flotilla.GroupID
@@ -20,9 +22,11 @@ type leaderState struct {
 	Flotilla bool
 	// Coverage is stored from level.Version05 on, because version 0.4 refuses a further field.
 	Coverage coverage `record:",optional"`
-	// Tenant is the tenant id of that keyspace, if it has told one. It is stored from upgrade level 5 on.
+	// Tenant is the tenant id of that keyspace, if it has told one. It is stored from upgrade level
+	// 5 on.
 	Tenant uint64 `record:",optional"`
-	// Deleted says that the source's cluster has deleted that keyspace. Only a declared standby stores it, which needs level 5.
+	// Deleted says that the source's cluster has deleted that keyspace. Only a declared standby
+	// stores it, which needs level 5.
 	Deleted bool `record:",optional"`
 }
 
@@ -61,14 +65,16 @@ func (r *runner) configure(ctx context.Context, edit func(*linkwire.Source, *lea
 	return err
 }
 
-// SourceDeleted reports whether l follows a keyspace that Manager.SetSourceDeleted has recorded as deleted.
+// SourceDeleted reports whether l follows a keyspace that Manager.SetSourceDeleted has recorded as
+// deleted.
 func SourceDeleted(l linkwire.Link) bool { return l.Follows() && leaderStateOf(l).Deleted }
 
 type deletedRequest struct{ Deleted bool }
 
 var deletedService = newLeaderService[deletedRequest, peerrpc.None]("link.deleted")
 
-// SetSourceDeleted stores in the link of keyspace id whether its source was deleted. The cluster must be at level 5.
+// SetSourceDeleted stores in the link of keyspace id whether its source was deleted. The cluster
+// must be at level 5.
 func (m *Manager) SetSourceDeleted(ctx context.Context, id flotilla.GroupID, deleted bool) error {
 	_, err := deletedService.call(ctx, m, id, deletedRequest{deleted})
 	return err
@@ -80,7 +86,8 @@ func (r *runner) serveDeleted(ctx context.Context, q deletedRequest) (peerrpc.No
 	})
 }
 
-// recordRestored stores why the source counts as restored, or with "" that it no longer does. The first reason stays.
+// recordRestored stores why the source counts as restored, or with "" that it no longer does. The
+// first reason stays.
 func (r *runner) recordRestored(ctx context.Context, reason string) error {
 	if (leaderStateOf(r.link()).Restored == "") == (reason == "") {
 		return nil

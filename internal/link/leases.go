@@ -13,16 +13,20 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// leaseMirror is what a runner remembers between two lists of the source's leases. No watch shows a grant. The machine grants a
-// placeholder when a put names an unknown lease, and the next list brings its TTL, and the leases without keys.
+// leaseMirror is what a runner remembers between two lists of the source's leases. No watch shows a
+// grant. The machine grants a placeholder when a put names an unknown lease, and the next list
+// brings its TTL, and the leases without keys.
 type leaseMirror struct {
-	// gate is held from a list until its changes are committed, so that an older list never undoes a newer one.
+	// gate is held from a list until its changes are committed, so that an older list never undoes
+	// a newer one.
 	gate *fair.Gate
-	// realTTLs has the sorted ids of the leases whose true TTL is that of a placeholder. It belongs to the holder of gate.
+	// realTTLs has the sorted ids of the leases whose true TTL is that of a placeholder. It belongs
+	// to the holder of gate.
 	realTTLs []int64
 
 	mu sync.Mutex
-	// used has up to leaseBatch leases that have got a new key. Their ids may have been granted again, with another TTL.
+	// used has up to leaseBatch leases that have got a new key. Their ids may have been granted
+	// again, with another TTL.
 	used map[int64]bool
 }
 
@@ -46,7 +50,8 @@ func (m *leaseMirror) takeUsed() (used map[int64]bool) {
 	return used
 }
 
-// reconcileLeases gives the copy the leases that the source has. It takes one list, and one more call for each lease that differs.
+// reconcileLeases gives the copy the leases that the source has. It takes one list, and one more
+// call for each lease that differs.
 func (r *runner) reconcileLeases(ctx context.Context) error {
 	return r.withMember(ctx, r.mirrorLeases)
 }
@@ -87,7 +92,8 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	return nil
 }
 
-// diffLeases compares the sorted ids of the source with the copy. The uncertain leases have their TTL here, or 0 if they are missing.
+// diffLeases compares the sorted ids of the source with the copy. The uncertain leases have their
+// TTL here, or 0 if they are missing.
 func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
 	var realTTLs []int64

@@ -8,8 +8,9 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// liftAborted aborts an abandoned attempt, and lifts the alarms of aborted ones. An attempt whose alarm it does not find stays on the
-// list, because the request of a paused leader may arrive at any time.
+// liftAborted aborts an abandoned attempt, and lifts the alarms of aborted ones. An attempt whose
+// alarm it does not find stays on the list, because the request of a paused leader may arrive at
+// any time.
 func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	if l.State == linkwire.Switching {
 		if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Abort, Attempt: l.Attempt}); err != nil {
@@ -47,8 +48,9 @@ func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 	return err
 }
 
-// awaitLift lifts the alarm of an attempt whose abort is committed. A leader that cannot reach the source hands over meanwhile, so it
-// also succeeds if the link shows that a successor has lifted the alarm.
+// awaitLift lifts the alarm of an attempt whose abort is committed. A leader that cannot reach the
+// source hands over meanwhile, so it also succeeds if the link shows that a successor has lifted
+// the alarm.
 func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

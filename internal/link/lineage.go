@@ -2,12 +2,14 @@ package link
 
 import "go.etcd.io/etcd/api/v3/mvccpb"
 
-// lineage checks whether the keys of a source can descend from those of the copy, when the revisions between them are compacted.
+// lineage checks whether the keys of a source can descend from those of the copy, when the
+// revisions between them are compacted.
 //
-// What a key says of the time up to the copy's revision must agree with the copy, or the histories differ for certain. But a key that a
-// restore has lost looks like one that was deleted. A restore that bumps the revision skips those in between, so lineage also
-// refuses a source in which the compacted revisions have left no trace, if they are very many or the copy's newest key is gone.
-// A wrong refusal costs an administrator a command. A wrong approval costs the only good copy.
+// What a key says of the time up to the copy's revision must agree with the copy, or the histories
+// differ for certain. But a key that a restore has lost looks like one that was deleted. A restore
+// that bumps the revision skips those in between, so lineage also refuses a source in which the
+// compacted revisions have left no trace, if they are very many or the copy's newest key is gone. A
+// wrong refusal costs an administrator a command. A wrong approval costs the only good copy.
 type lineage struct {
 	// copied is the revision of the copy, and compacted the source's compact revision.
 	copied, compacted int64
@@ -18,7 +20,8 @@ type lineage struct {
 	newest *mvccpb.KeyValue
 	// shared is the last revision that both sides are known to have in common.
 	shared int64
-	// lost is the last revision that created a key which is gone, and which no lease can have taken.
+	// lost is the last revision that created a key which is gone, and which no lease can
+	// have taken.
 	lost int64
 	// hasGapWrite says that a key was written in the compacted revisions that the copy lacks.
 	hasGapWrite bool

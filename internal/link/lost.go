@@ -13,8 +13,9 @@ import (
 
 const sourceAnswers = "switch without --source-lost, which loses nothing, or stop the source first"
 
-// checkLost returns the checks "source" and "voters" of a promotion. The first fails if the source serves any voter. It also fails if the
-// source may be serving others, unless the operator has chosen to ignore its writers.
+// checkLost returns the checks "source" and "voters" of a promotion. The first fails if the source
+// serves any voter. It also fails if the source may be serving others, unless the operator has
+// chosen to ignore its writers.
 func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters Check) {
 	notAsked := Check{Verdict: Skipped, Detail: "the leader knows enough"}
 	for _, p := range r.currentProblems() {
@@ -23,7 +24,8 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 		}
 	}
 
-	// New connections for a thousand keyspaces could all time out on a busy node, so one that exists is tried first.
+	// New connections for a thousand keyspaces could all time out on a busy node, so one that
+	// exists is tried first.
 	if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -89,7 +91,8 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 // doubtOfLoss says why a source that serves no voter may be serving its own clients, or returns "".
 func (s surveyResult) doubtOfLoss(c coverage) string {
 	for i := range s.endpoints {
-		// What a member tells a voter that it has let in counts for more than its refusal of another.
+		// What a member tells a voter that it has let in counts for more than its refusal of
+		// another.
 		if _, node := s.find(i, source.NoLeader, source.Replaced, source.Unsupported); node != 0 {
 			continue
 		}

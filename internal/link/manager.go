@@ -33,7 +33,8 @@ type Manager struct {
 	largeRequests sync.Map
 	// snapshots has a slot for each snapshot that is being fetched.
 	snapshots *semaphore.Weighted
-	// prober answers the surveys of all leaders. surveyRate spaces out the routine surveys of the leaders here.
+	// prober answers the surveys of all leaders. surveyRate spaces out the routine surveys of the
+	// leaders here.
 	prober     source.Prober
 	surveyRate *rate.Limiter
 	// handedOver has the groups whose leadership this node has given away within handOverInterval.
@@ -134,7 +135,8 @@ func (m *Manager) remove(r *runner) {
 	r.calls.Wait()
 }
 
-// enter returns the runner of a keyspace for a call, which must end with r.calls.Done. It returns nil unless the runner is here.
+// enter returns the runner of a keyspace for a call, which must end with r.calls.Done. It returns
+// nil unless the runner is here.
 func (m *Manager) enter(id flotilla.GroupID) *runner {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -12,10 +12,11 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// mirrorLoop polls for compactions, leases and users until ctx ends. Each has its own goroutine, because users may need a
-// snapshot. A poll that finds no change writes nothing.
+// mirrorLoop polls for compactions, leases and users until ctx ends. Each has its own goroutine,
+// because users may need a snapshot. A poll that finds no change writes nothing.
 func (s *session) mirrorLoop(ctx context.Context) error {
-	// A poll of leases or compactions may be slow only because it waited for the copy or the source. It must not back off for that.
+	// A poll of leases or compactions may be slow only because it waited for the copy or the
+	// source. It must not back off for that.
 	none := func() time.Duration { return 0 }
 	byLeases := func() time.Duration {
 		return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease
@@ -59,7 +60,8 @@ func (s *session) poll(
 	return ctx.Err()
 }
 
-// reconcileCompaction gives the copy the source's compact revision, without which their hashes differ.
+// reconcileCompaction gives the copy the source's compact revision, without which their
+// hashes differ.
 func (r *runner) reconcileCompaction(ctx context.Context) error {
 	if _, err := r.catchUp(ctx); err != nil {
 		return err

@@ -28,7 +28,8 @@ var (
 	Stalled     = Kind(findings.LinkStalled.Code) // for any other reason
 )
 
-// bySeverity has the most severe first. Kinds that it lacks concern the fence or a difference, and come before all of these.
+// bySeverity has the most severe first. Kinds that it lacks concern the fence or a difference, and
+// come before all of these.
 var bySeverity = []Kind{Restored, Replaced, Moved, Suspended, Credentials, QuotaFull, Unreachable, Stalled}
 
 // Problem is something wrong with a link that an operator should know.
@@ -99,7 +100,8 @@ func (ps *problemSet) any() bool {
 	return false
 }
 
-// setProblem records the outcome of an activity, and logs it if it is of another kind than the last. nil ends the problem.
+// setProblem records the outcome of an activity, and logs it if it is of another kind than the
+// last. nil ends the problem.
 func (r *runner) setProblem(work string, err error) {
 	var p Problem
 	if err != nil {
@@ -122,7 +124,8 @@ func (r *runner) currentProblems() (list []Problem) {
 		list = append(list, Problem{Restored, reason})
 	}
 
-	// Whether the source is unreachable depends on time alone. One failed call is too little, and hung calls fail too late.
+	// Whether the source is unreachable depends on time alone. One failed call is too little, and
+	// hung calls fail too late.
 	switch silence := r.lag.sinceContact(time.Now()); {
 	case silence < unreachableAfter && all[connecting].Kind == Unreachable:
 		delete(all, connecting)

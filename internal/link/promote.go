@@ -12,7 +12,8 @@ import (
 
 const maxBump = restore.MaxBumpRevision
 
-// promote makes the keyspace writable without its source. watchFence fences the source if it comes back.
+// promote makes the keyspace writable without its source. watchFence fences the source if it
+// comes back.
 func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	own := r.checkOwnAlarms(ctx)
 	if own.Verdict == Failed { // there is no working source to stay with
@@ -37,7 +38,8 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	if result.Refusal() != nil || ctx.Err() != nil {
 		return result, ctx.Err()
 	}
-	// The source's clients may have seen any revision that it has made, so the keyspace goes on above all of them.
+	// The source's clients may have seen any revision that it has made, so the keyspace goes on
+	// above all of them.
 	bump := max(revisions.Fresh(max(report.Revision, report.SourceRevision), time.Now())-report.Revision, o.Bump)
 	result.Notes = []string{
 		mayBeMissing(report),

@@ -9,7 +9,8 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// eventQueue passes responses from one goroutine to one other, and counts them in their keyspace's memory.
+// eventQueue passes responses from one goroutine to one other, and counts them in their
+// keyspace's memory.
 type eventQueue struct {
 	account   *budget.Account
 	space     *semaphore.Weighted
@@ -26,7 +27,8 @@ func newEventQueue(account *budget.Account) *eventQueue {
 	return &eventQueue{account, semaphore.NewWeighted(maxQueuedBytes), make(chan queuedEvents, maxQueuedResponses)}
 }
 
-// queueWeight is the space that a response of size bytes takes. Its lower bound keeps the channel from filling.
+// queueWeight is the space that a response of size bytes takes. Its lower bound keeps the channel
+// from filling.
 func queueWeight(size int64) int64 {
 	return min(max(size, maxQueuedBytes/maxQueuedResponses), maxQueuedBytes)
 }

@@ -18,22 +18,28 @@ type Report struct {
 	Name  string
 	Node  flotilla.NodeID
 	Link  linkwire.Link
-	// Copying says that a snapshot is being copied or awaited. CopiedBytes is how much of it has arrived.
+	// Copying says that a snapshot is being copied or awaited. CopiedBytes is how much of it has
+	// arrived.
 	Copying     bool
 	CopiedBytes int64
 	// ComparedKeys is the progress of a comparison that is under way, or 0.
 	ComparedKeys int64
-	// Revision is the keyspace's, and SourceRevision the highest that the source is known to have had.
+	// Revision is the keyspace's, and SourceRevision the highest that the source is known to
+	// have had.
 	Revision, SourceRevision int64
-	// Lag is the age of the oldest write that the copy may lack. It grows while the source is silent, and is 0 after a switch.
+	// Lag is the age of the oldest write that the copy may lack. It grows while the source is
+	// silent, and is 0 after a switch.
 	Lag time.Duration
-	// Contact is the time since the source last answered, or else since this leader began. It is 0 after a switch.
+	// Contact is the time since the source last answered, or else since this leader began. It is 0
+	// after a switch.
 	Contact time.Duration
-	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a lower bound.
+	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a
+	// lower bound.
 	Confirmed bool
 	// Troubles has the most severe first.
 	Troubles []Problem
-	// Warnings are what the voters see of the source, and would matter after a failure. The link may work well despite them.
+	// Warnings are what the voters see of the source, and would matter after a failure. The link
+	// may work well despite them.
 	Warnings []Problem `record:",optional"`
 }
 

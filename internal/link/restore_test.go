@@ -122,7 +122,8 @@ func (o *withTopLevel) Context() context.Context {
 	return probe.With(o.TB.Context(), p)
 }
 
-// standbySite returns a cluster of its own whose keyspace "copy" can follow the keyspace "default" of w.
+// standbySite returns a cluster of its own whose keyspace "copy" can follow the keyspace "default"
+// of w.
 func (w *testCluster) standbySite(nodes int) *testCluster {
 	site := &testCluster{
 		Cluster: w.Beside(etcdtest.Options{Nodes: nodes}),

@@ -18,8 +18,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// runner works for one link, in any state, at the keyspace's leader during one term. It is not a lock: a deposed leader's runner may
-// still be at work, but the machine refuses its commands.
+// runner works for one link, in any state, at the keyspace's leader during one term. It is not a
+// lock: a deposed leader's runner may still be at work, but the machine refuses its commands.
 type runner struct {
 	m       *Manager
 	id      flotilla.GroupID
@@ -38,10 +38,11 @@ type runner struct {
 	calls sync.WaitGroup
 	// configuring is held from reading the link's Source until its replacement is committed.
 	configuring *fair.Gate
-	// fencing is held by an attempt to switch from before its begin to its end. So any other holder who finds the state Switching
-	// knows that the attempt was abandoned.
+	// fencing is held by an attempt to switch from before its begin to its end. So any other holder
+	// who finds the state Switching knows that the attempt was abandoned.
 	fencing *fair.Gate
-	// raisedAgain is when the fence was last found lifted, and raised again. It belongs to the holder of fencing.
+	// raisedAgain is when the fence was last found lifted, and raised again. It belongs to the
+	// holder of fencing.
 	raisedAgain time.Time
 	// examined is the last result of lastWritten, under fencing.
 	examined struct {
@@ -65,7 +66,8 @@ type runner struct {
 	suspicion  chan struct{} // wakes watchAccess
 }
 
-// task is work that has a goroutine for the lifetime of a runner. Its name appears in the report of a panic.
+// task is work that has a goroutine for the lifetime of a runner. Its name appears in the report of
+// a panic.
 type task struct {
 	name string
 	run  func(context.Context)
@@ -157,7 +159,8 @@ func (r *runner) name() string        { return r.m.host.View().NameOf(r.id) }
 func (r *runner) link() linkwire.Link { return r.machine.Link() }
 func (r *runner) revision() int64     { return r.machine.Summary().Revision }
 
-// linkChanged returns a channel that the next change of the link closes. Take it before reading the link.
+// linkChanged returns a channel that the next change of the link closes. Take it before reading
+// the link.
 func (r *runner) linkChanged() <-chan struct{} { return r.m.node.LinkChanged(r.id) }
 
 // awaitLink reports whether the link has met a condition before ctx ended.
@@ -201,7 +204,8 @@ func (r *runner) awaitRevision(ctx context.Context, revision int64) error {
 	return nil
 }
 
-// catchUp waits until the copy has all that the source had acknowledged before the call, and returns the source's revision.
+// catchUp waits until the copy has all that the source had acknowledged before the call, and
+// returns the source's revision.
 func (r *runner) catchUp(ctx context.Context) (revision int64, err error) {
 	err = r.withMember(ctx, func(ctx context.Context, member *source.Client) (err error) {
 		revision, err = r.probe(ctx, member)

@@ -16,8 +16,9 @@ import (
 
 var errSilentWatch = errors.New("the source has later revisions, but its watch delivers none")
 
-// session is one watch at one member of the source. A member cannot be restored without breaking its watches. So the source's history
-// is checked once in each session, and what the member says can be believed for as long as the session lasts.
+// session is one watch at one member of the source. A member cannot be restored without breaking
+// its watches. So the source's history is checked once in each session, and what the member says
+// can be believed for as long as the session lasts.
 type session struct {
 	r      *runner
 	member *source.Client
@@ -69,7 +70,8 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	return work.Wait()
 }
 
-// publish lets others use the session once it is checked, and then polls for what the watch does not show.
+// publish lets others use the session once it is checked, and then polls for what the watch does
+// not show.
 func (s *session) publish(ctx context.Context) error {
 	select {
 	case <-s.checked:
@@ -100,7 +102,8 @@ func (s *session) publish(ctx context.Context) error {
 	return s.mirrorLoop(ctx)
 }
 
-// probeLoop returns when the member hangs, has lost its quorum, or has a watch that is silent for longer than timeout.
+// probeLoop returns when the member hangs, has lost its quorum, or has a watch that is silent for
+// longer than timeout.
 func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbeInterval)
 	defer idle.Stop()
@@ -146,7 +149,8 @@ func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
 	return revision, nil
 }
 
-// awaitSession waits for a verified session. It fails at once if the link has a problem that keeps one from coming.
+// awaitSession waits for a verified session. It fails at once if the link has a problem that keeps
+// one from coming.
 func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, minReconnect) {
 		if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
@@ -167,7 +171,8 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 	}
 }
 
-// withMember calls do with the member of a verified session. If the member fails, it calls do again in the next session.
+// withMember calls do with the member of a verified session. If the member fails, it calls do again
+// in the next session.
 func (r *runner) withMember(ctx context.Context, do func(context.Context, *source.Client) error) (err error) {
 	for range len(r.dialed.Endpoints) + 2 {
 		var s *session

@@ -14,7 +14,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// receive opens the watch, checks the source's history, and queues the revisions that the copy lacks.
+// receive opens the watch, checks the source's history, and queues the revisions that the
+// copy lacks.
 func (s *session) receive(ctx context.Context) error {
 	compacted, err := s.member.CompactRevision(ctx)
 	if err != nil {
@@ -78,8 +79,9 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 		if len(events) == 0 {
 			continue
 		}
-		// A watch of etcd that has caught up has one revision in each response. One that has not reads the history, where etcd 3.4
-		// leaves out the deletes at the compact revision silently.
+		// A watch of etcd that has caught up has one revision in each response. One that has not
+		// reads the history, where etcd 3.4 leaves out the deletes at the compact revision
+		// silently.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
 		if gap != 0 || (behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla {
@@ -120,7 +122,8 @@ func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
 	return events, nil
 }
 
-// consecutive returns up to which revision events continue revision last, and the first revision that does not, or 0.
+// consecutive returns up to which revision events continue revision last, and the first revision
+// that does not, or 0.
 func consecutive(last int64, events []*mvccpb.Event) (through, gap int64) {
 	for i, e := range events {
 		if revision := e.Kv.ModRevision; revision == last+1 {
@@ -203,7 +206,8 @@ func keyValueOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {
 	}
 }
 
-// replayCommands commits commands of package linkwire in order. They take turns with other keyspaces as clients' writes do.
+// replayCommands commits commands of package linkwire in order. They take turns with other
+// keyspaces as clients' writes do.
 func (r *runner) replayCommands(ctx context.Context, commands ...[]byte) error {
 	for _, command := range commands {
 		if err := r.replayCommand(ctx, command); err != nil {

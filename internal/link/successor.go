@@ -13,17 +13,19 @@ import (
 	"flotilla/internal/recovery/revisions"
 )
 
-// After a restore at a flotilla source, or of its whole cluster, the tenant goes on in a successor with another history. A link that
-// follows then copies the successor, and a link that has switched fences it. Anything else at those URLs is a stranger. It is reported,
-// and neither copied nor fenced.
+// After a restore at a flotilla source, or of its whole cluster, the tenant goes on in a successor
+// with another history. A link that follows then copies the successor, and a link that has switched
+// fences it. Anything else at those URLs is a stranger. It is reported, and neither copied
+// nor fenced.
 
 const copyingSuccessor = "copying the source's successor"
 
 // successorBehind is the leaderState.Restored of a copy that only an operator may give up.
 const successorBehind = "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"
 
-// wentBack reports whether a keyspace of the source's tenant is, or has been, behind a copy. A restore raises the revision, so
-// this keyspace may be an earlier one, and the copy the only place that has the later writes.
+// wentBack reports whether a keyspace of the source's tenant is, or has been, behind a copy. A
+// restore raises the revision, so this keyspace may be an earlier one, and the copy the only place
+// that has the later writes.
 func wentBack(l linkwire.Link, copied, theirs int64) bool {
 	return l.Replays() && (theirs < copied || leaderStateOf(l).Restored == successorBehind)
 }
@@ -32,7 +34,8 @@ func wentBack(l linkwire.Link, copied, theirs int64) bool {
 type urlAnswer struct {
 	source.Standing
 	url string
-	// revision is that of a linearizable read, or 0 if that has failed, as it does at a follower or without a quorum.
+	// revision is that of a linearizable read, or 0 if that has failed, as it does at a follower or
+	// without a quorum.
 	revision int64
 }
 
@@ -123,8 +126,9 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	w.nextSearch = time.Now().Add(delay)
 }
 
-// soleSuccessor returns an answer of the keyspace that succeeds the source with these ids. It returns none if several clusters take
-// writes, because only an operator knows which one the clients use.
+// soleSuccessor returns an answer of the keyspace that succeeds the source with these ids. It
+// returns none if several clusters take writes, because only an operator knows which one the
+// clients use.
 func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool {
 		return !a.serves()
@@ -139,8 +143,9 @@ func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	return answers[0]
 }
 
-// recoveredInPlace returns an answer of the source if a recovery has raised its revision. That keeps the cluster id. A source whose
-// disks were reverted has its old ids too, but nobody has chosen its state, and its revision has not jumped.
+// recoveredInPlace returns an answer of the source if a recovery has raised its revision. That
+// keeps the cluster id. A source whose disks were reverted has its old ids too, but nobody has
+// chosen its state, and its revision has not jumped.
 func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAnswer {
 	if !sameTenant(s.Tenant, r.source.Tenant(), s.ClusterID) {
 		return urlAnswer{}
@@ -156,7 +161,8 @@ func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAns
 	return urlAnswer{s, member.String(), revision}
 }
 
-// copySuccessor replaces the keyspace by a snapshot of its source's successor. The old copy stays for a day.
+// copySuccessor replaces the keyspace by a snapshot of its source's successor. The old copy stays
+// for a day.
 func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	client, err := r.dialOne(a.url, a.ClusterID, a.Tenant)
 	if err != nil {
@@ -186,7 +192,8 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	})
 }
 
-// lastWritten returns the revision of a fenced source, or l.Final if only a restore has raised it above that. The caller holds r.fencing.
+// lastWritten returns the revision of a fenced source, or l.Final if only a restore has raised it
+// above that. The caller holds r.fencing.
 func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int64) (int64, error) {
 	if revision-l.Final < minBump || !leaderStateOf(l).Flotilla {
 		return revision, nil
@@ -216,7 +223,8 @@ func (r *runner) followsThisKeyspace(a urlAnswer) bool {
 	return a.Source == view.TenantOf(r.id) || a.Source == ClusterID(view, r.id)
 }
 
-// endLink ends a switched link whose source has become the keyspace's standby. Nothing is left to fence there.
+// endLink ends a switched link whose source has become the keyspace's standby. Nothing is left to
+// fence there.
 func (r *runner) endLink(ctx context.Context) {
 	r.log.Info("the link ends, because its source follows the keyspace")
 	// the next search tries again

@@ -37,7 +37,8 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// twoSites runs a test in which the keyspace "copy" at b follows "default" at a. The key "k" has the value "saved".
+// twoSites runs a test in which the keyspace "copy" at b follows "default" at a. The key "k" has
+// the value "saved".
 func twoSites(t *testing.T, test func(t *testing.T, a, b *testCluster)) {
 	simulate(t, 1, func(t *testing.T, a *testCluster) {
 		b := a.standbySite(1)
@@ -72,7 +73,8 @@ func (w *testCluster) awaitCurrent() {
 	})
 }
 
-// wantKept requires that the copy reports a problem, and has not changed after the time of several searches for a successor.
+// wantKept requires that the copy reports a problem, and has not changed after the time of several
+// searches for a successor.
 func (w *testCluster) wantKept(kind link.Kind, value string) {
 	w.t.Helper()
 	id := w.id()
@@ -132,7 +134,8 @@ func (w *testCluster) rebuild(path string, bump int64) {
 	w.source = w.client(1, "default")
 }
 
-// bootstrapAgain starts the only node on an empty disk. The cluster and its keyspace then have their old ids.
+// bootstrapAgain starts the only node on an empty disk. The cluster and its keyspace then have
+// their old ids.
 func (w *testCluster) bootstrapAgain() {
 	clusterID := func() uint64 {
 		id, _ := w.Node(1).Host.View().Keyspace("default")
@@ -266,7 +269,8 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 	})
 }
 
-// Below level 5 neither side stores a tenant id, so the link and its source are as version 0.4 leaves them.
+// Below level 5 neither side stores a tenant id, so the link and its source are as version 0.4
+// leaves them.
 func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		tb := &withTopLevel{TB: t, top: level.Numbered}
@@ -390,7 +394,8 @@ func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
 				t.Errorf("%s: the value is %q, and the settings are %+v", how, valueAt(a.source), g.Wishes)
 			}
 
-			// Site b does not see this phase, so its link is still there when the tenant has gone back.
+			// Site b does not see this phase, so its link is still there when the tenant has
+			// gone back.
 			if how == "stray write" {
 				b.setProxies(refuse)
 			}

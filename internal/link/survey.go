@@ -12,10 +12,12 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// A leader may be the only node that lacks the credentials or stands behind a firewall, so it decides nothing about the source from its
-// own view. It asks each of its voters, itself included, to try a linearizable read at each of the source's URLs. That is a survey.
+// A leader may be the only node that lacks the credentials or stands behind a firewall, so it
+// decides nothing about the source from its own view. It asks each of its voters, itself included,
+// to try a linearizable read at each of the source's URLs. That is a survey.
 
-// probeService has a node say what it sees of a source. A node of version 0.4 lacks it, and counts as a voter that does not answer.
+// probeService has a node say what it sees of a source. A node of version 0.4 lacks it, and counts
+// as a voter that does not answer.
 var probeService = peerrpc.NewService(
 	"link.probe",
 	peerrpc.Record[probeRequest](&leaderCodec),
@@ -73,7 +75,8 @@ type access int
 
 const (
 	noAccess access = iota
-	// answered means that a member says that the source is suspended or another. Only a leader that hears this can act on it.
+	// answered means that a member says that the source is suspended or another. Only a leader that
+	// hears this can act on it.
 	answered
 	served
 )
@@ -115,7 +118,8 @@ func (r *runner) voters() []flotilla.NodeID {
 	return replica.Voters
 }
 
-// survey asks nodes at once. If the question is only whether the source serves, it ends soon after one has been served.
+// survey asks nodes at once. If the question is only whether the source serves, it ends soon after
+// one has been served.
 func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Question) surveyResult {
 	ctx, cancel := context.WithTimeout(ctx, q.Timeout+surveySlack)
 	defer cancel()
@@ -145,7 +149,8 @@ func (s surveyResult) best() (best access) {
 	return best
 }
 
-// find returns the first answer at endpoint i that is of one of the kinds, and the node that has got it. The node is 0 if there is none.
+// find returns the first answer at endpoint i that is of one of the kinds, and the node that has
+// got it. The node is 0 if there is none.
 func (s surveyResult) find(i int, kinds ...source.Kind) (source.Answer, flotilla.NodeID) {
 	for _, v := range s.views {
 		if len(v.Answers) > 0 && slices.Contains(kinds, v.Answers[i].Kind) {

@@ -16,23 +16,27 @@ import (
 // DefaultQuiet is how long a source must have had no writer of its own before a switch.
 const DefaultQuiet = time.Minute
 
-// outcomeTimeout is how long a node waits for an attempt that it does not drive to end. It allows for an election.
+// outcomeTimeout is how long a node waits for an attempt that it does not drive to end. It allows
+// for an election.
 const outcomeTimeout = 15 * time.Second
 
 // SwitchOptions are the choices of Manager.Switch.
 type SwitchOptions struct {
 	// DryRun runs the checks and no more.
 	DryRun bool
-	// SourceLost promotes the keyspace without its source. Writes that it has not received are lost.
+	// SourceLost promotes the keyspace without its source. Writes that it has not received
+	// are lost.
 	SourceLost bool
-	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, the source's own writers do not prevent the switch.
-	// With SourceLost, neither does a source that may be running unseen.
+	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, the source's own writers do
+	// not prevent the switch. With SourceLost, neither does a source that may be running unseen.
 	Quiet time.Duration
 	// Bump is the minimum amount by which SourceLost raises the revision.
 	Bump int64
-	// Failover says that the clients move after the switch. They may then write at a source whose fence stops lease renewals too.
+	// Failover says that the clients move after the switch. They may then write at a source whose
+	// fence stops lease renewals too.
 	Failover bool `record:",optional"`
-	// Rehearsed lets the comparison of a dry run count, so that the keyspaces of a site switch in quick succession.
+	// Rehearsed lets the comparison of a dry run count, so that the keyspaces of a site switch in
+	// quick succession.
 	Rehearsed bool `record:",optional"`
 }
 
@@ -73,14 +77,16 @@ func (s *SwitchResult) setSwitched(l linkwire.Link, revision int64) {
 	s.Fence = l.Attempt
 }
 
-// switchRequest is SwitchOptions without a negative Quiet, which a record cannot hold. A Quiet of 0 stands for no check.
+// switchRequest is SwitchOptions without a negative Quiet, which a record cannot hold. A Quiet of 0
+// stands for no check.
 type switchRequest SwitchOptions
 
 var switchService = newLeaderService[switchRequest, SwitchResult]("link.switch")
 
 // Switch makes a keyspace take over from its source. It may be called at any node, and repeated.
 //
-// A failed check is not an error: see SwitchResult.Refusal. An error says which side takes writes, if that is known.
+// A failed check is not an error: see SwitchResult.Refusal. An error says which side takes writes,
+// if that is known.
 func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptions) (SwitchResult, error) {
 	if o.Bump < 0 || o.Bump > maxBump || o.Bump > 0 && !o.SourceLost {
 		return SwitchResult{}, &wire.Error{
@@ -178,7 +184,8 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	return result, nil
 }
 
-// repeatSwitch answers for a keyspace that has switched before. It tells of a fence that was raised again, which status then stops doing.
+// repeatSwitch answers for a keyspace that has switched before. It tells of a fence that was raised
+// again, which status then stops doing.
 func (r *runner) repeatSwitch(
 	ctx context.Context,
 	l linkwire.Link,

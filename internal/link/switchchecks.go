@@ -14,13 +14,16 @@ import (
 )
 
 const (
-	// maxSwitchLag is how long the keyspace may need to catch up. The pause of the switch would be at least as long.
+	// maxSwitchLag is how long the keyspace may need to catch up. The pause of the switch would be
+	// at least as long.
 	maxSwitchLag = 500 * time.Millisecond
 	// lagSamples is how often that is measured, so that one slow sync refuses no switch.
 	lagSamples = 3
-	// rehearsalLasts is how long the comparison of a dry run counts. It allows for comparing the other keyspaces of a site.
+	// rehearsalLasts is how long the comparison of a dry run counts. It allows for comparing the
+	// other keyspaces of a site.
 	rehearsalLasts = time.Hour
-	// safeTTL is the shortest TTL, in seconds, that outlasts a fence which a failed leader has left to its successor.
+	// safeTTL is the shortest TTL, in seconds, that outlasts a fence which a failed leader has left
+	// to its successor.
 	safeTTL = 10
 )
 
@@ -51,7 +54,8 @@ func (c Check) named(name string) Check {
 	return c
 }
 
-// preflight runs the checks before a switch. Everything slow happens here, while the source still takes writes.
+// preflight runs the checks before a switch. Everything slow happens here, while the source still
+// takes writes.
 type preflight struct {
 	*runner
 	quiet                       time.Duration

@@ -13,15 +13,17 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// A link pins two ids of its source. etcd's cluster id stands for one history, and every answer must have it. The tenant id, which only
-// a keyspace has, stays the same when a restore begins another history. A keyspace that is deleted and created again has another.
+// A link pins two ids of its source. etcd's cluster id stands for one history, and every answer
+// must have it. The tenant id, which only a keyspace has, stays the same when a restore begins
+// another history. A keyspace that is deleted and created again has another.
 
 // ClusterID returns the cluster id that etcd's clients see for keyspace id.
 func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
 	return catalog.EtcdClusterID(view.Identity.ClusterID, id)
 }
 
-// IdentityOf returns what keyspace id tells the links that ask for its status. It needs the keyspace's quorum.
+// IdentityOf returns what keyspace id tells the links that ask for its status. It needs the
+// keyspace's quorum.
 func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (linkwire.Identity, error) {
 	l, _, err := n.ReadLink(ctx, id)
 	if err != nil {
@@ -40,19 +42,22 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	return i, nil
 }
 
-// sameTenant reports whether a keyspace with the tenant id got is the source that has these ids, or its successor. If the link knows
-// no tenant id, the source may have stored none either, and then passes on its cluster id.
+// sameTenant reports whether a keyspace with the tenant id got is the source that has these ids, or
+// its successor. If the link knows no tenant id, the source may have stored none either, and then
+// passes on its cluster id.
 func sameTenant(got, tenant, clusterID uint64) bool {
 	return got != 0 && got == cmp.Or(tenant, clusterID)
 }
 
-// Pins reports whether l is a link to the keyspace with these ids, and not only to an earlier or later one of its tenant.
+// Pins reports whether l is a link to the keyspace with these ids, and not only to an earlier or
+// later one of its tenant.
 func Pins(l linkwire.Link, clusterID, tenant uint64) bool {
 	pinned := leaderStateOf(l).Tenant
 	return l.ClusterID == clusterID && (pinned == 0 || tenant == 0 || pinned == tenant)
 }
 
-// storableTenant returns tenant, or 0 while a node of version 0.4 may come to lead, which could not read a leaderState with it.
+// storableTenant returns tenant, or 0 while a node of version 0.4 may come to lead, which could not
+// read a leaderState with it.
 func (m *Manager) storableTenant(tenant uint64) uint64 {
 	if m.host.View().Level() < level.Version05 {
 		return 0
@@ -60,7 +65,8 @@ func (m *Manager) storableTenant(tenant uint64) uint64 {
 	return tenant
 }
 
-// learnTenant pins the tenant id of a source that is known to continue the copy. The link lacks it if either side was at version 0.4.
+// learnTenant pins the tenant id of a source that is known to continue the copy. The link lacks it
+// if either side was at version 0.4.
 func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if s.Tenant == 0 {
 		return nil
@@ -72,7 +78,8 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	return nil
 }
 
-// fenceTag returns the upper half of the ids of a tenant's attempts. So a fence names who has raised it, also after the link has ended.
+// fenceTag returns the upper half of the ids of a tenant's attempts. So a fence names who has
+// raised it, also after the link has ended.
 func fenceTag(tenant uint64) uint64 { return tenant >> 33 }
 
 // newAttemptID never returns 0, which stands for no attempt.

@@ -10,19 +10,21 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// userMirror decides when users and roles are copied. Password hashes are only in snapshots, so each copy costs the source one.
-// The Auth revision tells when one is due. The other fields stand in for it where it is not known, as with etcd 3.4.
+// userMirror decides when users and roles are copied. Password hashes are only in snapshots, so
+// each copy costs the source one. The Auth revision tells when one is due. The other fields stand
+// in for it where it is not known, as with etcd 3.4.
 type userMirror struct {
 	gate *fair.Gate
-	// differing is the list for which the users were last copied, and listed is when the source was last asked for one. Both belong to
-	// the holder of gate.
+	// differing is the list for which the users were last copied, and listed is when the source was
+	// last asked for one. Both belong to the holder of gate.
 	differing source.Access
 	listed    time.Time
 	// copied is when this runner last took the users from a snapshot, in Unix milliseconds.
 	copied atomic.Int64
 }
 
-// reconcileUsers gives the copy the source's users and roles. If it has users and no Auth revision, that always takes a snapshot.
+// reconcileUsers gives the copy the source's users and roles. If it has users and no Auth revision,
+// that always takes a snapshot.
 func (r *runner) reconcileUsers(ctx context.Context) error {
 	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error {
 		return r.refreshUsers(ctx, member, 0, 0)
@@ -33,7 +35,8 @@ func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
 	return r.refreshUsers(ctx, member, listUsersInterval, copyUsersInterval)
 }
 
-// refreshUsers copies the users if they have changed. Without an Auth revision it relies on a list and a copy of up to the given ages.
+// refreshUsers copies the users if they have changed. Without an Auth revision it relies on a list
+// and a copy of up to the given ages.
 func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAge, copyAge time.Duration) error {
 	u := &r.users
 	if err := u.gate.Acquire(ctx, 1); err != nil {
@@ -67,7 +70,8 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		return err
 	}
 
-	// The link begins with a snapshot. Another node may have noted that time, so it can lie in the future.
+	// The link begins with a snapshot. Another node may have noted that time, so it can lie in
+	// the future.
 	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
 	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
 	if d == nil {

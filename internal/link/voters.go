@@ -27,7 +27,8 @@ var (
 	MembersMissed = Kind(findings.SourceMembers.Code)
 )
 
-// warning is a Problem that status shows once surveys have found it for some time. subject tells it from others of its kind.
+// warning is a Problem that status shows once surveys have found it for some time. subject tells it
+// from others of its kind.
 type warning struct {
 	Problem
 	subject string
@@ -37,7 +38,8 @@ type warning struct {
 // surveyLog is what a runner keeps of its surveys.
 type surveyLog struct {
 	mu sync.Mutex
-	// members is the source's last list of them, and troubled whether the link had a problem. One of the two last changed at changed.
+	// members is the source's last list of them, and troubled whether the link had a problem. One
+	// of the two last changed at changed.
 	members  []source.Member
 	troubled bool
 	changed  time.Time
@@ -58,7 +60,8 @@ func (r *runner) watchVoters(ctx context.Context) {
 	}
 }
 
-// review surveys all voters, and draws the consequences: for the leadership, for the stored coverage and for status.
+// review surveys all voters, and draws the consequences: for the leadership, for the stored
+// coverage and for status.
 func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, []warning) {
 	members := r.listMembers(ctx)
 	// Answers from before a change at the source would make some voters look better than others.
@@ -97,8 +100,8 @@ func (r *runner) listMembers(ctx context.Context) []source.Member {
 	return members
 }
 
-// steadyFor records the source's members, unless they are nil, and whether the link has a problem. It returns for how long both have
-// been the same.
+// steadyFor records the source's members, unless they are nil, and whether the link has a problem.
+// It returns for how long both have been the same.
 func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,7 +116,8 @@ func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Durat
 	return time.Since(l.changed)
 }
 
-// count adds up the members over all surveys, because the URL of a load balancer leads to one after the other.
+// count adds up the members over all surveys, because the URL of a load balancer leads to one after
+// the other.
 func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []source.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,8 +127,8 @@ func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []
 	return coverageOf(members, s.endpoints, s.answered(l.answered))
 }
 
-// limitLeaders keeps the balancer from moving the leadership to a voter that would hand it back. An outage of the source shows nothing
-// about the voters, so it changes nothing.
+// limitLeaders keeps the balancer from moving the leadership to a voter that would hand it back. An
+// outage of the source shows nothing about the voters, so it changes nothing.
 func (r *runner) limitLeaders(s surveyResult) {
 	best, self := s.best(), r.m.host.NodeID()
 	r.surveys.mu.Lock()
@@ -185,7 +189,8 @@ func (s surveyResult) failureOf(v voterView) string {
 	return "it has asked no member"
 }
 
-// memberWarnings names the members that no URL leads to, and the URLs that serve no voter although the source works.
+// memberWarnings names the members that no URL leads to, and the URLs that serve no voter although
+// the source works.
 func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list []warning) {
 	if !c.complete() {
 		clauses := []string{c.String()}
@@ -238,7 +243,8 @@ func (l *surveyLog) lastingWarnings() (list []Problem) {
 	return list
 }
 
-// sentences returns the warnings for an operator who waits for them, and names the voters that have not answered.
+// sentences returns the warnings for an operator who waits for them, and names the voters that have
+// not answered.
 func (s surveyResult) sentences(warnings []warning) (list []string) {
 	for _, w := range warnings {
 		list = append(list, w.Detail)
@@ -269,7 +275,8 @@ func (r *runner) checkVoters(ctx context.Context) Check {
 var surveyService = newLeaderService[peerrpc.None, surveyReply]("link.survey")
 
 type surveyReply struct {
-	// Served says that the source serves the leader. Otherwise, Successor says that it serves a voter which can take over.
+	// Served says that the source serves the leader. Otherwise, Successor says that it serves a
+	// voter which can take over.
 	Served, Successor bool
 	Warnings          []string
 }
@@ -287,7 +294,8 @@ func (r *runner) serveSurvey(ctx context.Context, _ peerrpc.None) (reply surveyR
 	return reply, ctx.Err()
 }
 
-// surveyNotes returns the warnings about a link that has just been made or changed. If the leader cannot be asked, status has them later.
+// surveyNotes returns the warnings about a link that has just been made or changed. If the leader
+// cannot be asked, status has them later.
 func (m *Manager) surveyNotes(ctx context.Context, id flotilla.GroupID) []string {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()

@@ -23,7 +23,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// nodeFirewall stands between single nodes and the source. It resets their connections, and drops their attempts to make new ones.
+// nodeFirewall stands between single nodes and the source. It resets their connections, and drops
+// their attempts to make new ones.
 type nodeFirewall struct {
 	mu      sync.Mutex
 	blocked []flotilla.NodeID
@@ -48,7 +49,8 @@ func (f *nodeFirewall) admits(from flotilla.NodeID, c net.Conn) bool {
 	return !slices.Contains(f.blocked, from)
 }
 
-// behindFirewall runs a test with three nodes, once their keyspace follows with three voters and has its preferred leader.
+// behindFirewall runs a test with three nodes, once their keyspace follows with three voters and
+// has its preferred leader.
 func behindFirewall(t *testing.T, o link.Options, test func(*testCluster, *nodeFirewall)) {
 	testenv.Bubble(t, func(t *testing.T) {
 		f := &nodeFirewall{conns: map[flotilla.NodeID][]net.Conn{}}

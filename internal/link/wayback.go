@@ -17,13 +17,15 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// After a failover the old primary has data of its own, and is fenced. The way back begins with making it the standby of the keyspace
-// that has taken over. It keeps its name, trust and settings, and its old content is set aside.
+// After a failover the old primary has data of its own, and is fenced. The way back begins with
+// making it the standby of the keyspace that has taken over. It keeps its name, trust and settings,
+// and its old content is set aside.
 //
-// No cycle can form that way. The new source must serve linearizable reads to a link, which no follower does, and must not be fenced,
-// as it would have to be to turn into a follower itself.
+// No cycle can form that way. The new source must serve linearizable reads to a link, which no
+// follower does, and must not be fenced, as it would have to be to turn into a follower itself.
 
-// turnAround makes the fenced keyspace id follow the keyspace that has fenced it. With Options.Anew any fence will do.
+// turnAround makes the fenced keyspace id follow the keyspace that has fenced it. With Options.Anew
+// any fence will do.
 func (m *Manager) turnAround(
 	ctx context.Context,
 	name string,
@@ -41,8 +43,8 @@ func (m *Manager) turnAround(
 		if _, err := m.checkTakenOver(ctx, name, id, info, o); err != nil {
 			return err
 		}
-		// The link that has fenced the keyspace may outlive this step. It must not take the keyspace for its source's successor, or it
-		// would fence it again after the next switch.
+		// The link that has fenced the keyspace may outlive this step. It must not take the
+		// keyspace for its source's successor, or it would fence it again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
 	kept := "until you delete it, because it may have writes that the source lacks"
@@ -66,7 +68,8 @@ func (m *Manager) turnAround(
 	return m.awaitReplacement(ctx, name, id, empty.Group, kept)
 }
 
-// checkTakenOver returns the head of keyspace id if the source that info describes has taken over from it.
+// checkTakenOver returns the head of keyspace id if the source that info describes has taken over
+// from it.
 func (m *Manager) checkTakenOver(
 	ctx context.Context,
 	name string,
@@ -114,8 +117,8 @@ func fencesOf(h state.Head) (attempts []uint64) {
 	return attempts
 }
 
-// nothingLeftBehind reports whether the fenced keyspace id is known to have no write that its successor lacks. Only a successor whose
-// link has not ended knows the last revision that it took.
+// nothingLeftBehind reports whether the fenced keyspace id is known to have no write that its
+// successor lacks. Only a successor whose link has not ended knows the last revision that it took.
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor linkwire.Identity) bool {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil ||
@@ -131,13 +134,15 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	return err == nil && !written
 }
 
-// writtenAfter reports whether a fenced source that is at revision, and is compacted at compacted, has writes after the revision final.
-// A restore raises the revision and compacts there without any write, so then the keys decide.
+// writtenAfter reports whether a fenced source that is at revision, and is compacted at compacted,
+// has writes after the revision final. A restore raises the revision and compacts there without any
+// write, so then the keys decide.
 func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
 	if revision <= final || compacted != revision || revision-final < minBump {
 		return revision > final, nil
 	}
-	// With a filter, a range loads all its keys whatever its limit. So this reads them in pages, and filters here.
+	// With a filter, a range loads all its keys whatever its limit. So this reads them in pages,
+	// and filters here.
 	page := &pb.RangeRequest{
 		Key:      []byte{0},
 		RangeEnd: []byte{0},
@@ -160,7 +165,8 @@ func writtenAfter(ctx context.Context, read keyReader, final, revision, compacte
 	}
 }
 
-// awaitReplacement waits for the first copy of the empty keyspace that has taken the name from old. kept says for how long old stays.
+// awaitReplacement waits for the first copy of the empty keyspace that has taken the name from old.
+// kept says for how long old stays.
 func (m *Manager) awaitReplacement(
 	ctx context.Context,
 	name string,

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// maxUnmatched bounds each list of a writerLog. It exceeds the writes that can await their answers after their events have come.
+	// maxUnmatched bounds each list of a writerLog. It exceeds the writes that can await their
+	// answers after their events have come.
 	maxUnmatched = 512
 	// maxUnmatchedKey is how much of a key an unmatchedWrite keeps.
 	maxUnmatchedKey = 512
@@ -32,18 +33,22 @@ type ownRenewal struct {
 	ttl int64
 }
 
-// writerLog compares what the source has done with what this leader has asked of it. The zero value is ready.
+// writerLog compares what the source has done with what this leader has asked of it. The zero value
+// is ready.
 //
-// The events of a forwarded write and its answer come in any order. The first to come is kept, and the second removes it.
+// The events of a forwarded write and its answer come in any order. The first to come is kept, and
+// the second removes it.
 type writerLog struct {
 	mu sync.Mutex
 	// since is when the log began, and is zero before. Revisions up to baseline are older.
 	since    time.Time
 	baseline int64
-	// latest is the last revision whose events have come. early has the later ones that forwarded writes have made.
+	// latest is the last revision whose events have come. early has the later ones that forwarded
+	// writes have made.
 	latest int64
 	early  map[int64]struct{}
-	// puts and deletes have the latest unmatched writes, oldest first. A revision without a put may be the expiry of a lease.
+	// puts and deletes have the latest unmatched writes, oldest first. A revision without a put may
+	// be the expiry of a lease.
 	puts, deletes []unmatchedWrite
 	// displaced is the last unmatched write for which puts had no space.
 	displaced unmatchedWrite
@@ -52,7 +57,8 @@ type writerLog struct {
 	// renewals loses its expired leases whenever it has grown to sweepAt.
 	renewals map[int64]ownRenewal
 	sweepAt  int
-	// underWay has a channel for each request at the source. It is closed once the outcome is recorded.
+	// underWay has a channel for each request at the source. It is closed once the outcome is
+	// recorded.
 	underWay map[chan struct{}]struct{}
 }
 
@@ -62,7 +68,8 @@ func (w *writerLog) begin(baseline int64, now time.Time) {
 	w.since, w.baseline = now, baseline
 }
 
-// sending records that a request goes to the source. The caller calls done when it has recorded the outcome.
+// sending records that a request goes to the source. The caller calls done when it has recorded the
+// outcome.
 func (w *writerLog) sending() (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -147,7 +154,8 @@ func (w *writerLog) recordUnknown(now time.Time) {
 	w.unknownAt = now
 }
 
-// recordRenewal records that the source has given a lease ttl seconds at our request. 0 says that the lease is gone.
+// recordRenewal records that the source has given a lease ttl seconds at our request. 0 says that
+// the lease is gone.
 func (w *writerLog) recordRenewal(lease, ttl int64, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

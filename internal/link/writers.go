@@ -13,15 +13,18 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file finds the clients that still write to the source directly. The fence would fail their writes. etcd's would not even stop
-// their keep-alives, so a forgotten holder of a lock would go on believing that it holds it.
+// This file finds the clients that still write to the source directly. The fence would fail their
+// writes. etcd's would not even stop their keep-alives, so a forgotten holder of a lock would go on
+// believing that it holds it.
 
 const (
 	// leasesPerPoll is the number of leases whose remaining times count as read at one moment.
 	leasesPerPoll = 128
-	// renewalSlack allows for the rounding of a lease's time, and for the drift between the source's clock and ours.
+	// renewalSlack allows for the rounding of a lease's time, and for the drift between the
+	// source's clock and ours.
 	renewalSlack = 500 * time.Millisecond
-	// writersRetry is how often a switch looks for writers while it waits for the quiet period, so that it refuses early.
+	// writersRetry is how often a switch looks for writers while it waits for the quiet period, so
+	// that it refuses early.
 	writersRetry = 10 * time.Second
 )
 
@@ -33,8 +36,9 @@ type writersFound struct {
 	Observed time.Duration
 }
 
-// checkWriters lets a failover go on under writers if the fence stops their renewals too. No acknowledged write is lost then, and a lock
-// cannot have two holders: its lease starts again here with its full TTL, after the last renewal that the source has confirmed.
+// checkWriters lets a failover go on under writers if the fence stops their renewals too. No
+// acknowledged write is lost then, and a lock cannot have two holders: its lease starts again here
+// with its full TTL, after the last renewal that the source has confirmed.
 func (p *preflight) checkWriters(ctx context.Context) Check {
 	if p.failover || p.quiet == 0 {
 		limited, cancel := context.WithTimeout(ctx, sourceTimeout)
@@ -71,7 +75,8 @@ func (p *preflight) checkWriters(ctx context.Context) Check {
 	}
 }
 
-// observeWriters begins the writerLog. Earlier leaders may have forwarded whatever the source has by now, so that is no evidence.
+// observeWriters begins the writerLog. Earlier leaders may have forwarded whatever the source has
+// by now, so that is no evidence.
 func (r *runner) observeWriters(ctx context.Context) {
 	var baseline int64
 	for baseline == 0 && r.link().Forward && r.link().Follows() {
@@ -98,7 +103,8 @@ func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err 
 	return ttls, nil
 }
 
-// directWriters looks for a write or a renewal within the last quiet period that was not forwarded. It asks the source about each lease.
+// directWriters looks for a write or a renewal within the last quiet period that was not forwarded.
+// It asks the source about each lease.
 func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found writersFound, err error) {
 	now := time.Now()
 	from := now.Add(-quiet)
@@ -147,7 +153,8 @@ func (s unmatchedWrite) describe(what string) string {
 		what, s.key, s.revision, time.Since(s.at).Round(time.Second))
 }
 
-// mayBeExpiry reports whether the key that s has deleted had a lease which is not among the live ones, or whether the copy cannot tell.
+// mayBeExpiry reports whether the key that s has deleted had a lease which is not among the live
+// ones, or whether the copy cannot tell.
 func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64) (bool, error) {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, s.key)
 	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(
@@ -172,8 +179,8 @@ func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64
 	return lease != 0 && !isLive, err
 }
 
-// findRenewal needs no polling, because the time that a lease has used up tells when it was last renewed. The source rounds the
-// remaining time down, so the result is never too late.
+// findRenewal needs no polling, because the time that a lease has used up tells when it was last
+// renewed. The source rounds the remaining time down, so the result is never too late.
 func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (string, error) {
 	for part := range slices.Chunk(ids, leasesPerPoll) {
 		asked := time.Now()

@@ -12,8 +12,9 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// ReloadCertificates reads the node's certificate and that of its etcd port from their files again, and logs the outcome.
-// A certificate whose files are refused stays as it was, and the node's status has a warning until a reload succeeds.
+// ReloadCertificates reads the node's certificate and that of its etcd port from their files again,
+// and logs the outcome. A certificate whose files are refused stays as it was, and the node's
+// status has a warning until a reload succeeds.
 func (n *Node) ReloadCertificates() error {
 	before := n.Host.TLS().Current()
 	err := n.Host.TLS().Reload()
@@ -29,8 +30,9 @@ func (n *Node) ReloadCertificates() error {
 	return err
 }
 
-// compareTrust warns if a reload has replaced every trusted CA. Open connections stay, so a wrong file would otherwise show only at the
-// next restart of a peer. The reload is not refused, because it is the right answer to a stolen key.
+// compareTrust warns if a reload has replaced every trusted CA. Open connections stay, so a wrong
+// file would otherwise show only at the next restart of a peer. The reload is not refused, because
+// it is the right answer to a stolen key.
 func (n *Node) compareTrust(before *pki.Credentials) {
 	before = cmp.Or(n.formerTrust.Load(), before)
 	for _, now := range n.Host.TLS().Current().CAs {

@@ -20,7 +20,8 @@ func (n *Node) linkAdmin() link.Admin {
 	return link.Admin{Keyspaces: n.Keyspaces, Manager: n.Links}
 }
 
-// findings are those that the node's keyspaces, its etcd port and its certificate files add to its status.
+// findings are those that the node's keyspaces, its etcd port and its certificate files add to
+// its status.
 func (n *Node) findings() []protocol.Finding {
 	list := append(n.Keyspaces.Findings(), n.linkAdmin().Findings()...)
 	if k := n.standby.Load(); k != nil {

@@ -28,7 +28,8 @@ const (
 	handshakeLogInterval = 10 * time.Second
 )
 
-// serveHTTP starts answering on the HTTP port. stop finishes what is under way until its context ends, and joins the serving goroutine.
+// serveHTTP starts answering on the HTTP port. stop finishes what is under way until its context
+// ends, and joins the serving goroutine.
 func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 	l := cfg.HTTPListener
 	if cfg.HTTPTLS {
@@ -67,7 +68,8 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 	}
 }
 
-// httpErrors passes the lines of net/http on to the log of libraries, but few of those about handshakes.
+// httpErrors passes the lines of net/http on to the log of libraries, but few of those about
+// handshakes.
 type httpErrors struct{ handshakes rate.Sometimes }
 
 // Write implements io.Writer.

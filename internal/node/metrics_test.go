@@ -60,7 +60,8 @@ type family struct {
 	labels     []string
 }
 
-// title returns the metric's name with its labels, and with its type if the name does not imply that.
+// title returns the metric's name with its labels, and with its type if the name does not
+// imply that.
 func (f family) title(name string) string {
 	title := "`" + name + "`"
 	if labels := strings.Join(slices.Sorted(slices.Values(f.labels)), ","); labels != "" {
@@ -99,7 +100,8 @@ func scraped(text string) map[string]family {
 	return all
 }
 
-// described also has the metrics that a healthy node leaves out of a scrape. A description has no type, so the name must tell it.
+// described also has the metrics that a healthy node leaves out of a scrape. A description has no
+// type, so the name must tell it.
 func described(c prometheus.Collector) map[string]family {
 	all, descriptions := map[string]family{}, make(chan *prometheus.Desc)
 	go func() {

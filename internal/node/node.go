@@ -28,7 +28,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// etcdDrain bounds the wait for etcd clients, so that one that does not read leaves the host time to hand over.
+// etcdDrain bounds the wait for etcd clients, so that one that does not read leaves the host time
+// to hand over.
 const etcdDrain = 2 * time.Second
 
 // Node is one running node. End it with one call of either Close or Kill.
@@ -49,7 +50,8 @@ type Node struct {
 	audit    *audit.Log
 	stopHTTP func(context.Context) error
 	etcdCert *pki.ServerCertificate
-	// links, standby, shipper and etcd are atomic because the native server already answers requests when they start.
+	// links, standby, shipper and etcd are atomic because the native server already answers
+	// requests when they start.
 	links   atomic.Pointer[link.Manager]
 	standby atomic.Pointer[standby.Keeper]
 	shipper atomic.Pointer[backup.Shipper]
@@ -65,8 +67,9 @@ type Node struct {
 	logStalled func() bool
 }
 
-// Start opens a node, and does not wait until it is ready. HTTP is served at once; paths that need readiness answer 503 until then.
-// The node owns the listeners of cfg, and closes them also if Start fails.
+// Start opens a node, and does not wait until it is ready. HTTP is served at once; paths that need
+// readiness answer 503 until then. The node owns the listeners of cfg, and closes them also if
+// Start fails.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	recorder := new(bundle.Recorder)
 	if cfg.Host.Logger != nil {
@@ -232,7 +235,8 @@ func (n *Node) serveEtcd(cfg Config) error {
 // Etcd returns the server of the etcd port, or nil if there is none.
 func (n *Node) Etcd() *etcd.Server { return n.etcd.Load() }
 
-// Links returns the node's part of the links between keyspaces and their sources. It is nil only while the node starts.
+// Links returns the node's part of the links between keyspaces and their sources. It is nil only
+// while the node starts.
 func (n *Node) Links() *link.Manager { return n.links.Load() }
 
 // Shipper returns the node's part of the continuous backup, or nil if the node is bare.
@@ -247,8 +251,9 @@ func (e *AuditError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *AuditError) Unwrap() error { return e.Err }
 
-// Close stops the node gracefully until ctx ends. Clients of etcd repeat no refused write, so they are sent away first.
-// The host closes before the other servers, so that the requests it finishes can still be answered.
+// Close stops the node gracefully until ctx ends. Clients of etcd repeat no refused write, so they
+// are sent away first. The host closes before the other servers, so that the requests it finishes
+// can still be answered.
 func (n *Node) Close(ctx context.Context) error {
 	var errs []error
 	if s := n.Etcd(); s != nil {
@@ -284,7 +289,8 @@ func (n *Node) closeLinks() {
 	n.Links().Close()
 }
 
-// Kill stops the node as a crash would: it hands nothing over, notifies no peer and cuts its clients off.
+// Kill stops the node as a crash would: it hands nothing over, notifies no peer and cuts its
+// clients off.
 func (n *Node) Kill() error {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -16,7 +16,8 @@ import (
 
 var check = testenv.Must
 
-// Each start needs the ports and the files that the one before has held, and the bubble fails if a goroutine is left.
+// Each start needs the ports and the files that the one before has held, and the bubble fails if a
+// goroutine is left.
 func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		dir := t.TempDir()

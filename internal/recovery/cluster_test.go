@@ -49,8 +49,9 @@ func eventually(t *testing.T, what string, condition func() bool) {
 	}
 }
 
-// The lost majority has gone on alone, with later terms, epochs and groups. It returns when the recovery was interrupted after
-// its first step and the survivor has restarted, and when all is over.
+// The lost majority has gone on alone, with later terms, epochs and groups. It returns when the
+// recovery was interrupted after its first step and the survivor has restarted, and when all
+// is over.
 func TestLostMajorityStaysOut(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, ctx := start(t, 3, 1)
@@ -129,7 +130,8 @@ func (n neverLeads) Call(ctx context.Context, to wire.NodeID, service string, re
 	return n.Host.Call(ctx, to, service, request)
 }
 
-// All five voters are lost, and both learners run the recovery at once. Later one of the two is lost as well.
+// All five voters are lost, and both learners run the recovery at once. Later one of the two is
+// lost as well.
 func TestLearnersRecoverTwice(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, ctx := start(t, 7, 1)
@@ -169,7 +171,8 @@ func TestLearnersRecoverTwice(t *testing.T) {
 	})
 }
 
-// The survivor has the last acknowledged write in its log, but is killed before it can learn that the write is committed.
+// The survivor has the last acknowledged write in its log, but is killed before it can learn that
+// the write is committed.
 func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := testenv.Context(t, 3*time.Minute)

@@ -23,14 +23,17 @@ const keyspaceLevel = level.Version05
 // ReplicaReport describes a node's replica of a data group, if it has one.
 type ReplicaReport struct {
 	HasReplica bool
-	// Report describes that replica in place of the one of group 0. Of the node it has only Level, Removed and Connected.
+	// Report describes that replica in place of the one of group 0. Of the node it has only Level,
+	// Removed and Connected.
 	Report Report
-	// Top is the highest upgrade level that the node knows. It and the later fields are zero from version 0.4.
+	// Top is the highest upgrade level that the node knows. It and the later fields are zero from
+	// version 0.4.
 	Top     level.Level `record:",optional"`
 	Applied wire.Index  `record:",optional"`
 	// Closed says that the group has committed its end, as the first step of a deletion.
 	Closed bool `record:",optional"`
-	// Revision and Link are what a keyspace has applied. Only a plan asks for them, and they are zero if the replica is slow to answer.
+	// Revision and Link are what a keyspace has applied. Only a plan asks for them, and they are
+	// zero if the replica is slow to answer.
 	Revision int64          `record:",optional"`
 	Link     linkwire.State `record:",optional"`
 	// LastCommand is an index after which the log has no command.
@@ -73,7 +76,8 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 	return reports
 }
 
-// GroupOrder instructs a survivor to become the leader of a data group, and to begin its term with the command First.
+// GroupOrder instructs a survivor to become the leader of a data group, and to begin its term with
+// the command First.
 type GroupOrder struct {
 	Group     wire.GroupID
 	Survivors []wire.NodeID
@@ -90,21 +94,25 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 	return s.Engine.Rescue(o.Group, o.Survivors, o.First)
 }
 
-// FirstOfKeyspace returns the command that begins the new term of a keyspace. shipped is the highest revision that its backup knows.
-// The keyspace itself takes its own revision into account, since only it knows that of the end of its log.
+// FirstOfKeyspace returns the command that begins the new term of a keyspace. shipped is the
+// highest revision that its backup knows. The keyspace itself takes its own revision into account,
+// since only it knows that of the end of its log.
 func FirstOfKeyspace(shipped int64, now time.Time) []byte {
-	// Fresh would look like a restore by version 0.3 to the backup, and the keyspace's margin is enough
+	// Fresh would look like a restore by version 0.3 to the backup, and the keyspace's margin
+	// is enough
 	if revisions.Long(shipped) {
 		shipped = 0
 	}
 	return mvccwire.Recover(revisions.Fresh(shipped, now), now.UnixMilli())
 }
 
-// NextGroup returns the next step for a data group, given the answers of the nodes that are not removed. It is Done, or Source is to
-// get an order with Survivors, or no replica is left and there is no Source. With an error there must be no step, and the rest of
-// the plan only describes the replicas.
+// NextGroup returns the next step for a data group, given the answers of the nodes that are not
+// removed. It is Done, or Source is to get an order with Survivors, or no replica is left and there
+// is no Source. With an error there must be no step, and the rest of the plan only describes the
+// replicas.
 //
-// As for Next, the answers need not be current. Safety rests on every survivor refusing the removed nodes.
+// As for Next, the answers need not be current. Safety rests on every survivor refusing the
+// removed nodes.
 func NextGroup(
 	g *catalog.Group,
 	nodes []wire.NodeID,
@@ -168,7 +176,8 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		if r.Fault != "" {
 			return refusal("the replica at node %d does not work (%.200s): fix that, or %s", r.Node, r.Fault, advice)
 		}
-		// The election is safe only if no survivor will ever accept messages of the removed nodes again.
+		// The election is safe only if no survivor will ever accept messages of the removed
+		// nodes again.
 		notRefused := union(without(removed, r.Removed), common(removed, r.Connected))
 		if len(notRefused) > 0 {
 			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command",
@@ -180,7 +189,8 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		}
 	}
 
-	// The catalog takes only memberships with a higher index than the one it has, so it would never follow a log that ends before that.
+	// The catalog takes only memberships with a higher index than the one it has, so it would never
+	// follow a log that ends before that.
 	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
 		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s",
 			source.Node, advice)

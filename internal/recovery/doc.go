@@ -1,15 +1,19 @@
-// Package recovery brings groups back that have lost their majority permanently, while the nodes and all other groups go on (ADR 0032).
+// Package recovery brings groups back that have lost their majority permanently, while the nodes
+// and all other groups go on (ADR 0032).
 //
-// The node that the operator asks collects a [Report] from every survivor, takes the [Step] that [Next] derives from them, and repeats
-// that until none is left. It remembers nothing between steps, so a recovery can be interrupted anywhere and continued by any node.
+// The node that the operator asks collects a [Report] from every survivor, takes the [Step] that
+// [Next] derives from them, and repeats that until none is left. It remembers nothing between
+// steps, so a recovery can be interrupted anywhere and continued by any node.
 //
-//  1. Every survivor durably shuts out the permanently lost nodes (--gone): it refuses their connections from then on.
-//  2. The survivor with the most up-to-date log is elected by all others (raft.Core.Rescue). It commits catalog.Recover, and removes
-//     the lost nodes from the voters.
+//  1. Every survivor durably shuts out the permanently lost nodes (--gone): it refuses their
+//     connections from then on.
+//  2. The survivor with the most up-to-date log is elected by all others (raft.Core.Rescue). It
+//     commits catalog.Recover, and removes the lost nodes from the voters.
 //  3. The reconcilers (package steward) replace the lost replicas, as after any removal of a node.
 //
-// If group 0 has its quorum among the survivors, it removes the lost nodes by ordinary commits in step 2. Once they are removed, [Groups]
-// brings back the data groups by the same election, side by side (ADR 0046).
+// If group 0 has its quorum among the survivors, it removes the lost nodes by ordinary commits in
+// step 2. Once they are removed, [Groups] brings back the data groups by the same election, side by
+// side (ADR 0046).
 //
 // The files:
 //

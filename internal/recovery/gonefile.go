@@ -16,11 +16,12 @@ import (
 
 const goneFile = "gone"
 
-// goneFormat is that of level 4 at any level of the cluster, because a recovery takes the cluster there.
+// goneFormat is that of level 4 at any level of the cluster, because a recovery takes the
+// cluster there.
 func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
 
-// goneRecord is the content of goneFile, after its checksum. The list is valid for one data directory: a node that has rejoined learns
-// from the catalog who is shut out.
+// goneRecord is the content of goneFile, after its checksum. The list is valid for one data
+// directory: a node that has rejoined learns from the catalog who is shut out.
 type goneRecord struct {
 	Generation wire.Generation
 	Nodes      []wire.NodeID

@@ -15,9 +15,11 @@ import (
 )
 
 const (
-	// parallelCalls bounds the calls about single groups that are under way. Those that write share the syncs of the log.
+	// parallelCalls bounds the calls about single groups that are under way. Those that write share
+	// the syncs of the log.
 	parallelCalls = 128
-	// queryTimeout bounds the queries that describe one keyspace, and describeTimeout those of one request.
+	// queryTimeout bounds the queries that describe one keyspace, and describeTimeout those of one
+	// request.
 	queryTimeout, describeTimeout = 100 * time.Millisecond, callTimeout / 2
 )
 
@@ -36,7 +38,8 @@ var (
 	barrierService = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
 )
 
-// replicasRequest asks for a report on each group. Describe adds the revision and the link of keyspaces that know no leader.
+// replicasRequest asks for a report on each group. Describe adds the revision and the link of
+// keyspaces that know no leader.
 type replicasRequest struct {
 	Groups   []wire.GroupID
 	Describe bool
@@ -84,8 +87,8 @@ func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *Rep
 	}
 }
 
-// remainingNodes returns the nodes that may have a replica, without gone. All are asked about every group, because the catalog may not
-// have heard of its last move.
+// remainingNodes returns the nodes that may have a replica, without gone. All are asked about every
+// group, because the catalog may not have heard of its last move.
 func remainingNodes(v *catalog.View, gone []wire.NodeID) []wire.NodeID {
 	return without(union(joinedNodes(v), []wire.NodeID{v.Identity.NodeID}), gone)
 }

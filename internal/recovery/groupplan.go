@@ -23,12 +23,13 @@ type CatalogNode interface {
 // Groups plans and directs the recovery of data groups at one survivor. It keeps no state.
 type Groups struct {
 	At CatalogNode
-	// FirstOfKV is a command of package kv that changes no key. CheckKV, unless nil, fails for a group with another machine, which
-	// that command could take out of service.
+	// FirstOfKV is a command of package kv that changes no key. CheckKV, unless nil, fails for a
+	// group with another machine, which that command could take out of service.
 	FirstOfKV []byte
 	CheckKV   func(context.Context, wire.GroupID) error
-	// CompareBackup may be nil. So may PrepareBackup, which keeps the backup from burying a state that is later than the survivors'.
-	// It reports whether the backup has begun a new life for that.
+	// CompareBackup may be nil. So may PrepareBackup, which keeps the backup from burying a state
+	// that is later than the survivors'. It reports whether the backup has begun a new life
+	// for that.
 	CompareBackup ops.CompareBackup
 	PrepareBackup func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (bool, error)
 }
@@ -39,11 +40,14 @@ type groupPlan struct {
 	remains ops.Remains
 	// err is why the group cannot be recovered in place.
 	err error
-	// coveredFrom, unless 0, is the index from which on a backup has every command that a survivor has.
+	// coveredFrom, unless 0, is the index from which on a backup has every command that a
+	// survivor has.
 	coveredFrom wire.Index
-	// faulty says that a survivor's replica does not work. A comparison then cannot tell what that replica has.
+	// faulty says that a survivor's replica does not work. A comparison then cannot tell what that
+	// replica has.
 	faulty bool
-	// stalled is set for a group that needs no recovery by its members, but has no quorum of replicas that work.
+	// stalled is set for a group that needs no recovery by its members, but has no quorum of
+	// replicas that work.
 	stalled error
 }
 
@@ -58,8 +62,8 @@ func (p *groupPlan) result() ops.GroupRecovery {
 	return r
 }
 
-// Plan returns a page of the groups that have no quorum without the nodes q.Gone and the removed ones. It changes nothing, and does
-// not need group 0.
+// Plan returns a page of the groups that have no quorum without the nodes q.Gone and the removed
+// ones. It changes nothing, and does not need group 0.
 func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	var next wire.GroupID
 	q.Groups = nil
@@ -91,7 +95,8 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 	return reply, err
 }
 
-// PlanOne returns the plan of a group of kv whose majority was removed, whatever the backup has, or why it cannot be recovered.
+// PlanOne returns the plan of a group of kv whose majority was removed, whatever the backup has, or
+// why it cannot be recovered.
 func (d Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	switch g, found := d.At.View().FindGroup(id); {
 	case id == wire.MetadataGroup:
@@ -127,7 +132,8 @@ func inGroup(id wire.GroupID, err error) error {
 	return err
 }
 
-// plan plans q.Groups as if the nodes were removed and the upgrade finalized. The reply has everything but its Groups.
+// plan plans q.Groups as if the nodes were removed and the upgrade finalized. The reply has
+// everything but its Groups.
 func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan, reply ops.GroupPlans, _ error) {
 	v := d.At.View()
 	gone := union(q.Gone, removedNodes(v))
@@ -172,7 +178,8 @@ func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan,
 	return plans, reply, nil
 }
 
-// planGroup is NextGroup for a group that may be deleted by now, with what the furthest replica has said.
+// planGroup is NextGroup for a group that may be deleted by now, with what the furthest replica
+// has said.
 func planGroup(
 	v *catalog.View,
 	id wire.GroupID,
@@ -209,7 +216,8 @@ func planGroup(
 	return p
 }
 
-// lastCommand returns an index after which none of the survivors has a command, or 0 if one of them cannot tell.
+// lastCommand returns an index after which none of the survivors has a command, or 0 if one of them
+// cannot tell.
 func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport) (last wire.Index) {
 	for _, n := range survivors {
 		a := answers[n]
@@ -221,8 +229,9 @@ func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport)
 	return last
 }
 
-// whyStalled names a replica that does not work, if a group that has lost a voter needs it for its quorum. No election is forced then:
-// that replica may have the last writes, and repairing it loses nothing.
+// whyStalled names a replica that does not work, if a group that has lost a voter needs it for its
+// quorum. No election is forced then: that replica may have the last writes, and repairing it loses
+// nothing.
 func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why error) {
 	var working []wire.NodeID
 	hasLost := false
@@ -275,18 +284,20 @@ func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Grou
 	reply.OnlyInBackup = compared.OnlyInBackup
 }
 
-// minBump is less than any recovery adds to a revision that the lost replicas had: the clock counts that many revisions a second.
+// minBump is less than any recovery adds to a revision that the lost replicas had: the clock counts
+// that many revisions a second.
 const minBump = 100_000
 
-// isNewerThanEarlierLife reports whether the keyspace was recovered without its copy in an earlier life, and has not been shipped since.
-// That copy may still have the longer log, but the survivors have the later writes.
+// isNewerThanEarlierLife reports whether the keyspace was recovered without its copy in an earlier
+// life, and has not been shipped since. That copy may still have the longer log, but the survivors
+// have the later writes.
 func (p *groupPlan) isNewerThanEarlierLife() bool {
 	b := &p.Backup
 	return b.Earlier && b.Group == p.Group && b.Doubt == "" && !p.Follows && p.Revision > b.Revision+minBump
 }
 
-// prefersBackup reports whether the backup is to replace the group. A restore deletes the survivors' replicas, so it must be known to
-// have all that they have committed.
+// prefersBackup reports whether the backup is to replace the group. A restore deletes the
+// survivors' replicas, so it must be known to have all that they have committed.
 func (p *groupPlan) prefersBackup() bool {
 	covered := p.coveredFrom > 0 && p.Backup.Index >= p.coveredFrom
 	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {

@@ -19,7 +19,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lastNode is node 1 of three, which wins every election at once. Group 1 is one of kv, and the others are keyspaces.
+// lastNode is node 1 of three, which wins every election at once. Group 1 is one of kv, and the
+// others are keyspaces.
 type lastNode struct {
 	*peerrpc.Exchange
 	view *catalog.View

@@ -12,14 +12,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// roundTimeout bounds the orders and barriers of one round, so that slow groups delay the next steps of the others only so long.
+// roundTimeout bounds the orders and barriers of one round, so that slow groups delay the next
+// steps of the others only so long.
 const roundTimeout = time.Second
 
-// Recover recovers those of q.Groups in place that come from a survivor, side by side. The lost nodes must be removed, and the
-// catalog of d.At should be current. It returns shortly before ctx ends: a group that is neither Done nor has a Problem needs
-// another call, at any survivor.
+// Recover recovers those of q.Groups in place that come from a survivor, side by side. The lost
+// nodes must be removed, and the catalog of d.At should be current. It returns shortly before ctx
+// ends: a group that is neither Done nor has a Problem needs another call, at any survivor.
 //
-// It plans again, so that a group whose backup is newer than its survivors is recovered only with q.WithoutBackup.
+// It plans again, so that a group whose backup is newer than its survivors is recovered only with
+// q.WithoutBackup.
 func (d Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	plans, reply, err := d.recover(ctx, q)
 	for _, p := range plans {
@@ -175,8 +177,9 @@ func (d Groups) takeStep(ctx context.Context, r *rescue) {
 			p.err = step.err
 		}
 	case step.Done && r.leader != wire.NoNode:
-		// A replica stores its commit index only along with a write. Without one more entry, a crash could take the survivors back
-		// to the joint membership, which needs the votes of the removed nodes.
+		// A replica stores its commit index only along with a write. Without one more entry, a
+		// crash could take the survivors back to the joint membership, which needs the votes of the
+		// removed nodes.
 		_, err := barrierService.Call(ctx, d.At, r.leader, p.Group)
 		p.Done = err == nil
 	case step.Done:

@@ -13,22 +13,25 @@ import (
 
 // Step is what to do next. If no field is set, the survivors need time.
 type Step struct {
-	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the permanently lost nodes.
+	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the
+	// permanently lost nodes.
 	ShutOutAt []wire.NodeID
 	// Leader is to get Order.
 	Leader wire.NodeID
 	Order  Order
-	// Remove says that group 0 has its quorum, and is to remove the lost nodes by ordinary commits. Only NextOrRemove sets it.
+	// Remove says that group 0 has its quorum, and is to remove the lost nodes by ordinary commits.
+	// Only NextOrRemove sets it.
 	Remove bool
 	// Done says that group 0 works without the lost nodes, and that all its members know it.
 	Done bool
 }
 
-// Next returns the next step of the recovery from the loss of some nodes, or the reason why there must be none. reports are those of
-// all nodes that have answered, and at least one.
+// Next returns the next step of the recovery from the loss of some nodes, or the reason why there
+// must be none. reports are those of all nodes that have answered, and at least one.
 //
-// The reports need not be current or of the same moment. Safety rests on only one thing in them, which never ceases to be true: that
-// every survivor has shut out the lost nodes. The election then checks whose log is the most up to date.
+// The reports need not be current or of the same moment. Safety rests on only one thing in them,
+// which never ceases to be true: that every survivor has shut out the lost nodes. The election then
+// checks whose log is the most up to date.
 func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	all, survivors := merge(reports)
 	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
@@ -46,7 +49,8 @@ func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	return nextRescue(gone, reports)
 }
 
-// NextOrRemove is Next that also accepts a group 0 with a quorum among the survivors. The lost nodes are shut out all the same.
+// NextOrRemove is Next that also accepts a group 0 with a quorum among the survivors. The lost
+// nodes are shut out all the same.
 func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	step, err := nextRescue(gone, reports)
 	all, survivors := merge(reports)
@@ -86,7 +90,8 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		if len(without(gone, r.ShutOut)) > 0 {
 			step.ShutOutAt = append(step.ShutOutAt, r.Node)
 		}
-		// A leader reports the voters only when a majority of them has stored that they are in effect.
+		// A leader reports the voters only when a majority of them has stored that they are
+		// in effect.
 		if all.Members.Contains(r.Node) && (!r.isRecovered(gone, survivors) || len(common(gone, r.Voters)) > 0) {
 			step.Done = false
 		}
@@ -185,12 +190,14 @@ func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 	return all, union(nodes)
 }
 
-// toAsk returns the nodes that must take part. A connected one counts even if no catalog knows it: it may have joined last.
+// toAsk returns the nodes that must take part. A connected one counts even if no catalog knows it:
+// it may have joined last.
 func toAsk(gone []wire.NodeID, all *Report) []wire.NodeID {
 	return without(union(all.Expected, all.Connected), union(gone, all.Removed))
 }
 
-// mostUpToDate returns the report of the leader, or else of the node that all others would vote for.
+// mostUpToDate returns the report of the leader, or else of the node that all others would
+// vote for.
 func mostUpToDate(reports []Report) Report {
 	if i := slices.IndexFunc(reports, func(r Report) bool { return r.Leads }); i >= 0 {
 		return reports[i]

@@ -14,7 +14,8 @@ import (
 
 type ids = []wire.NodeID
 
-// running returns the reports of some nodes of a cluster with the voters 1 to 3 and the learners 4 and 5.
+// running returns the reports of some nodes of a cluster with the voters 1 to 3 and the learners 4
+// and 5.
 func running(nodes ...wire.NodeID) (reports []Report) {
 	for _, n := range nodes {
 		reports = append(reports, Report{

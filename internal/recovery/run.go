@@ -20,7 +20,8 @@ const (
 	stepInterval = 100 * time.Millisecond
 	// callTimeout is how long a node may take to answer before it counts as unreachable.
 	callTimeout = 5 * time.Second
-	// refusalTimeout is how long a reason to refuse must last. The connection of a node that has just died still stands for a moment.
+	// refusalTimeout is how long a reason to refuse must last. The connection of a node that has
+	// just died still stands for a moment.
 	refusalTimeout = 2 * time.Second
 )
 
@@ -75,8 +76,8 @@ func Plan(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	return summarize(ctx, at, q, reports, step.Done)
 }
 
-// Run recovers group 0 without the lost nodes. If that has been done, it only describes the result. Errors are *wire.Error, and
-// after any of them Run may be called again, at any survivor.
+// Run recovers group 0 without the lost nodes. If that has been done, it only describes the result.
+// Errors are *wire.Error, and after any of them Run may be called again, at any survivor.
 func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	q.Nodes = union(q.Nodes)
 	for begun, removed := false, false; ; begun = true {
@@ -102,7 +103,8 @@ func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	}
 }
 
-// runStep carries out a step. It returns only refusals: the next reports show what any other failure has left undone.
+// runStep carries out a step. It returns only refusals: the next reports show what any other
+// failure has left undone.
 func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -125,7 +127,8 @@ func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error
 	return nil
 }
 
-// decide asks the survivors and calls Next. It waits for those that are starting, and returns only a refusal that lasts.
+// decide asks the survivors and calls Next. It waits for those that are starting, and returns only
+// a refusal that lasts.
 func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, error) {
 	gone, next := q.Nodes, Next
 	if q.WithQuorum {
@@ -155,7 +158,8 @@ func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, erro
 	}
 }
 
-// collectReports returns the reports of this node and of every node that a report names, as far as they answer.
+// collectReports returns the reports of this node and of every node that a report names, as far as
+// they answer.
 func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report) {
 	var asked []wire.NodeID
 	for next := []wire.NodeID{at.NodeID()}; len(next) > 0; {
@@ -170,7 +174,8 @@ func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports [
 	return reports
 }
 
-// gather is Service.Gather within callTimeout. It asks again where this node has yet to apply the epoch that the other has.
+// gather is Service.Gather within callTimeout. It asks again where this node has yet to apply the
+// epoch that the other has.
 func gather[Request, Reply any](
 	ctx context.Context,
 	at Node,

@@ -40,7 +40,8 @@ func (s *Survivor) groups() (list groupList) {
 func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, done bool) (ops.Recovery, error) {
 	all, survivors := merge(reports)
 	source := mostUpToDate(reports)
-	// The catalog does not say which nodes a rescue has shut out, so any that it lists may have cost group 0 its last changes.
+	// The catalog does not say which nodes a rescue has shut out, so any that it lists may have
+	// cost group 0 its last changes.
 	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
 	kept := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
 	sum := ops.Recovery{

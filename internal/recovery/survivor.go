@@ -34,11 +34,13 @@ type Survivor struct {
 	Connected func() []wire.NodeID
 	// Starting reports whether the node has not had the time to meet all peers that run.
 	Starting func() bool
-	// Gone are the lost nodes, whose connections are refused (shut out), sorted. Only the Survivor uses the field once it is set.
+	// Gone are the lost nodes, whose connections are refused (shut out), sorted. Only the Survivor
+	// uses the field once it is set.
 	Gone []wire.NodeID
 	// Store makes a longer list durable, and has the transport refuse those nodes.
 	Store func(gone []wire.NodeID) error
-	// Propose commits a command of group 0 by the ordinary rules, and returns its result. Only Step.Remove needs it.
+	// Propose commits a command of group 0 by the ordinary rules, and returns its result. Only
+	// Step.Remove needs it.
 	Propose func(ctx context.Context, command []byte) ([]byte, error)
 
 	mu sync.Mutex // guards Gone
@@ -55,8 +57,9 @@ type Report struct {
 	Members  wire.Membership
 	LastTerm wire.Term
 	Last     wire.Index
-	// Applied, Epoch, Level, Recovery and the four lists are from its catalog. Expected are the nodes that should run, Announced those
-	// that have yet to join, and Voters those of group 0 as its leader has reported them.
+	// Applied, Epoch, Level, Recovery and the four lists are from its catalog. Expected are the
+	// nodes that should run, Announced those that have yet to join, and Voters those of group 0 as
+	// its leader has reported them.
 	Applied                              wire.Index
 	Epoch                                epoch.Epoch
 	Level                                catalog.Level
@@ -124,7 +127,8 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	}
 }
 
-// joinedNodes returns every node that has joined and is not removed. Those are the doubtful ones under a test that no node passes.
+// joinedNodes returns every node that has joined and is not removed. Those are the doubtful ones
+// under a test that no node passes.
 func joinedNodes(v *catalog.View) []wire.NodeID {
 	return v.Doubtful(func(catalog.Node) bool { return false })
 }
@@ -166,7 +170,8 @@ func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 	return nil
 }
 
-// Order instructs a survivor to become the leader of group 0. All Survivors have shut out the nodes that Command names.
+// Order instructs a survivor to become the leader of group 0. All Survivors have shut out the nodes
+// that Command names.
 type Order struct {
 	Survivors []wire.NodeID
 	Command   catalog.Recover
@@ -189,7 +194,8 @@ func (s *Survivor) Lead(o Order) error {
 	return s.Engine.Rescue(wire.MetadataGroup, o.Survivors, command)
 }
 
-// remove takes nodes out of a cluster whose group 0 has its quorum. Before the upgrade is finalized, the catalog can only call them removed.
+// remove takes nodes out of a cluster whose group 0 has its quorum. Before the upgrade is
+// finalized, the catalog can only call them removed.
 func (s *Survivor) remove(ctx context.Context, gone []wire.NodeID) error {
 	changes := []catalog.Change{catalog.ShutOut{Gone: gone}}
 	if !listsGone(s.View().Level()) {
@@ -221,7 +227,8 @@ func listsGone(at catalog.Level) bool {
 	return at >= needed
 }
 
-// isRecovered reports whether the lost nodes are removed, and the survivors can go on by the ordinary rules.
+// isRecovered reports whether the lost nodes are removed, and the survivors can go on by the
+// ordinary rules.
 func (r *Report) isRecovered(gone, survivors []wire.NodeID) bool {
 	return len(without(gone, r.Removed)) == 0 && isMajority(survivors, &r.Members)
 }

@@ -18,13 +18,16 @@ import (
 // Checked counts what Check found right.
 type Checked struct{ Keys, Events int64 }
 
-// Check reads all keys back, and waits for the last events. Each key must hold its latest acknowledged write. Each watch must have
-// got every acknowledged write of its resource, once and in order. A write that failed may be there or not.
+// Check reads all keys back, and waits for the last events. Each key must hold its latest
+// acknowledged write. Each watch must have got every acknowledged write of its resource, once and
+// in order. A write that failed may be there or not.
 //
-// The error is an ErrWrong if that does not hold, or if an answer during Play was wrong. Any other means that the check is incomplete.
+// The error is an ErrWrong if that does not hold, or if an answer during Play was wrong. Any other
+// means that the check is incomplete.
 func (l *Load) Check(ctx context.Context) (Checked, error) {
 	var keys, events atomic.Int64
-	// The keys of all tenants come first, so that a watch at a lost server does not leave them unchecked.
+	// The keys of all tenants come first, so that a watch at a lost server does not leave them
+	// unchecked.
 	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		return t.checkKeys(ctx, &keys)
 	})
@@ -87,7 +90,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	return err
 }
 
-// readAnywhere tries several connections, because the keys are most worth checking after a server was lost.
+// readAnywhere tries several connections, because the keys are most worth checking after a server
+// was lost.
 func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r *pb.RangeResponse, err error) {
 	for range min(len(t.Conns), checkTries) {
 		r, err = t.read(ctx, request)

@@ -1,5 +1,5 @@
-// Package workload plays a mix of requests of etcd's API for many tenants, times the answers and checks them. A tenant is a keyspace
-// or an etcd.
+// Package workload plays a mix of requests of etcd's API for many tenants, times the answers and
+// checks them. A tenant is a keyspace or an etcd.
 //
 //	load, err := workload.New(workload.Config{Mix: mix, Prefix: "/bench/", Paced: true}, tenants)
 //	defer load.Close()
@@ -7,8 +7,8 @@
 //	result, err := load.Play(ctx, 20*time.Second)
 //	checked, err := load.Check(ctx)
 //
-// It reads and writes only below the prefix. Only a request of the kind Compact affects other keys. The caller owns the connections,
-// and removes the keys if it wants them gone.
+// It reads and writes only below the prefix. Only a request of the kind Compact affects other keys.
+// The caller owns the connections, and removes the keys if it wants them gone.
 //
 // # Files
 //

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// Each doubling of a duration is divided into 2^stepBits buckets, so a quantile is less than 1% too high.
+	// Each doubling of a duration is divided into 2^stepBits buckets, so a quantile is less than 1%
+	// too high.
 	stepBits = 7
 	// The buckets reach 2^rangeBits µs, which is 19 hours.
 	rangeBits = 36
@@ -44,7 +45,8 @@ func (h *histogram) latency() Latency {
 	}
 }
 
-// atRank returns the duration that would have this index in a sorted list, rounded up to the end of its bucket.
+// atRank returns the duration that would have this index in a sorted list, rounded up to the end of
+// its bucket.
 func (h *histogram) atRank(rank int64) time.Duration {
 	for i := range h.buckets {
 		rank -= h.buckets[i].Load()

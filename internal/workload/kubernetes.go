@@ -2,14 +2,16 @@ package workload
 
 import "time"
 
-// These mixes are what `scripts/kubernetes.sh census` has counted from kube-apiserver 1.37.2 with three endpoints. Each rate is
-// written as the count over the seconds of that census.
+// These mixes are what `scripts/kubernetes.sh census` has counted from kube-apiserver 1.37.2 with
+// three endpoints. Each rate is written as the count over the seconds of that census.
 //
-// They differ from the real requests in three ways. Keys and writes are spread evenly over the resources, so each write has an
-// event. No key is attached to a lease. Lists use Range in place of RangeStream, which etcd lacks before 3.7.
+// They differ from the real requests in three ways. Keys and writes are spread evenly over the
+// resources, so each write has an event. No key is attached to a lease. Lists use Range in place of
+// RangeStream, which etcd lacks before 3.7.
 const (
 	censusSeconds = 300.0
-	// An API server has a client for each resource and a few more, and each client connects to every endpoint.
+	// An API server has a client for each resource and a few more, and each client connects to
+	// every endpoint.
 	kubernetesConnections = 207
 	kubernetesWatches     = 62
 )
@@ -32,8 +34,8 @@ func KubernetesIdle() Mix {
 	}
 }
 
-// KubernetesBusy returns the load of an API server with 50 nodes, 500 pods and four elected leaders. Every 2 s a pod is replaced,
-// with six events. Every 10 s the pods of a node are listed.
+// KubernetesBusy returns the load of an API server with 50 nodes, 500 pods and four elected
+// leaders. Every 2 s a pod is replaced, with six events. Every 10 s the pods of a node are listed.
 func KubernetesBusy() Mix {
 	return Mix{
 		Connections: kubernetesConnections, Watches: kubernetesWatches, Keys: 803, ValueBytes: 2389,

@@ -9,7 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// leases are those that a tenant keeps alive. They share one stream, which carries one renewal at a time.
+// leases are those that a tenant keeps alive. They share one stream, which carries one renewal at
+// a time.
 type leases struct {
 	mu     sync.Mutex
 	ids    []int64
@@ -24,8 +25,8 @@ func (t *tenant) grant(ctx context.Context, r *Request) (id int64, err error) {
 	return granted.GetID(), err
 }
 
-// keepAlive renews the next lease. The first calls grant the leases instead: if Prepare granted them, those of the first tenants could
-// expire before the last tenant is ready.
+// keepAlive renews the next lease. The first calls grant the leases instead: if Prepare granted
+// them, those of the first tenants could expire before the last tenant is ready.
 func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) {
 	l := &t.leases
 	l.mu.Lock()
@@ -71,7 +72,8 @@ func (t *tenant) renew(id int64) (err error) {
 	return err
 }
 
-// RevokeLeases revokes the leases of KeepAlive, which would otherwise expire during whatever is measured next.
+// RevokeLeases revokes the leases of KeepAlive, which would otherwise expire during whatever is
+// measured next.
 func (l *Load) RevokeLeases(ctx context.Context) error {
 	return l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		for ; len(t.leases.ids) > 0; t.leases.ids = t.leases.ids[1:] {

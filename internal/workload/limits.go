@@ -5,7 +5,8 @@ import "time"
 const (
 	defaultClients = 64
 	defaultTimeout = 10 * time.Second
-	// DefaultPage and defaultTTL are those of a Kubernetes API server: for its lists, and for the lease of its own address.
+	// DefaultPage and defaultTTL are those of a Kubernetes API server: for its lists, and for the
+	// lease of its own address.
 	DefaultPage = 500
 	defaultTTL  = 15 * time.Second
 
@@ -15,7 +16,8 @@ const (
 
 	// tenantsAtOnce are prepared or checked at a time.
 	tenantsAtOnce = 16
-	// batchKeys and batchBytes bound a transaction that stores keys. An etcd takes 128 operations and 1.5 MiB by default.
+	// batchKeys and batchBytes bound a transaction that stores keys. An etcd takes 128 operations
+	// and 1.5 MiB by default.
 	batchKeys  = 100
 	batchBytes = 256 << 10
 	// checkPageBytes bounds a page of the check.
@@ -25,7 +27,8 @@ const (
 
 	// maxBacklog bounds the requests of all tenants that are due and not sent. Each takes 32 bytes.
 	maxBacklog = 1 << 20
-	// maxCauses bounds the different texts of errors that are kept, because a text may contain a port or a revision.
+	// maxCauses bounds the different texts of errors that are kept, because a text may contain a
+	// port or a revision.
 	maxCauses = 16
 	// failureBackoff keeps a client from spinning while a server refuses at once.
 	failureBackoff = 50 * time.Millisecond

@@ -23,8 +23,8 @@ var (
 	ErrWrong = errors.New("wrong answer")
 )
 
-// Conn carries calls to one tenant, many at a time. It must not repeat a write that may have been applied. A *grpc.ClientConn is
-// one, and so is the ActiveConnection of etcd's client.
+// Conn carries calls to one tenant, many at a time. It must not repeat a write that may have been
+// applied. A *grpc.ClientConn is one, and so is the ActiveConnection of etcd's client.
 type Conn = grpc.ClientConnInterface
 
 // Tenant is a keyspace or an etcd.
@@ -32,9 +32,11 @@ type Tenant struct {
 	// Name appears in errors.
 	Name  string
 	Conns []Conn
-	// Subprefix follows Config.Prefix in the keys. Tenants that may be the same database each need their own.
+	// Subprefix follows Config.Prefix in the keys. Tenants that may be the same database each need
+	// their own.
 	Subprefix string
-	// MaxGrowth bounds the bytes by which the load lets the tenant's database grow, by a generous estimate. Zero means no bound.
+	// MaxGrowth bounds the bytes by which the load lets the tenant's database grow, by a generous
+	// estimate. Zero means no bound.
 	MaxGrowth int64
 }
 
@@ -43,10 +45,12 @@ type Config struct {
 	Mix Mix
 	// Prefix begins every key. Nothing else may be stored below it.
 	Prefix string
-	// Paced sends at the rates of the mix. Otherwise each client sends its next request when it has the answer to the last.
-	// At full speed, each of as many clients as there are tenants stays with one tenant.
+	// Paced sends at the rates of the mix. Otherwise each client sends its next request when it has
+	// the answer to the last. At full speed, each of as many clients as there are tenants stays
+	// with one tenant.
 	Paced bool
-	// Clients bounds the requests under way: of all tenants at full speed, and of each tenant in a paced load. Zero means 64.
+	// Clients bounds the requests under way: of all tenants at full speed, and of each tenant in a
+	// paced load. Zero means 64.
 	Clients int
 	// Timeout bounds one request, and also its wait for a client. Zero means 10 s.
 	Timeout time.Duration
@@ -97,14 +101,16 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 	return l, nil
 }
 
-// Prepare uses every connection once, stores the keys and opens the watches. A load needs that for its watches and for Check.
-// Otherwise it may also play on keys that are there already.
+// Prepare uses every connection once, stores the keys and opens the watches. A load needs that for
+// its watches and for Check. Otherwise it may also play on keys that are there already.
 func (l *Load) Prepare(ctx context.Context) error { return l.forTenants(ctx, (*tenant).prepare) }
 
-// Play sends requests for d, and waits for their answers. A further call goes on in the schedule, so a first one can warm up.
+// Play sends requests for d, and waits for their answers. A further call goes on in the schedule,
+// so a first one can warm up.
 //
-// A request that fails is counted in the result. The error is ErrNoQuota or that of ctx, and the result then covers the time until
-// it. Even then Play waits for the requests under way, so that none is applied after the caller has removed the keys.
+// A request that fails is counted in the result. The error is ErrNoQuota or that of ctx, and the
+// result then covers the time until it. Even then Play waits for the requests under way, so that
+// none is applied after the caller has removed the keys.
 func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -117,7 +123,8 @@ func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
 	return play(ctx), context.Cause(ctx)
 }
 
-// Counts returns the keys that Prepare has stored plus the leases that KeepAlive has granted, and the requests of the latest Play so far.
+// Counts returns the keys that Prepare has stored plus the leases that KeepAlive has granted, and
+// the requests of the latest Play so far.
 func (l *Load) Counts() (stored, succeeded, failed int64) {
 	t := l.counters.Load()
 	return l.stored.Load(), t.succeeded.Load(), t.failed.Load()

@@ -18,7 +18,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// faulty is a connection on which a test sees each answer first. It may change it, delay it, or replace it by an error.
+// faulty is a connection on which a test sees each answer first. It may change it, delay it, or
+// replace it by an error.
 type faulty struct {
 	workload.Conn
 	edit func(answer any) error

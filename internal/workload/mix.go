@@ -12,7 +12,8 @@ import (
 // Kind is a kind of request.
 type Kind uint8
 
-// Reads are linearizable by default. Update, Create and Delete are the transactions of a Kubernetes API server.
+// Reads are linearizable by default. Update, Create and Delete are the transactions of a Kubernetes
+// API server.
 const (
 	Put Kind = iota // overwrites a stored key
 	Get             // reads a stored key, or a range of them
@@ -46,7 +47,8 @@ func (k Kind) String() string { return kindNames[k] }
 // Request is one line of a Mix. Several lines may have the same kind.
 type Request struct {
 	Kind Kind
-	// Rate is the number of requests per second and tenant. At full speed, only the proportions of the rates matter.
+	// Rate is the number of requests per second and tenant. At full speed, only the proportions of
+	// the rates matter.
 	Rate float64
 	// Bytes is the size of the value of a Put, an Update or a Create. Zero means Mix.ValueBytes.
 	Bytes int
@@ -56,23 +58,29 @@ type Request struct {
 	KeysOnly bool
 	// TTL is that of the lease of a Grant or a KeepAlive. Zero means 15 s.
 	TTL time.Duration
-	// Span is the number of adjacent keys that a Get reads. More than one needs a mix with a single resource.
+	// Span is the number of adjacent keys that a Get reads. More than one needs a mix with a single
+	// resource.
 	Span int
 	// Serializable lets any replica answer a Get.
 	Serializable bool
-	// Do makes a Custom request for the tenant with this index. It must leave the keys of the mix alone.
+	// Do makes a Custom request for the tenant with this index. It must leave the keys of the
+	// mix alone.
 	Do func(ctx context.Context, tenant int) error
 }
 
 // Mix is what one tenant holds and sends.
 type Mix struct {
-	// Connections is how many the caller should open for each tenant. They take the requests and the watches in turn.
+	// Connections is how many the caller should open for each tenant. They take the requests and
+	// the watches in turn.
 	Connections int
-	// Resources is the number of prefixes among which the keys are divided evenly. Zero means one for each watch, and at least one.
+	// Resources is the number of prefixes among which the keys are divided evenly. Zero means one
+	// for each watch, and at least one.
 	Resources int
-	// Watches take the resources in turn, and ask for previous values. Those of one connection share a stream.
+	// Watches take the resources in turn, and ask for previous values. Those of one connection
+	// share a stream.
 	Watches int
-	// Keys are stored before the first request, with values of ValueBytes. All values are random, so they do not compress.
+	// Keys are stored before the first request, with values of ValueBytes. All values are random,
+	// so they do not compress.
 	Keys, ValueBytes int
 	// Leases is the number of leases that KeepAlive renews in turn.
 	Leases int

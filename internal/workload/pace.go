@@ -21,7 +21,8 @@ type timer struct {
 // schedule is a heap with the earliest timer first.
 type schedule []timer
 
-// newSchedule gives each timer a random phase, as independent tenants have. Tenants in step would let a server batch their writes.
+// newSchedule gives each timer a random phase, as independent tenants have. Tenants in step would
+// let a server batch their writes.
 func newSchedule(cfg Config, tenants int) (s schedule) {
 	seeds := rand.NewPCG(cfg.Seed, 0)
 	for tenant := range tenants {
@@ -47,7 +48,8 @@ func (s schedule) Swap(i, j int)      { s[i], s[j] = s[j], s[i] }
 func (s schedule) Push(any)           { panic("a schedule does not grow") }
 func (s schedule) Pop() any           { panic("a schedule does not shrink") }
 
-// pacer hands the requests that are due to the clients of their tenant. It never waits for one, so a slow tenant delays no other.
+// pacer hands the requests that are due to the clients of their tenant. It never waits for one, so
+// a slow tenant delays no other.
 type pacer struct {
 	*round
 	backlogs     []backlog // by tenant
@@ -91,7 +93,8 @@ func (r *round) paced(ctx context.Context) Result {
 	r.clients.Wait()
 	result := r.counts.result(time.Since(r.began))
 	result.Due, result.Missed = due, p.missed.Load()
-	// Some requests are always under way at the end, and one of them may be slow. A backlog is both large and slow to drain.
+	// Some requests are always under way at the end, and one of them may be slow. A backlog is both
+	// large and slow to drain.
 	result.Saturated = result.Missed > 0 || open > max(due/50, 10) && result.Took-played > played/50
 	return result
 }

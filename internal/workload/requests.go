@@ -16,7 +16,8 @@ import (
 
 var anySize = []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}
 
-// call calls a method of a generated client, such as pb.KVClient.Put, over the tenant's next connection.
+// call calls a method of a generated client, such as pb.KVClient.Put, over the tenant's next
+// connection.
 func call[C, Q, R any](
 	ctx context.Context,
 	t *tenant,
@@ -38,7 +39,8 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	case Get:
 		err = t.get(ctx, r)
 	case Update:
-		// A prime stride scatters the updates, and comes back to a key only after all others. So conflicts are rare.
+		// A prime stride scatters the updates, and comes back to a key only after all others. So
+		// conflicts are rare.
 		keys := int64(t.mix.Keys)
 		err = t.write(ctx, Update, int(t.updates.Add(1)%keys*2654435761%keys), size)
 	case Delete:
@@ -98,7 +100,8 @@ func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 	return nil
 }
 
-// change sends a write to a key whose revision is thought to be expected, and returns the new revision.
+// change sends a write to a key whose revision is thought to be expected, and returns the new
+// revision.
 func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expected int64) (int64, error) {
 	if kind == Put {
 		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Put, &pb.PutRequest{Key: key, Value: value})
@@ -170,7 +173,8 @@ func (t *tenant) get(ctx context.Context, q *Request) error {
 	}
 }
 
-// list reads all pages at the revision of the first, and compares the number of their keys with its count.
+// list reads all pages at the revision of the first, and compares the number of their keys with
+// its count.
 func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 	var counted, listed int64
 	err := pages(ctx, t.read, request, func(page *pb.RangeResponse) error {

@@ -10,28 +10,35 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Result is what one call of Play measured. Latencies are those of the requests that succeeded. In a paced load they begin when the
-// request was due, so a server that stalls is charged for every request that had to wait.
+// Result is what one call of Play measured. Latencies are those of the requests that succeeded. In
+// a paced load they begin when the request was due, so a server that stalls is charged for every
+// request that had to wait.
 type Result struct {
 	// Took lasts until the last answer.
 	Took time.Duration
-	// All is of the requests of every kind but Progress, and Writes of Put, Update, Create and Delete.
+	// All is of the requests of every kind but Progress, and Writes of Put, Update, Create
+	// and Delete.
 	All, Writes Latency
 	// Kinds has the kinds that were sent.
 	Kinds map[Kind]Latency
-	// Events lasts from sending a write until a watch has its event. Deletions and values of less than 8 bytes are not timed.
+	// Events lasts from sending a write until a watch has its event. Deletions and values of less
+	// than 8 bytes are not timed.
 	Events Latency
-	// Failed counts the requests that failed and the streams of watches that broke. Causes divides them by the text of the error.
+	// Failed counts the requests that failed and the streams of watches that broke. Causes divides
+	// them by the text of the error.
 	Failed int64
 	Causes map[string]int64
 
 	// The rest is zero unless the load is paced.
 
-	// Due counts the requests of the schedule. Missed are those that were never sent, because too many waited before them.
+	// Due counts the requests of the schedule. Missed are those that were never sent, because too
+	// many waited before them.
 	Due, Missed int64
-	// Lateness is how late the generator noticed that a request was due. This part of the latencies is not the servers' doing.
+	// Lateness is how late the generator noticed that a request was due. This part of the latencies
+	// is not the servers' doing.
 	Lateness Latency
-	// Saturated says that the answers did not keep up with the schedule. The latencies then grow with the length of the run.
+	// Saturated says that the answers did not keep up with the schedule. The latencies then grow
+	// with the length of the run.
 	Saturated bool
 }
 

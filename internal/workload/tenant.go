@@ -16,11 +16,13 @@ import (
 // stampBytes begin a value, and say when it was made.
 const stampBytes = 8
 
-// tenant remembers enough of the acknowledged writes to check reads and events, in memory that grows only with the number of keys.
+// tenant remembers enough of the acknowledged writes to check reads and events, in memory that
+// grows only with the number of keys.
 //
-// Keys have numbers. Those below Mix.Keys are the stored ones, and Create takes the later ones. Key n belongs to resource n modulo
-// Mix.Resources. Writes to one key may overlap, and the one with the highest revision counts. A write that failed may be applied at
-// any later time, so it makes its key and its resource uncertain from then on.
+// Keys have numbers. Those below Mix.Keys are the stored ones, and Create takes the later ones. Key
+// n belongs to resource n modulo Mix.Resources. Writes to one key may overlap, and the one with the
+// highest revision counts. A write that failed may be applied at any later time, so it makes its
+// key and its resource uncertain from then on.
 type tenant struct {
 	Tenant
 	index   int
@@ -145,7 +147,8 @@ func (t *tenant) value(size int) []byte {
 	return value[:size]
 }
 
-// spend counts some writes against MaxGrowth. It counts each twice, because the pages of a database may be half empty.
+// spend counts some writes against MaxGrowth. It counts each twice, because the pages of a database
+// may be half empty.
 func (t *tenant) spend(writes, valueBytes int) error {
 	const overhead = 80 // the rest of the key, the revisions, and an entry in a page
 	if t.MaxGrowth > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.MaxGrowth {

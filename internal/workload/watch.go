@@ -19,7 +19,8 @@ import (
 
 var errCancelled = errors.New("the server cancelled a watch")
 
-// stream carries the watches of one connection. If it breaks, that counts as one failure, and each watch goes on where it was.
+// stream carries the watches of one connection. If it breaks, that counts as one failure, and each
+// watch goes on where it was.
 type stream struct {
 	tenant *tenant
 	conn   Conn

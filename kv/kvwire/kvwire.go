@@ -1,5 +1,6 @@
-// Package kvwire defines the types, limits and encodings that the key-value machine (kv) and the client protocol (client/protocol)
-// share. Both export the names as aliases, so programs need not import this package.
+// Package kvwire defines the types, limits and encodings that the key-value machine (kv) and the
+// client protocol (client/protocol) share. Both export the names as aliases, so programs need not
+// import this package.
 package kvwire
 
 import (
@@ -8,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Limits of the store. All replicas must agree on them, so they change only with the version of kv's commands.
+// Limits of the store. All replicas must agree on them, so they change only with the version of
+// kv's commands.
 const (
 	// MaxKeyBytes bounds a key, so that one node of the tree stays within a few pages.
 	MaxKeyBytes = 4096
@@ -18,17 +20,20 @@ const (
 	MaxPageItems = 1000
 )
 
-// Revision counts the writes of one group. A key has the revision of its last write, or 0 if it does not exist.
+// Revision counts the writes of one group. A key has the revision of its last write, or 0 if it
+// does not exist.
 type Revision uint64
 
 // SessionID identifies a session within its group.
 type SessionID uint64
 
-// NoSession marks a write outside of any session. If such a write is repeated, it may be applied twice.
+// NoSession marks a write outside of any session. If such a write is repeated, it may be
+// applied twice.
 const NoSession SessionID = 0
 
-// Sequence numbers the writes of a session in rising order; 0 is invalid. Start at a random number: a cluster restored from a
-// backup reissues session ids, and two clients with the same id must not use the same sequences.
+// Sequence numbers the writes of a session in rising order; 0 is invalid. Start at a random number:
+// a cluster restored from a backup reissues session ids, and two clients with the same id must not
+// use the same sequences.
 type Sequence uint64
 
 // Precondition is the revision that a write requires of its key. The zero value requires nothing.
@@ -49,17 +54,20 @@ type Outcome uint8
 const (
 	// OK means success.
 	OK Outcome = 1
-	// Conflict means that the precondition does not hold. The answer carries the key's present revision.
+	// Conflict means that the precondition does not hold. The answer carries the key's present
+	// revision.
 	Conflict Outcome = 2
 	// NotFound means that the key does not exist.
 	NotFound Outcome = 3
-	// SessionExpired means that the session was closed, evicted or never opened. An earlier try may have been applied.
+	// SessionExpired means that the session was closed, evicted or never opened. An earlier try may
+	// have been applied.
 	SessionExpired Outcome = 4
 	// Acknowledged means that the sequence is below the mark that the client has acknowledged.
 	Acknowledged Outcome = 5
 	// Window means that the sequence is kv.MaxWindow or more ahead of that mark.
 	Window Outcome = 6
-	// Invalid means that the key or value breaks a limit, or that the sequence numbers are inconsistent.
+	// Invalid means that the key or value breaks a limit, or that the sequence numbers are
+	// inconsistent.
 	Invalid Outcome = 7
 )
 
@@ -70,8 +78,9 @@ type Item struct {
 	Revision Revision
 }
 
-// AppendWrite appends the fields common to a put and a delete; a put's value follows them.
-// A client's request and the command in the log both end in these bytes, so a server copies them instead of encoding them again.
+// AppendWrite appends the fields common to a put and a delete; a put's value follows them. A
+// client's request and the command in the log both end in these bytes, so a server copies them
+// instead of encoding them again.
 func AppendWrite(dst []byte, session SessionID, seq, acked Sequence, require Precondition, key []byte) []byte {
 	dst = wire.AppendUint(dst, uint64(session))
 	dst = wire.AppendUint(dst, uint64(seq))

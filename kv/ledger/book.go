@@ -10,15 +10,17 @@ import (
 	"flotilla"
 )
 
-// Book is the file that holds the ledgers of all groups of a node. Each group has a bucket with its head and its accounts.
-// Machines of different groups run concurrently; bbolt serializes their writes.
+// Book is the file that holds the ledgers of all groups of a node. Each group has a bucket with its
+// head and its accounts. Machines of different groups run concurrently; bbolt serializes
+// their writes.
 type Book struct {
 	db *bbolt.DB
 	// committed is called after each transaction. Tests only.
 	committed func()
 }
 
-// Open opens or creates the book at path, whose directory must exist. It waits up to two seconds for the file's lock.
+// Open opens or creates the book at path, whose directory must exist. It waits up to two seconds
+// for the file's lock.
 func Open(path string) (*Book, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, InitialMmapSize: mapBytes})
 	if err != nil {
@@ -45,7 +47,8 @@ func (b *Book) ledger(g flotilla.GroupID) *Ledger {
 	return l
 }
 
-// update runs one transaction. It is durable if update returns nil; after an error it may or may not be.
+// update runs one transaction. It is durable if update returns nil; after an error it may or may
+// not be.
 func (b *Book) update(change func(*bbolt.Tx) error) error {
 	err := b.db.Update(change)
 	if err == nil {

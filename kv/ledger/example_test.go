@@ -13,7 +13,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// Example runs a ledger on one node, twice: the second start is told nothing of what the book holds.
+// Example runs a ledger on one node, twice: the second start is told nothing of what the
+// book holds.
 func Example() {
 	dir, err := os.MkdirTemp("", "ledger-")
 	must(err)

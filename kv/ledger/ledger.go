@@ -13,20 +13,23 @@ import (
 
 var _ flotilla.Durable = (*Ledger)(nil)
 
-// Ledger holds one group's accounts. Empty accounts are not stored, so that equal states encode to equal bytes.
+// Ledger holds one group's accounts. Empty accounts are not stored, so that equal states encode to
+// equal bytes.
 type Ledger struct {
 	book *Book
 	name []byte // of the group's bucket
 	head head   // as on disk
-	// fault is the error of a failed transaction. It stops all writes, because only a restart shows what reached the disk.
+	// fault is the error of a failed transaction. It stops all writes, because only a restart shows
+	// what reached the disk.
 	fault error
 }
 
 // Applied implements flotilla.Durable.
 func (l *Ledger) Applied() flotilla.Index { return l.head.applied }
 
-// Apply implements flotilla.StateMachine. It writes the batch's effects and its index in one transaction. Commands that arrive
-// meanwhile form the next batch, so transactions stay few under load.
+// Apply implements flotilla.StateMachine. It writes the batch's effects and its index in one
+// transaction. Commands that arrive meanwhile form the next batch, so transactions stay few
+// under load.
 func (l *Ledger) Apply(batch []flotilla.Command) (results [][]byte, err error) {
 	next := l.head
 	next.applied = batch[len(batch)-1].Index
@@ -78,8 +81,8 @@ type sheet struct {
 	err  error
 }
 
-// execute applies a command entirely or not at all. The result is the status and a balance: the source's for a transfer, the
-// target's for a deposit.
+// execute applies a command entirely or not at all. The result is the status and a balance: the
+// source's for a transfer, the target's for a deposit.
 func (s *sheet) execute(c []byte) []byte {
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
 	status := Done
@@ -154,7 +157,8 @@ func (l *Ledger) accounts(tx *bbolt.Tx) *bbolt.Bucket {
 	return nil
 }
 
-// Close implements io.Closer. It deletes the accounts of a replica that has ended. The Book keeps the file open.
+// Close implements io.Closer. It deletes the accounts of a replica that has ended. The Book keeps
+// the file open.
 func (l *Ledger) Close() error {
 	return l.book.update(func(tx *bbolt.Tx) error {
 		if tx.Bucket(l.name) == nil {

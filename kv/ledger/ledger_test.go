@@ -45,7 +45,8 @@ func fresh(t testing.TB) *Ledger {
 	return open(t, filepath.Join(t.TempDir(), "ledger.db")).ledger(group)
 }
 
-// copied opens what a kill at this moment leaves behind. Between two transactions, a file is what the kernel has of it.
+// copied opens what a kill at this moment leaves behind. Between two transactions, a file is what
+// the kernel has of it.
 func copied(t testing.TB, b *Book) *Book {
 	t.Helper()
 	image, err := os.ReadFile(b.db.Path())
@@ -55,7 +56,8 @@ func copied(t testing.TB, b *Book) *Book {
 	return open(t, path)
 }
 
-// some makes up a command about few accounts and small amounts, so that accounts empty themselves and there is too little in them.
+// some makes up a command about few accounts and small amounts, so that accounts empty themselves
+// and there is too little in them.
 func some(rng *rand.Rand) []byte {
 	to, amount := Account(rng.IntN(60)), Amount(rng.IntN(30))
 	switch rng.IntN(8) {
@@ -120,7 +122,8 @@ func state(t testing.TB, l *Ledger) (b []byte, sum uint64) {
 	return out.Bytes(), sum
 }
 
-// The caller's own buffer is a writer like any other: WriteTo counts what it accepts, and does not flush it.
+// The caller's own buffer is a writer like any other: WriteTo counts what it accepts, and does not
+// flush it.
 func TestWriteToLeavesTheCallersBuffer(t *testing.T) {
 	f, err := fresh(t).Freeze()
 	must(t, err)
@@ -191,8 +194,8 @@ func TestBatchThatFailsIsLeftOut(t *testing.T) {
 	}
 }
 
-// TestKilledBetweenTransactions: killed after any transaction of batches, restores and the end of a replica, the file holds a state that
-// was, with its index; money is neither made nor lost.
+// TestKilledBetweenTransactions: killed after any transaction of batches, restores and the end of a
+// replica, the file holds a state that was, with its index; money is neither made nor lost.
 func TestKilledBetweenTransactions(t *testing.T) {
 	const money = 1 << 40
 	source := fresh(t)
@@ -282,7 +285,8 @@ func TestKilledBetweenTransactions(t *testing.T) {
 	}
 }
 
-// TestFrozenStateMakesNobodyWait: while a state is being written for however long, the file grows many times over.
+// TestFrozenStateMakesNobodyWait: while a state is being written for however long, the file grows
+// many times over.
 func TestFrozenStateMakesNobodyWait(t *testing.T) {
 	l := fresh(t)
 	do(t, l, AppendDeposit(nil, 1, 5))

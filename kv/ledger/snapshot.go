@@ -13,20 +13,23 @@ import (
 	"flotilla"
 )
 
-// A state is version (1 byte) and the number of accounts (8), then of each account, in rising order, its name (8) and balance (8).
+// A state is version (1 byte) and the number of accounts (8), then of each account, in rising
+// order, its name (8) and balance (8).
 const (
 	stateHeadSize = 1 + 8
 	stateItemSize = 8 + 8
 )
 
-// frozen is a read transaction. bbolt keeps the pages it sees unchanged while later transactions write.
+// frozen is a read transaction. bbolt keeps the pages it sees unchanged while later
+// transactions write.
 type frozen struct {
 	tx       *bbolt.Tx
 	accounts *bbolt.Bucket // nil for none
 	count    uint64
 }
 
-// Freeze implements flotilla.Snapshotter. It has nothing to flush, because every transaction is durable.
+// Freeze implements flotilla.Snapshotter. It has nothing to flush, because every transaction is
+// durable.
 func (l *Ledger) Freeze() (flotilla.Frozen, error) {
 	if l.fault != nil {
 		return nil, l.fault
@@ -59,8 +62,9 @@ func (f *frozen) WriteTo(to io.Writer) (int64, error) {
 	return int64(accepted - w.Buffered()), err
 }
 
-// Restore implements flotilla.Snapshotter. It fills the spare account bucket in many transactions, then switches bucket and
-// index in one. After an error it deletes the spare bucket; after a crash the next Restore does.
+// Restore implements flotilla.Snapshotter. It fills the spare account bucket in many transactions,
+// then switches bucket and index in one. After an error it deletes the spare bucket; after a crash
+// the next Restore does.
 func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	next := head{applied: at, live: 1 - l.head.live}
 	err := l.update(func(tx *bbolt.Tx) error {
@@ -106,8 +110,8 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	return err
 }
 
-// bringIn writes a state into the spare bucket and returns the number of accounts. It reads outside of transactions, because
-// the stream may be slow and other groups write to the same file.
+// bringIn writes a state into the spare bucket and returns the number of accounts. It reads outside
+// of transactions, because the stream may be slow and other groups write to the same file.
 func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 	start := make([]byte, stateHeadSize)
 	if _, err := io.ReadFull(r, start); err != nil {

@@ -14,7 +14,8 @@ const (
 	authRevisionKey = "authRevision"
 )
 
-// readAuthHead finds whether Auth is on. A database without users and roles gives a keyspace that never had any.
+// readAuthHead finds whether Auth is on. A database without users and roles gives a keyspace that
+// never had any.
 func (d *database) readAuthHead() error {
 	auth, entries := state.Auth{Revision: 1}, 0
 	count := func(_, _ []byte) error {
@@ -39,7 +40,8 @@ func (d *database) readAuthHead() error {
 	return err
 }
 
-// copyAuth refuses a database whose users or roles do not fit. Leaving some out would lock their clients out.
+// copyAuth refuses a database whose users or roles do not fit. Leaving some out would lock their
+// clients out.
 func (d *database) copyAuth(w *state.Writer) error {
 	admit := func(kind, name string, size, maxSize int64, fits bool) error {
 		d.size += size

@@ -1,7 +1,9 @@
-// Package etcdfile converts between the file of `etcdctl snapshot save` and the state of a keyspace.
+// Package etcdfile converts between the file of `etcdctl snapshot save` and the state of a
+// keyspace.
 //
-// The file is etcd's bbolt database, followed by its SHA-256. A database cannot be read or written front to back, so both
-// directions use a temporary file. That file has no name, and so does not outlive the process.
+// The file is etcd's bbolt database, followed by its SHA-256. A database cannot be read or written
+// front to back, so both directions use a temporary file. That file has no name, and so does not
+// outlive the process.
 package etcdfile
 
 import (
@@ -33,12 +35,14 @@ const (
 )
 
 const (
-	// positionBytes is the length of a key in the bucket "key": revision, '_', sub-revision. A deletion has a 't' after it.
+	// positionBytes is the length of a key in the bucket "key": revision, '_', sub-revision. A
+	// deletion has a 't' after it.
 	positionBytes = 17
 	// stepBytes is how much is written between two checks of the free space.
 	stepBytes = 4 << 20
-	// reserveBytes is the free space that a temporary file leaves to the node's log. It is little more than the log's own
-	// reserve, so that a keyspace can still be exported from a disk on which it may no longer grow.
+	// reserveBytes is the free space that a temporary file leaves to the node's log. It is little
+	// more than the log's own reserve, so that a keyspace can still be exported from a disk on
+	// which it may no longer grow.
 	reserveBytes = 80 << 20
 )
 

@@ -5,12 +5,13 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Largest describes the largest writes in a history, which show what limits on requests its clients need.
+// Largest describes the largest writes in a history, which show what limits on requests its
+// clients need.
 type Largest struct {
 	// PairBytes is the size of one key and its value.
 	PairBytes int64
-	// RevisionBytes is that of all keys and values which one revision has put, and RevisionPuts their number. Deletions do not count,
-	// because one small request can make any number of them.
+	// RevisionBytes is that of all keys and values which one revision has put, and RevisionPuts
+	// their number. Deletions do not count, because one small request can make any number of them.
 	RevisionBytes, RevisionPuts int64
 
 	revision, bytes, puts int64 // of the last record's revision

@@ -9,9 +9,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// PrefixToState is ToState for one tenant of a shared etcd. It takes the keys that begin with prefix, their history and their leases.
-// Keys and revisions stay as they are, so the history has gaps where other tenants wrote. Users and roles are left out, because they are
-// those of all tenants.
+// PrefixToState is ToState for one tenant of a shared etcd. It takes the keys that begin with
+// prefix, their history and their leases. Keys and revisions stay as they are, so the history has
+// gaps where other tenants wrote. Users and roles are left out, because they are those of all
+// tenants.
 func PrefixToState(
 	ctx context.Context,
 	w io.Writer,
@@ -39,8 +40,9 @@ func (t *tenant) hasRecord(value []byte) bool {
 	return bytes.HasPrefix(kv.Key, t.prefix)
 }
 
-// findTenant collects the tenant's leases, which a state lists before its records. It refuses a prefix that is probably mistyped: one
-// without keys, and one like /tenant-1 that would also take the keys of /tenant-10/.
+// findTenant collects the tenant's leases, which a state lists before its records. It refuses a
+// prefix that is probably mistyped: one without keys, and one like /tenant-1 that would also take
+// the keys of /tenant-10/.
 func (d *database) findTenant() error {
 	t := d.tenant
 	var hasSlash, hasKeys bool

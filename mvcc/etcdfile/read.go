@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// maxLeaf bounds the memory for one page. bbolt does not split a leaf of up to four values, however large.
+	// maxLeaf bounds the memory for one page. bbolt does not split a leaf of up to four values,
+	// however large.
 	maxLeaf = 5 * state.MaxRecord
 	// newestMinor is that of the newest etcd 3 whose database is known.
 	newestMinor = 7
@@ -35,10 +36,12 @@ type Summary struct {
 	Largest Largest
 }
 
-// ToState reads a snapshot of etcd 3.4 to 3.7 from r, and writes it to w as the state of a keyspace. It also takes a member's bare
-// database, and either one compressed with gzip. quota is 0 for the default. The temporary file is made in dir.
+// ToState reads a snapshot of etcd 3.4 to 3.7 from r, and writes it to w as the state of a
+// keyspace. It also takes a member's bare database, and either one compressed with gzip. quota is 0
+// for the default. The temporary file is made in dir.
 //
-// Errors are Fault, *QuotaError, and those of ctx, r, w and the disk. After an error w has no complete state.
+// Errors are Fault, *QuotaError, and those of ctx, r, w and the disk. After an error w has no
+// complete state.
 func ToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota int64) (Summary, error) {
 	return toState(ctx, w, r, dir, quota, nil)
 }
@@ -133,8 +136,8 @@ func (d *database) each(bucket string, use func(key, value []byte) error) error 
 	return w.Walk(root)
 }
 
-// readHead finds the revisions that etcd would start with. It finishes a scheduled compaction at its start, and a compaction may
-// have removed the last records.
+// readHead finds the revisions that etcd would start with. It finishes a scheduled compaction at
+// its start, and a compaction may have removed the last records.
 func (d *database) readHead() error {
 	var root boltfile.Page
 	for _, name := range []string{metaBucket, keyBucket} {
@@ -187,7 +190,8 @@ func (d *database) reportOmissions() error {
 	return cmp.Or(err, d.each(clusterBucket, d.reportFlags))
 }
 
-// reportFlags names what the flags of the etcd may have allowed. The export of a keyspace has no cluster version, and needs no such note.
+// reportFlags names what the flags of the etcd may have allowed. The export of a keyspace has no
+// cluster version, and needs no such note.
 func (d *database) reportFlags(key, version []byte) error {
 	var minor int
 	_, err := fmt.Sscanf(string(version), "3.%d", &minor)

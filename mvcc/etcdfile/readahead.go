@@ -8,8 +8,8 @@ import (
 // maxSkip is how far a read may lie beyond the previous one, and still count as following it.
 const maxSkip = 16 << 10
 
-// readAhead saves system calls while reads follow each other in a file. A read elsewhere gets only what it asks for, because the
-// pages of an old database are scattered.
+// readAhead saves system calls while reads follow each other in a file. A read elsewhere gets only
+// what it asks for, because the pages of an old database are scattered.
 type readAhead struct {
 	offset int64
 	data   []byte

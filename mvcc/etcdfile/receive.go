@@ -23,7 +23,8 @@ const (
 	maxPages    = 1 << 32
 	// maxSlack bounds what follows the pages in use. bbolt grows a live database ahead of need.
 	maxSlack = 1 << 30
-	// sector divides the length of every database, so the remainder tells whether a checksum follows.
+	// sector divides the length of every database, so the remainder tells whether a checksum
+	// follows.
 	sector = 512
 )
 
@@ -120,7 +121,8 @@ func (c *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	}
 }
 
-// measure takes the sizes from the meta pages at the start of a file. Both must be intact, because either may be the newer one.
+// measure takes the sizes from the meta pages at the start of a file. Both must be intact, because
+// either may be the newer one.
 func (c *tempDatabase) measure(start []byte) error {
 	r := bytes.NewReader(start)
 	m, err := boltfile.ReadMeta(r, 0)

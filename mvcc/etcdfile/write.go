@@ -15,10 +15,12 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// entryMemory is what bbolt keeps for each key of an open transaction. It is several times the size of a lease.
+// entryMemory is what bbolt keeps for each key of an open transaction. It is several times the size
+// of a lease.
 const entryMemory = 128
 
-// initialMapping is address space, not memory. Whenever bbolt outgrows its mapping, it copies all that the open transaction holds.
+// initialMapping is address space, not memory. Whenever bbolt outgrows its mapping, it copies all
+// that the open transaction holds.
 const initialMapping = 128 << 20
 
 // buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
@@ -27,7 +29,8 @@ var buckets = []string{
 	"members", "members_removed",
 }
 
-// Database is a database of etcd in a temporary file. Its bytes, followed by their SHA-256, are a snapshot.
+// Database is a database of etcd in a temporary file. Its bytes, followed by their SHA-256, are a
+// snapshot.
 type Database struct {
 	*io.SectionReader
 	Revision int64
@@ -37,8 +40,8 @@ type Database struct {
 // Close frees the file.
 func (d *Database) Close() error { return d.db.Close() }
 
-// FromState reads the state of a keyspace from r, and makes a Database in dir. It names no storage version, so that older
-// releases of etcd take it too.
+// FromState reads the state of a keyspace from r, and makes a Database in dir. It names no storage
+// version, so that older releases of etcd take it too.
 func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) {
 	from, err := state.NewReader(r)
 	if err != nil {
@@ -128,7 +131,8 @@ func (b *builder) record(r state.Record) error {
 }
 
 func (b *builder) head(h state.Head) error {
-	// etcdutl takes the revision from the last record, also for --bump-revision. It writes such an empty record itself.
+	// etcdutl takes the revision from the last record, also for --bump-revision. It writes such an
+	// empty record itself.
 	if h.Revision > max(b.revision, 1) {
 		if err := b.record(state.Record{Revision: h.Revision, KV: []byte{}}); err != nil {
 			return err

@@ -1,11 +1,13 @@
-// Package expiry decides when the leases of a node's keyspaces are due. It has no clock, goroutine or lock: the caller passes the
-// time, as a duration since a moment of its choice.
+// Package expiry decides when the leases of a node's keyspaces are due. It has no clock, goroutine
+// or lock: the caller passes the time, as a duration since a moment of its choice.
 //
-// Every replica counts a lease's time from the moment at which it applied the last grant or renewal. That moment comes after
-// the holder's request, so no replica's deadline is early. Only a leader acts on its deadlines. A short lease can also be
-// renewed at the leader alone (Queue.Extend). ADR 0014 has the reasons.
+// Every replica counts a lease's time from the moment at which it applied the last grant or
+// renewal. That moment comes after the holder's request, so no replica's deadline is early. Only a
+// leader acts on its deadlines. A short lease can also be renewed at the leader alone
+// (Queue.Extend). ADR 0014 has the reasons.
 //
-// A queue from NewWithin has bounded memory. The leases that do not fit in it still expire, but may be late (overflow.go).
+// A queue from NewWithin has bounded memory. The leases that do not fit in it still expire, but may
+// be late (overflow.go).
 package expiry
 
 import (
@@ -22,9 +24,11 @@ import (
 )
 
 const (
-	// Grace is the minimum time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
+	// Grace is the minimum time that a new leader leaves a lease, so that its holder can reconnect.
+	// A shorter lease gets its full time.
 	Grace = time.Minute
-	// MaxBatch is the maximum number of leases in a Batch. It bounds how long an expiry delays the keyspace's other commands.
+	// MaxBatch is the maximum number of leases in a Batch. It bounds how long an expiry delays the
+	// keyspace's other commands.
 	MaxBatch = 128
 	// retryBackoff is the wait after a Batch that failed.
 	retryBackoff = 500 * time.Millisecond
@@ -78,8 +82,8 @@ type group struct {
 type timedLease struct {
 	Lease
 	deadline time.Duration
-	// dueIn is the last term in which a Batch had the lease with this stamp. That expiry may be applied at any time in that term, even
-	// after its proposal has failed.
+	// dueIn is the last term in which a Batch had the lease with this stamp. That expiry may be
+	// applied at any time in that term, even after its proposal has failed.
 	dueIn wire.Term
 }
 
@@ -97,7 +101,8 @@ func newSchedule[ID cmp.Ordered]() *btree.BTreeG[entry[ID]] {
 // New returns an empty queue that takes any number of leases.
 func New() *Queue { return NewWithin(math.MaxInt64) }
 
-// NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must check Batch.Wants.
+// NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must check
+// Batch.Wants.
 func NewWithin(bytes int64) *Queue {
 	return &Queue{
 		groups:     map[wire.GroupID]*group{},
@@ -132,15 +137,17 @@ func (q *Queue) groupOf(id wire.GroupID) *group {
 	return g
 }
 
-// InMemory reports whether a lease with that TTL in seconds may be renewed without the log: every new leader gives it its full time.
+// InMemory reports whether a lease with that TTL in seconds may be renewed without the log: every
+// new leader gives it its full time.
 func InMemory(ttl int64) bool { return ttl <= int64(Grace/time.Second) }
 
-// Extend gives a lease its full time at this node alone, and reports whether the holder may be told so. If not, the renewal must go
-// through the log.
+// Extend gives a lease its full time at this node alone, and reports whether the holder may be told
+// so. If not, the renewal must go through the log.
 //
-// After the holder's request has arrived, the caller must have found the lease with a linearizable read, and this node must have led
-// in term both before and after that read. Then no earlier leader's expiry can follow, and every later leader was elected after the
-// request, and counts the full time from then. What remains is an expiry of this term, which Extend knows of.
+// After the holder's request has arrived, the caller must have found the lease with a linearizable
+// read, and this node must have led in term both before and after that read. Then no earlier
+// leader's expiry can follow, and every later leader was elected after the request, and counts the
+// full time from then. What remains is an expiry of this term, which Extend knows of.
 func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Duration) bool {
 	g := q.groups[id]
 	if g == nil || term == 0 || q.terms[id] != term || q.abandoned[id] {
@@ -176,8 +183,8 @@ func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 	}
 }
 
-// Adopt adds an existing lease to the queue. It is Renew for a lease that was read from the machine after Forget. If Renew has named the
-// lease since, Adopt does nothing.
+// Adopt adds an existing lease to the queue. It is Renew for a lease that was read from the machine
+// after Forget. If Renew has named the lease since, Adopt does nothing.
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {
 		g := q.groupOf(id)
@@ -207,8 +214,9 @@ func (q *Queue) Forget(id wire.GroupID) {
 	}
 }
 
-// Abandon is Forget for a group whose state a panic may have left half changed, so it reads nothing of that state. The queue then
-// no longer knows which expiries were proposed, so Extend refuses the group's leases from now on.
+// Abandon is Forget for a group whose state a panic may have left half changed, so it reads nothing
+// of that state. The queue then no longer knows which expiries were proposed, so Extend refuses the
+// group's leases from now on.
 func (q *Queue) Abandon(id wire.GroupID) {
 	delete(q.groups, id)
 	q.abandoned[id] = true
@@ -223,7 +231,8 @@ func (q *Queue) Abandon(id wire.GroupID) {
 	}
 }
 
-// Lead records the term in which this node leads a group, or 0 if it does not. A new term gives the leases their Grace.
+// Lead records the term in which this node leads a group, or 0 if it does not. A new term gives the
+// leases their Grace.
 func (q *Queue) Lead(id wire.GroupID, term wire.Term, now time.Duration) {
 	if q.terms[id] == term {
 		return
@@ -250,13 +259,15 @@ func (q *Queue) Remaining(id wire.GroupID, lease int64, now time.Duration) (time
 	return max(l.deadline-now, 0), known
 }
 
-// NextDue returns the group whose Batch Due would return, if there is one. It reads no group's state.
+// NextDue returns the group whose Batch Due would return, if there is one. It reads no
+// group's state.
 func (q *Queue) NextDue(now time.Duration) (wire.GroupID, bool) {
 	first, found := q.byDeadline.Min()
 	return first.id, found && first.at <= now
 }
 
-// Due returns leases whose expiry this node should propose, if there are any. Their group yields no further Batch until Done.
+// Due returns leases whose expiry this node should propose, if there are any. Their group yields no
+// further Batch until Done.
 func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	id, due := q.NextDue(now)
 	if !due {
@@ -380,7 +391,8 @@ func (g *group) grantGrace(now time.Duration) {
 	}
 }
 
-// fullTime returns the deadline of a lease that begins now. It saturates, because an imported lease may have any TTL.
+// fullTime returns the deadline of a lease that begins now. It saturates, because an imported lease
+// may have any TTL.
 func fullTime(l Lease, now time.Duration) time.Duration {
 	seconds := min(max(l.TTL, 0), int64((math.MaxInt64-now)/time.Second))
 	return now + time.Duration(seconds)*time.Second

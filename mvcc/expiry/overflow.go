@@ -10,20 +10,24 @@ import (
 )
 
 const (
-	// leaseBytes is what a lease takes in the two trees of its group, whose nodes may be half empty.
+	// leaseBytes is what a lease takes in the two trees of its group, whose nodes may be
+	// half empty.
 	leaseBytes = 192
-	// The last 1/reservePart of the capacity is for groups that hold less than 1/smallGroupPart of it.
+	// The last 1/reservePart of the capacity is for groups that hold less than 1/smallGroupPart
+	// of it.
 	reservePart    = 8
 	smallGroupPart = 2048
-	// maxCheckpoints bounds the checkpoints of one group, checkpointBytes is the size of one, and checkpointSpan is the time that a new one
-	// covers.
+	// maxCheckpoints bounds the checkpoints of one group, checkpointBytes is the size of one, and
+	// checkpointSpan is the time that a new one covers.
 	maxCheckpoints  = 256
 	checkpointBytes = 24
 	checkpointSpan  = 250 * time.Millisecond
-	// All searches of a node together pass one lease per searchPace. They may make up for a delay of searchSlack.
+	// All searches of a node together pass one lease per searchPace. They may make up for a delay
+	// of searchSlack.
 	searchPace  = time.Microsecond
 	searchSlack = 100 * time.Millisecond
-	// maxSearched is the number of leases after which a Batch ends its search, so that the group's other leases do not wait.
+	// maxSearched is the number of leases after which a Batch ends its search, so that the group's
+	// other leases do not wait.
 	maxSearched = 1 << 15
 	// passInterval is the wait between two passes over the leases of a group.
 	passInterval = 250 * time.Millisecond
@@ -31,22 +35,28 @@ const (
 	never time.Duration = math.MaxInt64
 )
 
-// overflow stands for all leases of a group that do not fit in the queue. Its size does not depend on their number.
+// overflow stands for all leases of a group that do not fit in the queue. Its size does not depend
+// on their number.
 //
-// The machine has the TTL and the stamp of each lease, which is the sequence number of its last grant or renewal. Stamps rise with time, so
-// a few checkpoints tell for any stamp a time by which it was applied. That gives a deadline that may be late, but is never early. When the
-// first of these deadlines has come, the leader searches the machine's leases for those that are due.
+// The machine has the TTL and the stamp of each lease, which is the sequence number of its last
+// grant or renewal. Stamps rise with time, so a few checkpoints tell for any stamp a time by which
+// it was applied. That gives a deadline that may be late, but is never early. When the first of
+// these deadlines has come, the leader searches the machine's leases for those that are due.
 //
-// Only a lease in the queue can be extended in memory, and only a lease outside it is found by a search. So a lease never leaves the
-// queue while it lasts, and once a search may have found it, it enters only with a new stamp.
+// Only a lease in the queue can be extended in memory, and only a lease outside it is found by a
+// search. So a lease never leaves the queue while it lasts, and once a search may have found it, it
+// enters only with a new stamp.
 type overflow struct {
 	checkpoints []checkpoint // by rising stamp; never empty
-	// elected is when this node last became the leader, or zero if that was before the overflow began.
+	// elected is when this node last became the leader, or zero if that was before the
+	// overflow began.
 	elected time.Duration
-	// sealed keeps Adopt from putting leases into the queue. They may have been renewed, or found by a search, since they were read.
+	// sealed keeps Adopt from putting leases into the queue. They may have been renewed, or found
+	// by a search, since they were read.
 	sealed bool
 
-	// next is when the next pass must begin. No deadline is earlier, except those that the running pass has yet to see.
+	// next is when the next pass must begin. No deadline is earlier, except those that the running
+	// pass has yet to see.
 	next time.Duration
 	// While passing is set, a pass over all leases is under way, and goes on at the id from.
 	passing   bool
@@ -54,15 +64,16 @@ type overflow struct {
 	notBefore time.Duration
 }
 
-// checkpoint says that the stamps after the previous checkpoint, up to this one, were applied by the time last. The earliest was recorded
-// at the time first.
+// checkpoint says that the stamps after the previous checkpoint, up to this one, were applied by
+// the time last. The earliest was recorded at the time first.
 type checkpoint struct {
 	stamp       uint64
 	first, last time.Duration
 }
 
-// hasCapacity reports whether g may put l into the queue. A group may hold as many leases as it leaves free for the others.
-// Short leases may go further, because a late expiry and a renewal through the log cost them most.
+// hasCapacity reports whether g may put l into the queue. A group may hold as many leases as it
+// leaves free for the others. Short leases may go further, because a late expiry and a renewal
+// through the log cost them most.
 func (q *Queue) hasCapacity(g *group, l Lease) bool {
 	own := int64(g.leases.Len())
 	free := q.capacity - q.capacity/reservePart - q.tracked
@@ -75,7 +86,8 @@ func (q *Queue) hasCapacity(g *group, l Lease) bool {
 	return own < free
 }
 
-// Usage returns the memory that a group takes, the number of its leases in the queue, and whether it may have others.
+// Usage returns the memory that a group takes, the number of its leases in the queue, and whether
+// it may have others.
 func (q *Queue) Usage(id wire.GroupID) (bytes, leases int64, overflows bool) {
 	g := q.groups[id]
 	if g == nil {
@@ -96,11 +108,13 @@ func (q *Queue) Estimate(id wire.GroupID, l Lease, now time.Duration) (time.Dura
 	return q.Remaining(id, l.ID, now)
 }
 
-// Wants reports whether b has yet to find its leases. If so, the caller reads some of the machine's leases from that id on, passes
-// them to Queue.Search, and asks again. This happens only with a queue from NewWithin.
+// Wants reports whether b has yet to find its leases. If so, the caller reads some of the machine's
+// leases from that id on, passes them to Queue.Search, and asks again. This happens only with a
+// queue from NewWithin.
 func (b Batch) Wants() (from int64, wants bool) { return b.searchFrom, b.searching }
 
-// Search adds to b the leases of page that are due and not in the queue. page has rising ids, and is empty after the last lease.
+// Search adds to b the leases of page that are due and not in the queue. page has rising ids, and
+// is empty after the last lease.
 func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	g := q.groups[b.Group]
 	if g != b.from || q.terms[b.Group] != b.Term {
@@ -141,7 +155,8 @@ func (o *overflow) beginSearch(b *Batch) {
 	b.searchFrom = o.from
 }
 
-// endSearch is the part of Done for a search. If a whole pass has left no lease outside the queue, the overflow ends.
+// endSearch is the part of Done for a search. If a whole pass has left no lease outside the queue,
+// the overflow ends.
 func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
 	o := b.from.overflow
 	q.searchedUntil = max(q.searchedUntil, now-searchSlack) + time.Duration(b.searched)*searchPace
@@ -193,7 +208,8 @@ func (o *overflow) covers(l Lease) bool {
 	return o != nil && l.Stamp <= o.checkpoints[len(o.checkpoints)-1].stamp
 }
 
-// mergeCheckpoints joins the two neighbours that cover the least time for their age. So a lease is late by a small part of its TTL.
+// mergeCheckpoints joins the two neighbours that cover the least time for their age. So a lease is
+// late by a small part of its TTL.
 func (o *overflow) mergeCheckpoints(now time.Duration) {
 	best, minLoss := 0, math.Inf(1)
 	for i, m := range o.checkpoints[:len(o.checkpoints)-1] {
@@ -210,7 +226,8 @@ func (o *overflow) renewAll(now time.Duration) {
 	o.checkpoints = []checkpoint{{o.checkpoints[len(o.checkpoints)-1].stamp, now, now}}
 }
 
-// deadline returns when a lease outside the queue is due, as grantGrace would have it. If no checkpoint has its stamp, it is new.
+// deadline returns when a lease outside the queue is due, as grantGrace would have it. If no
+// checkpoint has its stamp, it is new.
 func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	i, _ := slices.BinarySearchFunc(o.checkpoints, l.Stamp, func(m checkpoint, stamp uint64) int {
 		return cmp.Compare(m.stamp, stamp)

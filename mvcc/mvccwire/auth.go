@@ -16,20 +16,21 @@ var callerTag = binary.AppendUvarint(nil, callerField<<3|typeBytes)
 // callerHead is the length of an encoded Caller before its user: a byte for NeedsAuth, and Login.
 const callerHead = 9
 
-// Caller says on whose behalf a request is made. A request without one is the owner's, and the keyspace does not check it.
+// Caller says on whose behalf a request is made. A request without one is the owner's, and the
+// keyspace does not check it.
 type Caller struct {
 	// User is empty if the caller has not said who it is.
 	User string
-	// Login is the Auth revision at which the user's password was checked, or 0 if a certificate names the user. It no longer
-	// counts once the user was recreated or got a new password, or Auth was switched on. Without a User it stands for a token
-	// that is not valid.
+	// Login is the Auth revision at which the user's password was checked, or 0 if a certificate
+	// names the user. It no longer counts once the user was recreated or got a new password, or
+	// Auth was switched on. Without a User it stands for a token that is not valid.
 	Login uint64
 	// NeedsAuth says that the caller may do nothing while Auth is off.
 	NeedsAuth bool
 }
 
-// RequestAs is Request on behalf of a caller. The caller becomes the first field of the message, and a keyspace takes it from
-// nowhere else. So message may come from a client.
+// RequestAs is Request on behalf of a caller. The caller becomes the first field of the message,
+// and a keyspace takes it from nowhere else. So message may come from a client.
 func RequestAs(op Op, c Caller, message []byte) []byte {
 	b := append(make([]byte, 0, 16+callerHead+len(c.User)+len(message)), byte(op))
 	b = append(AppendLength(b, callerField, callerHead+len(c.User)), 0)
@@ -39,8 +40,8 @@ func RequestAs(op Op, c Caller, message []byte) []byte {
 	return append(append(binary.BigEndian.AppendUint64(b, c.Login), c.User...), message...)
 }
 
-// CutCaller returns the caller that a message begins with, and the rest of it. A caller that cannot be decoded is one without a
-// name and without rights, never the owner.
+// CutCaller returns the caller that a message begins with, and the rest of it. A caller that cannot
+// be decoded is one without a name and without rights, never the owner.
 func CutCaller(message []byte) (_ Caller, rest []byte, found bool) {
 	field, rest, found := cutCallerField(message)
 	if !found || len(field) < callerHead {
@@ -65,11 +66,13 @@ func cutCallerField(message []byte) (field, rest []byte, found bool) {
 	return f.Bytes, f.Rest, true
 }
 
-// AuthCall is a call of etcd's Auth service. Its number is that of its field in etcd's InternalRaftRequest.
+// AuthCall is a call of etcd's Auth service. Its number is that of its field in etcd's
+// InternalRaftRequest.
 type AuthCall int
 
-// The calls of OpAuth. Authenticate is none of them: see OpCredentials. The requests of UserAdd and UserChangePassword have the
-// hash in hashedPassword, in base64, and are refused if they have a password.
+// The calls of OpAuth. Authenticate is none of them: see OpCredentials. The requests of UserAdd and
+// UserChangePassword have the hash in hashedPassword, in base64, and are refused if they have a
+// password.
 const (
 	AuthEnable           AuthCall = 1000
 	AuthDisable          AuthCall = 1011
@@ -103,8 +106,8 @@ const (
 	NeedAdmin                 // to have the role root
 )
 
-// Permit returns the message of OpPermit. key and end are a range as etcd writes it, and count for NeedRead and NeedWrite.
-// The response is a Refusal, or has the Credentials of no user.
+// Permit returns the message of OpPermit. key and end are a range as etcd writes it, and count for
+// NeedRead and NeedWrite. The response is a Refusal, or has the Credentials of no user.
 func Permit(need Need, key, end []byte) []byte {
 	b := AppendInt(nil, ownfield.PermitNeed, int64(need))
 	return AppendBytes(AppendBytes(b, ownfield.PermitKey, key), ownfield.PermitRangeEnd, end)
@@ -148,7 +151,8 @@ func (c Credentials) Append(b []byte) []byte {
 	return AppendBool(b, credentialsNoPassword, c.NoPassword)
 }
 
-// ReadCredentials decodes the Message that answers OpCredentials or OpPermit. Hash is part of message.
+// ReadCredentials decodes the Message that answers OpCredentials or OpPermit. Hash is part of
+// message.
 func ReadCredentials(message []byte) (Credentials, error) {
 	var n [credentialsNoPassword + 1]int64
 	var b [credentialsHash + 1][]byte

@@ -1,7 +1,8 @@
 // Package mvccwire has the requests and responses of a keyspace's state machine.
 //
-// A request is one Op byte and the protobuf bytes of etcd's request. A response (Answer) is a status byte, the keyspace's revision and the
-// protobuf bytes of etcd's response without its header. The package needs no protobuf library.
+// A request is one Op byte and the protobuf bytes of etcd's request. A response (Answer) is a
+// status byte, the keyspace's revision and the protobuf bytes of etcd's response without its
+// header. The package needs no protobuf library.
 package mvccwire
 
 import (
@@ -50,7 +51,8 @@ const (
 	OpPermit      // query; see Permit
 	OpRetire      // command; see Retire
 	OpMayRenew    // query; answers as OpLeaseRenew would, and renews nothing
-	// command of the owner; changes the link to a source. Version 0.3 knows neither this op nor the later ones
+	// command of the owner; changes the link to a source. Version 0.3 knows neither this op nor the
+	// later ones
 	OpLink
 	OpReplay   // command of the owner; stores changes of the source
 	OpLinkInfo // query without a message; answers with the link
@@ -63,8 +65,9 @@ func Request(op Op, message []byte) []byte {
 	return append(append(make([]byte, 0, 1+len(message)), byte(op)), message...)
 }
 
-// Exact returns a Put or Txn that is refused if the record of one of its puts takes the keyspace beyond its quota. Otherwise only
-// the request is counted, which lacks the values that puts with ignore_value store again. Version 0.2 does not know the result's op.
+// Exact returns a Put or Txn that is refused if the record of one of its puts takes the keyspace
+// beyond its quota. Otherwise only the request is counted, which lacks the values that puts with
+// ignore_value store again. Version 0.2 does not know the result's op.
 func Exact(command []byte) []byte {
 	if Op(command[0]) == OpPut {
 		return Request(OpExactPut, command[1:])
@@ -75,11 +78,13 @@ func Exact(command []byte) []byte {
 // WithinField is the field that Within adds. etcd's requests have none of this number.
 const WithinField = 15
 
-// Within appends a limit to a query of OpRange or OpTxn. If its pairs exceed size, the response is ErrAnswerTooLarge.
+// Within appends a limit to a query of OpRange or OpTxn. If its pairs exceed size, the response is
+// ErrAnswerTooLarge.
 func Within(query []byte, size int64) []byte { return AppendInt(query, WithinField, size) }
 
-// Expire returns the command that revokes a lease if it still has that stamp. If not, the response is ErrLeaseNotFound.
-// The caller may append a term as field 3 (ownfield.ExpireTerm). The command then counts only in an entry of that term.
+// Expire returns the command that revokes a lease if it still has that stamp. If not, the response
+// is ErrLeaseNotFound. The caller may append a term as field 3 (ownfield.ExpireTerm). The command
+// then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {
 	return AppendInt(
 		AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id),
@@ -93,9 +98,10 @@ func SetQuota(quota int64) []byte {
 	return AppendInt([]byte{byte(OpSetQuota)}, ownfield.SetQuotaBytes, quota)
 }
 
-// Recover returns the command with which a keyspace goes on after the loss of its quorum, at a time in Unix milliseconds. The lost
-// replicas may have given out later revisions, so the keyspace rises to revision, or by a margin if it is there already, and compacts.
-// One that follows a source keeps its revisions. All logins end.
+// Recover returns the command with which a keyspace goes on after the loss of its quorum, at a time
+// in Unix milliseconds. The lost replicas may have given out later revisions, so the keyspace rises
+// to revision, or by a margin if it is there already, and compacts. One that follows a source keeps
+// its revisions. All logins end.
 func Recover(revision, millis int64) []byte {
 	return AppendInt(
 		AppendInt([]byte{byte(OpRecover)}, ownfield.RecoverRevision, revision),
@@ -117,10 +123,12 @@ type Answer struct {
 	Message  []byte // etcd's response without its header
 }
 
-// AnswerHead is the length of a response before its message: a Refusal or 0, and the revision in big-endian order.
+// AnswerHead is the length of a response before its message: a Refusal or 0, and the revision in
+// big-endian order.
 const AnswerHead = 9
 
-// ReadAnswer splits a response without copying it. If the error is a Refusal, the Revision is valid.
+// ReadAnswer splits a response without copying it. If the error is a Refusal, the Revision
+// is valid.
 func ReadAnswer(b []byte) (Answer, error) {
 	if len(b) < AnswerHead {
 		return Answer{}, errors.New("the keyspace's answer is cut short")

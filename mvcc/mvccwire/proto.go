@@ -14,7 +14,8 @@ const (
 	typeFixed32 = 5
 )
 
-// Fields walks over the varint and bytes fields of a protobuf message. It skips those of fixed size, and refuses groups.
+// Fields walks over the varint and bytes fields of a protobuf message. It skips those of fixed
+// size, and refuses groups.
 type Fields struct {
 	Rest   []byte // what is not read yet
 	Number int
@@ -73,7 +74,8 @@ func (f *Fields) take(n uint64) []byte {
 	return b
 }
 
-// Decode stores each field of message in ints or blobs, at its number. It skips numbers beyond their lengths.
+// Decode stores each field of message in ints or blobs, at its number. It skips numbers beyond
+// their lengths.
 func Decode(message []byte, ints []int64, blobs [][]byte) error {
 	f := Fields{Rest: message}
 	for f.Next() {

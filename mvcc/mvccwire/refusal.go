@@ -2,7 +2,8 @@ package mvccwire
 
 import "strconv"
 
-// Refusal says why a request changed no key and no lease. Where etcd has the same error, text and code are etcd's.
+// Refusal says why a request changed no key and no lease. Where etcd has the same error, text and
+// code are etcd's.
 type Refusal byte
 
 // The refusals. The numbers travel between nodes.

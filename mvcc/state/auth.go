@@ -7,10 +7,12 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Root is the name of the role that may do everything, and of the user who must have it while Auth is on.
+// Root is the name of the role that may do everything, and of the user who must have it while Auth
+// is on.
 const Root = "root"
 
-// Limits of users and roles, in bytes as their Size counts them. The text of mvccwire.ErrAuthTooLarge names them.
+// Limits of users and roles, in bytes as their Size counts them. The text of
+// mvccwire.ErrAuthTooLarge names them.
 const (
 	MaxAuth = 16 << 20 // all users and roles of a keyspace
 	MaxUser = 64 << 10
@@ -24,7 +26,8 @@ const (
 	membershipOverhead = 8
 )
 
-// Auth is the head of a keyspace's users and roles. It is zero until they change for the first time.
+// Auth is the head of a keyspace's users and roles. It is zero until they change for the
+// first time.
 type Auth struct {
 	Revision  uint64 // counts the changes as etcd does, which begins at 1
 	Enabled   bool
@@ -214,7 +217,8 @@ func (r *rules) admitAuth(size int64) error {
 	return nil
 }
 
-// admitEnd refuses a keyspace that nobody could administer. A copy that has left the users out ends here too.
+// admitEnd refuses a keyspace that nobody could administer. A copy that has left the users out ends
+// here too.
 func (r *rules) admitEnd() error {
 	if r.head.Auth.Enabled && !r.hasRoot {
 		return invalid("Auth is on, but there is no user root with the role root")

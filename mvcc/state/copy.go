@@ -18,8 +18,9 @@ func Bump(to io.Writer, from io.Reader, n int64) error {
 	return Copy(to, from, func(h *Head) error { return h.Bump(n) })
 }
 
-// Bump raises the revision by n > 0, and compacts there. Keys keep their revisions. The records that the compaction makes obsolete
-// stay in the stream, and the replica that restores it garbage-collects them.
+// Bump raises the revision by n > 0, and compacts there. Keys keep their revisions. The records
+// that the compaction makes obsolete stay in the stream, and the replica that restores it
+// garbage-collects them.
 func (h *Head) Bump(n int64) error {
 	if n < 1 || n > maxRevision-h.Revision {
 		return invalid("revision %d cannot rise by %d", h.Revision, n)
@@ -33,8 +34,9 @@ func (h *Head) Bump(n int64) error {
 	return nil
 }
 
-// Copy copies a stream, and lets edit change its head. If that lowers the revision, the later records are left out. The copy also
-// has the leases added, which must rise by id and be new to the stream. They get the next stamps.
+// Copy copies a stream, and lets edit change its head. If that lowers the revision, the later
+// records are left out. The copy also has the leases added, which must rise by id and be new to the
+// stream. They get the next stamps.
 func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) error {
 	r, err := NewReader(from)
 	if err != nil {
@@ -81,15 +83,17 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 	return w.Close()
 }
 
-// LostLeases returns the leases that had keys at a revision and that the stream no longer has, by rising id and with the given TTL.
-// A copy at that revision needs them, or those keys would stay for ever.
+// LostLeases returns the leases that had keys at a revision and that the stream no longer has, by
+// rising id and with the given TTL. A copy at that revision needs them, or those keys would stay
+// for ever.
 func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	r, err := NewReader(from)
 	if err != nil {
 		return nil, err
 	}
 
-	// There may be millions of leases, and keys may be long. So the ids are in a sorted list, and a key is known by its hash.
+	// There may be millions of leases, and keys may be long. So the ids are in a sorted list, and a
+	// key is known by its hash.
 	var ids []int64
 	orphans := map[[sha256.Size]byte]int64{}
 	err = r.Each(func(l Lease) error {

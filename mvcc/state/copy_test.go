@@ -11,7 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// history returns a state with a user and the first records of a fixed history. The leases 3 and 7 have keys at revision 6.
+// history returns a state with a user and the first records of a fixed history. The leases 3 and 7
+// have keys at revision 6.
 func history(t *testing.T, h Head, leases ...Lease) []byte {
 	t.Helper()
 	var b bytes.Buffer

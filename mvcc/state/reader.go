@@ -50,8 +50,8 @@ func NewReader(from io.Reader) (*Reader, error) {
 // Head returns the stream's head.
 func (r *Reader) Head() Head { return r.rules.head }
 
-// Visitor has a function for each kind of item in a stream. The bytes in an item are valid during the call that gets it.
-// Items without a function are skipped.
+// Visitor has a function for each kind of item in a stream. The bytes in an item are valid during
+// the call that gets it. Items without a function are skipped.
 type Visitor struct {
 	User   func(User) error
 	Role   func(Role) error

@@ -1,8 +1,10 @@
-// Package state writes and reads the snapshot of a keyspace: a head, the users and then the roles by rising name, the leases by
-// rising id, and the records by rising revision. A keyspace that follows a source may end with the parts of an unfinished replay.
+// Package state writes and reads the snapshot of a keyspace: a head, the users and then the roles
+// by rising name, the leases by rising id, and the records by rising revision. A keyspace that
+// follows a source may end with the parts of an unfinished replay.
 //
-// Equal states give equal bytes. Writer and Reader enforce the same rules, so a stream that was written can be restored. The
-// stream has no checksum, because snapshot files and archives have their own.
+// Equal states give equal bytes. Writer and Reader enforce the same rules, so a stream that was
+// written can be restored. The stream has no checksum, because snapshot files and archives have
+// their own.
 package state
 
 import (
@@ -15,14 +17,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A stream begins with one of these. The last byte is the format. Only a keyspace whose users or roles have ever changed has the
-// second, so version 0.2 reads all others, and refuses this one instead of dropping its users.
+// A stream begins with one of these. The last byte is the format. Only a keyspace whose users or
+// roles have ever changed has the second, so version 0.2 reads all others, and refuses this one
+// instead of dropping its users.
 const (
 	magic     = "FLKS\x01"
 	magicAuth = "FLKS\x02"
 )
 
-// magicLink begins the stream of a keyspace that has a link. Version 0.3 refuses it instead of letting that take writes.
+// magicLink begins the stream of a keyspace that has a link. Version 0.3 refuses it instead of
+// letting that take writes.
 var magicLink = "FLKS" + string(rune(level.Numbered.Format("keyspace state")))
 
 // The types of frames.
@@ -36,7 +40,8 @@ const (
 	framePart
 )
 
-// The fields of an encoded Head. The header of a keyspace's file has them too, and adds its own from number 12 on.
+// The fields of an encoded Head. The header of a keyspace's file has them too, and adds its own
+// from number 12 on.
 const (
 	headRevision = iota + 1
 	headCompacted
@@ -99,7 +104,8 @@ type Head struct {
 	Alarms    []Alarm
 	Auth      Auth
 	Retired   bool // see mvccwire.Retire
-	// Link is the encoded link to a source that the keyspace follows, or empty. A copy that is to be a keyspace of its own must clear it.
+	// Link is the encoded link to a source that the keyspace follows, or empty. A copy that is to
+	// be a keyspace of its own must clear it.
 	Link string
 }
 
@@ -119,7 +125,8 @@ type Alarm struct {
 	Type   int32 // etcd's AlarmType
 }
 
-// IsFence reports whether a switch has raised a. A keyspace whose replicas disagree raises etcd's alarm CORRUPT too, but without a member.
+// IsFence reports whether a switch has raised a. A keyspace whose replicas disagree raises etcd's
+// alarm CORRUPT too, but without a member.
 func (a Alarm) IsFence() bool {
 	const corrupt = 2
 	return a.Type == corrupt && a.Member != 0

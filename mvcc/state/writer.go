@@ -32,7 +32,8 @@ func NewWriter(to io.Writer, h Head) *Writer {
 	return w
 }
 
-// ContinueWriter returns a Writer that goes on with a stream after its users and roles, where another has paused.
+// ContinueWriter returns a Writer that goes on with a stream after its users and roles, where
+// another has paused.
 func ContinueWriter(to io.Writer, h Head) *Writer {
 	return &Writer{w: bufio.NewWriterSize(to, bufferBytes), rules: rules{head: h}, continued: true}
 }
@@ -56,7 +57,8 @@ func (w *Writer) Lease(l Lease) error {
 	return w.frame(frameLease, nil, w.rules.admitLease(l))
 }
 
-// Record writes the next record. It may be one that the compaction has made obsolete, or name a lease that is gone.
+// Record writes the next record. It may be one that the compaction has made obsolete, or name a
+// lease that is gone.
 func (w *Writer) Record(r Record) error {
 	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, recordRevision, r.Revision), recordSub, r.Sub)
 	w.body = mvccwire.AppendBool(w.body, recordDeleted, r.Deleted)

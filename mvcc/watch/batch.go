@@ -7,7 +7,8 @@ type Event struct {
 	Key      []byte
 	Revision int64
 	Deleted  bool
-	// KV and Prev are encoded mvccpb.KeyValue messages. Prev is empty if the key did not exist or its record is compacted.
+	// KV and Prev are encoded mvccpb.KeyValue messages. Prev is empty if the key did not exist or
+	// its record is compacted.
 	KV, Prev []byte
 }
 
@@ -33,7 +34,8 @@ type Batch struct {
 	// Through is below From if the replica does not have revision From yet, or no longer.
 	From, Through int64
 	Events        []Event
-	// Compacted is the replica's compact revision. It may be above From although the events are there.
+	// Compacted is the replica's compact revision. It may be above From although the events
+	// are there.
 	Compacted int64
 	// NoPrev says that the events lack Prev. Such a batch is ignored while Hub.WantsPrev.
 	NoPrev bool
@@ -45,7 +47,8 @@ func (b Batch) Empty() bool { return b.Through < b.From && !b.gone() }
 // gone reports whether a compaction has taken revision From.
 func (b Batch) gone() bool { return b.Through < b.From && b.From < b.Compacted }
 
-// firstRevision splits events, which must not be empty, after the last event of their first revision.
+// firstRevision splits events, which must not be empty, after the last event of their first
+// revision.
 func firstRevision(events []Event) (first, rest []Event) {
 	n := 1
 	for n < len(events) && events[n].Revision == events[0].Revision {

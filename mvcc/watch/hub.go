@@ -31,8 +31,9 @@ func (h *Hub) count(w *watch, change int) {
 	}
 }
 
-// Publish queues the events of b for the live watches. If they are gone, it cancels the watches that needed them.
-// It ignores a batch that does not begin right after Revision, and keeps no memory of b.
+// Publish queues the events of b for the live watches. If they are gone, it cancels the watches
+// that needed them. It ignores a batch that does not begin right after Revision, and keeps no
+// memory of b.
 func (h *Hub) Publish(b Batch) {
 	if b.From != h.revision+1 || b.Empty() || b.NoPrev && h.WantsPrev() {
 		return

@@ -5,8 +5,9 @@ import (
 	"math/rand/v2"
 )
 
-// index finds the watches of a key. It is an interval tree: a treap in the order of first keys, in which each node knows the
-// highest end below it. Its shape is random, so no choice of keys degrades it. No result depends on the shape.
+// index finds the watches of a key. It is an interval tree: a treap in the order of first keys, in
+// which each node knows the highest end below it. Its shape is random, so no choice of keys
+// degrades it. No result depends on the shape.
 type index struct{ root *node }
 
 type node struct {

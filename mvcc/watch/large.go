@@ -5,8 +5,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Skip passes over a revision that is too large for a batch. The live watches fall behind, so that each stream reads its own part.
-// It does nothing unless the revision comes right after Revision.
+// Skip passes over a revision that is too large for a batch. The live watches fall behind, so that
+// each stream reads its own part. It does nothing unless the revision comes right after Revision.
 func (h *Hub) Skip(revision int64) { h.skip(revision, func(*watch) bool { return true }) }
 
 func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
@@ -21,8 +21,9 @@ func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
 	h.Publish(Batch{From: revision, Through: revision})
 }
 
-// Sieve is Skip for a caller that reads the large revision once, in parts. Only the watches that want some of it fall behind.
-// Its methods use the hub, so they must not overlap with other calls on that.
+// Sieve is Skip for a caller that reads the large revision once, in parts. Only the watches that
+// want some of it fall behind. Its methods use the hub, so they must not overlap with other calls
+// on that.
 type Sieve struct {
 	hub      *Hub
 	revision int64
@@ -38,7 +39,8 @@ func (h *Hub) Sieve() *Sieve {
 	return &Sieve{hub: h, revision: h.revision + 1, serial: h.serial}
 }
 
-// Ranges returns the keys of the live watches, outside of which no event matters. It returns nil if they are too many for a leap.
+// Ranges returns the keys of the live watches, outside of which no event matters. It returns nil if
+// they are too many for a leap.
 func (x *Sieve) Ranges() (ranges []Range) {
 	keyBytes := 0
 	for _, w := range x.hub.live.all() {
@@ -55,7 +57,8 @@ func (x *Sieve) Ranges() (ranges []Range) {
 	return ranges
 }
 
-// Add takes a part of the revision's events, which need no records. It reports whether the other parts still matter.
+// Add takes a part of the revision's events, which need no records. It reports whether the other
+// parts still matter.
 func (x *Sieve) Add(events []Event) (more bool) {
 	h := x.hub
 	if x.revision != h.revision+1 {
@@ -73,13 +76,14 @@ func (x *Sieve) Add(events []Event) (more bool) {
 	return h.live.root != nil
 }
 
-// Finish passes over the revision, once Add has had all parts that matter. A watch that has become live meanwhile has missed some
-// parts, so it falls behind too.
+// Finish passes over the revision, once Add has had all parts that matter. A watch that has become
+// live meanwhile has missed some parts, so it falls behind too.
 func (x *Sieve) Finish() {
 	x.hub.skip(x.revision, func(w *watch) bool { return w.sieve != x.serial })
 }
 
-// Selection is a copy of the watches of a stream that need one revision next. It may be read while the hub is in use.
+// Selection is a copy of the watches of a stream that need one revision next. It may be read while
+// the hub is in use.
 type Selection struct {
 	revision int64
 	copies   index
@@ -124,7 +128,8 @@ func (x *Selection) Wants(key []byte, deleted bool) (event, prev bool) {
 // Fragment reports whether the only watch of x allows fragments.
 func (x *Selection) Fragment() bool { return x.copies.root.Fragment }
 
-// AppendHead appends what precedes the events in a response to the only watch of x. With more, the response is a fragment.
+// AppendHead appends what precedes the events in a response to the only watch of x. With more, the
+// response is a fragment.
 func (x *Selection) AppendHead(header []byte, more bool) []byte {
 	b := mvccwire.AppendInt(header, etcdfield.WatchResponseWatchID, x.copies.root.id)
 	return mvccwire.AppendBool(b, etcdfield.WatchResponseFragment, more)
@@ -155,7 +160,8 @@ func (s *Stream) selected(x *Selection) (watches []*watch) {
 	return watches
 }
 
-// Pass moves the watches of x past its revision. It queues events for them: all that x wants, or none if the caller has sent them.
+// Pass moves the watches of x past its revision. It queues events for them: all that x wants, or
+// none if the caller has sent them.
 func (s *Stream) Pass(x *Selection, events []Event) {
 	for _, e := range events {
 		shared := e.clone()
@@ -177,7 +183,8 @@ func (s *Stream) Pass(x *Selection, events []Event) {
 	}
 }
 
-// Drop cancels the watches of x, because a compaction has taken their revision or for another reason.
+// Drop cancels the watches of x, because a compaction has taken their revision or for
+// another reason.
 func (s *Stream) Drop(x *Selection, compacted int64, reason string) {
 	for _, w := range s.selected(x) {
 		w.moveTo(nil)

@@ -1,18 +1,21 @@
 package watch
 
 const (
-	// MaxLeapRanges bounds the watches of one leap, and maxLeapKeyBytes their keys. Further watches wait for the next.
+	// MaxLeapRanges bounds the watches of one leap, and maxLeapKeyBytes their keys. Further watches
+	// wait for the next.
 	MaxLeapRanges   = 1024
 	maxLeapKeyBytes = 64 << 10
 )
 
-// Range stands for the events of the keys from Key up to End, at revision From and later. An empty End is above all keys.
+// Range stands for the events of the keys from Key up to End, at revision From and later. An empty
+// End is above all keys.
 type Range struct {
 	Key, End string
 	From     int64
 }
 
-// Leap names the events that some watches of a stream need. A replica can find those in its index, and pass over all others.
+// Leap names the events that some watches of a stream need. A replica can find those in its index,
+// and pass over all others.
 type Leap struct {
 	// From is the lowest revision of the ranges.
 	From   int64
@@ -20,10 +23,12 @@ type Leap struct {
 	serial uint64
 }
 
-// has reports whether l has the range of w. Other watches may have fallen behind since l was planned. A nil leap has all.
+// has reports whether l has the range of w. Other watches may have fallen behind since l was
+// planned. A nil leap has all.
 func (l *Leap) has(w *watch) bool { return l == nil || w.leap == l.serial }
 
-// PlanLeap returns a leap for watches that are behind, or nil if they must all walk. It ends the stream's earlier plans.
+// PlanLeap returns a leap for watches that are behind, or nil if they must all walk. It ends the
+// stream's earlier plans.
 func (s *Stream) PlanLeap() *Leap {
 	s.hub.serial++
 	l, keyBytes := Leap{serial: s.hub.serial}, 0
@@ -47,7 +52,8 @@ func (s *Stream) PlanLeap() *Leap {
 // Leap is CatchUp for the watches of l alone. So b may lack the events outside the ranges of l.
 func (s *Stream) Leap(l *Leap, b Batch) { s.catchUp(b, l) }
 
-// Walk leaves the watches of l out of further leaps, until they have caught up or passed a large revision.
+// Walk leaves the watches of l out of further leaps, until they have caught up or passed a large
+// revision.
 func (s *Stream) Walk(l *Leap) {
 	for _, w := range s.behind.all() {
 		w.walks = w.walks || l.has(w)

@@ -5,18 +5,21 @@ import (
 	"slices"
 )
 
-// maxPendingProgress bounds the progress requests of a stream that wait for an answer. Further ones share those answers.
+// maxPendingProgress bounds the progress requests of a stream that wait for an answer. Further ones
+// share those answers.
 const maxPendingProgress = 16
 
-// RequestProgress asks for a notification to all watches. It comes when each has had its events up to now.Revision.
-// As in etcd, none comes if the stream has no watch, or one that starts after the current revision.
+// RequestProgress asks for a notification to all watches. It comes when each has had its events up
+// to now.Revision. As in etcd, none comes if the stream has no watch, or one that starts after the
+// current revision.
 func (s *Stream) RequestProgress(now Position) {
 	s.pendingProgress = min(s.pendingProgress+1, maxPendingProgress)
 	s.wanted = max(s.wanted, now.Revision)
 	s.answerProgress()
 }
 
-// Tick ends a progress interval. It notifies the watches that asked for it and had no event in the interval.
+// Tick ends a progress interval. It notifies the watches that asked for it and had no event in the
+// interval.
 func (s *Stream) Tick() {
 	for _, id := range slices.Sorted(maps.Keys(s.watches)) {
 		w := s.watches[id]
@@ -28,8 +31,9 @@ func (s *Stream) Tick() {
 	}
 }
 
-// isCurrent reports whether w stands exactly at the hub's revision. A client resumes after the revision of a
-// notification, so one that is too high makes a gap, and one that is too low a repetition.
+// isCurrent reports whether w stands exactly at the hub's revision. A client resumes after the
+// revision of a notification, so one that is too high makes a gap, and one that is too low a
+// repetition.
 func (w *watch) isCurrent() bool {
 	h := w.stream.hub
 	return w.in == &h.live && w.next-1 <= h.revision && w.start <= h.revision

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// world is a history, two nodes that read it from lagging replicas, and clients that resume as etcd's client library does.
+// world is a history, two nodes that read it from lagging replicas, and clients that resume as
+// etcd's client library does.
 type world struct {
 	*testing.T
 	*rand.Rand

@@ -6,7 +6,8 @@ const (
 	// maxReserved bounds the responses for which an empty queue allocates at once.
 	maxReserved = 1024
 
-	// minMeteredBytes is the size from which a queue's memory is reserved. A shorter one costs less than its stream.
+	// minMeteredBytes is the size from which a queue's memory is reserved. A shorter one costs less
+	// than its stream.
 	minMeteredBytes = 16 << 10
 
 	// What a queue counts for its own structures, in bytes.
@@ -32,8 +33,8 @@ type queue struct {
 	admitted  int64 // the last revision that Publish began to queue
 }
 
-// admit reports whether Publish may queue an event of a revision whose events take that many bytes. It admits all of a revision
-// or nothing.
+// admit reports whether Publish may queue an event of a revision whose events take that many bytes.
+// It admits all of a revision or nothing.
 func (q *queue) admit(revision int64, bytes int) bool {
 	if q.admitted != revision && q.bytes < q.maxBytes && q.tryReserve(q.bytes+bytes, false) {
 		q.admitted = revision
@@ -41,7 +42,8 @@ func (q *queue) admit(revision int64, bytes int) bool {
 	return q.admitted == revision
 }
 
-// tryReserve reserves at least that many bytes for the queue, and reports whether it could. A short queue needs no reservation.
+// tryReserve reserves at least that many bytes for the queue, and reports whether it could. A short
+// queue needs no reservation.
 func (q *queue) tryReserve(bytes int, exist bool) bool {
 	if q.reserve == nil || bytes < minMeteredBytes || bytes <= q.reserved {
 		return true
@@ -77,7 +79,8 @@ func (q *queue) push(r Response) int64 {
 	return q.taken + int64(len(q.responses))
 }
 
-// pushProgress queues a notification. It seals the responses before it, so that no later event is sent ahead of it.
+// pushProgress queues a notification. It seals the responses before it, so that no later event is
+// sent ahead of it.
 func (q *queue) pushProgress(id, revision int64) {
 	q.sealed = q.push(Response{ID: id, Revision: revision})
 }

@@ -11,7 +11,8 @@ import (
 // Response is etcd's WatchResponse. It holds whole revisions.
 type Response struct {
 	ID int64
-	// Revision belongs in the header. Unless Created or Canceled is set, the watch has now had all its events up to it.
+	// Revision belongs in the header. Unless Created or Canceled is set, the watch has now had all
+	// its events up to it.
 	Revision          int64
 	Created, Canceled bool
 	Compacted         int64
@@ -45,7 +46,8 @@ func (r *Response) Events() iter.Seq[Event] {
 	}
 }
 
-// sharedBytes is the size from which a record is not copied into a message. All watches then send the same memory.
+// sharedBytes is the size from which a record is not copied into a message. All watches then send
+// the same memory.
 const sharedBytes = 256
 
 // flagBytes is the size of a bool field.
@@ -54,13 +56,15 @@ const flagBytes = 2
 // blockBytes bounds the memory that an Encoder reserves for responses to come.
 const blockBytes = 16 << 10
 
-// Encoder turns responses into protobuf messages. The messages of one Encode share a few allocations.
+// Encoder turns responses into protobuf messages. The messages of one Encode share a few
+// allocations.
 type Encoder struct {
 	// AppendHeader appends the header of a response, with its tag.
 	AppendHeader func(dst []byte, revision int64) []byte
 	// If a watch allows fragments, each of its messages is below FragmentBytes or has one event.
 	FragmentBytes int
-	// Send takes a message in parts. It may keep the parts, but not their list, and must not change them.
+	// Send takes a message in parts. It may keep the parts, but not their list, and must not
+	// change them.
 	Send func(parts [][]byte) error
 
 	header []byte

@@ -12,8 +12,8 @@ const (
 	reasonDuplicate = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// Position is the current revision of a keyspace and its compact revision, as well as the caller knows them.
-// It may be ahead of the hub or lag.
+// Position is the current revision of a keyspace and its compact revision, as well as the caller
+// knows them. It may be ahead of the hub or lag.
 type Position struct{ Revision, Compacted int64 }
 
 // Stream holds the watches of one client's stream and the responses that wait to be sent.
@@ -41,9 +41,11 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	}
 }
 
-// Meter has the stream report the bytes of its queue to reserve, until the next Take. Before it queues a revision it asks for them, and if
-// reserve returns false, the queue counts as full. For bytes that exist already, reserve must count them and return true. Those are the
-// first revision of a CatchUp and the events of a Pass, for which their caller must have memory. reserve must not call the hub.
+// Meter has the stream report the bytes of its queue to reserve, until the next Take. Before it
+// queues a revision it asks for them, and if reserve returns false, the queue counts as full. For
+// bytes that exist already, reserve must count them and return true. Those are the first revision
+// of a CatchUp and the events of a Pass, for which their caller must have memory. reserve must not
+// call the hub.
 func (s *Stream) Meter(reserve func(bytes int, exist bool) (counted bool)) { s.reserve = reserve }
 
 // Close ends all watches without a response.
@@ -143,7 +145,8 @@ func (s *Stream) Cancel(id int64, now Position) {
 
 func (s *Stream) current(now Position) int64 { return max(now.Revision, s.hub.revision) }
 
-// Take empties the queue. The responses must be sent in order. They may be read while the hub is in use.
+// Take empties the queue. The responses must be sent in order. They may be read while the hub is
+// in use.
 func (s *Stream) Take() []Response {
 	s.answerProgress()
 	return s.take()
@@ -159,8 +162,9 @@ func (s *Stream) Behind() (from int64, behind bool) {
 	return from, behind
 }
 
-// CatchUp queues events of b for the watches that are behind: whole revisions, until it has added the stream's maxBytes.
-// A watch that reaches the hub becomes live. One that needs a compacted revision is canceled.
+// CatchUp queues events of b for the watches that are behind: whole revisions, until it has added
+// the stream's maxBytes. A watch that reaches the hub becomes live. One that needs a compacted
+// revision is canceled.
 func (s *Stream) CatchUp(b Batch) { s.catchUp(b, nil) }
 
 // catchUp advances the watches of l.

@@ -16,10 +16,12 @@ type Options struct {
 	NoPut, NoDelete, PrevKV, Fragment, ProgressNotify bool
 }
 
-// Weight is what the watch counts towards a limit on watches: one, and one more for each KiB of its keys.
+// Weight is what the watch counts towards a limit on watches: one, and one more for each KiB of
+// its keys.
 func (r Request) Weight() int { return 1 + (len(r.Key)+len(r.End))>>10 }
 
-// Memory is how many bytes to count for the watch: its structures, and its keys as the allocator may round them up.
+// Memory is how many bytes to count for the watch: its structures, and its keys as the allocator
+// may round them up.
 func (r Request) Memory() int64 { return max(1<<10, 512+int64(len(r.Key)+len(r.End))*5/4) }
 
 func (r Request) keys() (key string, end bound) {
@@ -47,19 +49,23 @@ type watch struct {
 	key    string
 	end    bound
 	start  int64
-	// next is the lowest revision that the watch still takes. A live watch also has all up to the hub's revision.
+	// next is the lowest revision that the watch still takes. A live watch also has all up to the
+	// hub's revision.
 	next int64
-	// in is the hub's live watches or the stream's that are behind. It is nil once the watch is canceled.
+	// in is the hub's live watches or the stream's that are behind. It is nil once the watch is
+	// canceled.
 	in *index
 	// open is the number of the watch's last response with events, counted from 1 on its stream.
 	open int64
 	// busy is set if the watch had an event since the last Tick.
 	busy bool
-	// wasLive is set once the watch has fallen behind. A compaction then does not cancel it for as long as a replica has its events.
+	// wasLive is set once the watch has fallen behind. A compaction then does not cancel it for as
+	// long as a replica has its events.
 	wasLive bool
 	// walks is set while the watch is left out of leaps.
 	walks bool
-	// leap and sieve are the serial numbers of the last Leap and Sieve that have taken the watch in.
+	// leap and sieve are the serial numbers of the last Leap and Sieve that have taken the
+	// watch in.
 	leap, sieve uint64
 }
 
@@ -90,8 +96,8 @@ func (w *watch) fallBehind(revision int64) {
 	w.stream.wake() // its queue may be empty
 }
 
-// cancelCompacted cancels a watch that needs a compacted revision. As in etcd, the header has no revision, and the id
-// stays taken until the client cancels too.
+// cancelCompacted cancels a watch that needs a compacted revision. As in etcd, the header has no
+// revision, and the id stays taken until the client cancels too.
 func (w *watch) cancelCompacted(compacted int64) {
 	w.moveTo(nil)
 	w.stream.push(Response{ID: w.id, Canceled: true, Compacted: compacted})

@@ -11,13 +11,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrBadFrame means that the peer violated the protocol. Every error of this package wraps it, except I/O errors and failures
-// recorded in a wire.Reader.
+// ErrBadFrame means that the peer violated the protocol. Every error of this package wraps it,
+// except I/O errors and failures recorded in a wire.Reader.
 var ErrBadFrame = errors.New("bad frame")
 
-// The fixed layout of a frame's head, so that a frame can be filled first and stamped when it is written:
-// u32 length, array of 3 or 4, uint64 observed, uint64 applied, array32 count. The elements follow, and after them,
-// in an array of 4, the notice.
+// The fixed layout of a frame's head, so that a frame can be filled first and stamped when it is
+// written: u32 length, array of 3 or 4, uint64 observed, uint64 applied, array32 count. The
+// elements follow, and after them, in an array of 4, the notice.
 const (
 	// LengthBytes is the size of a frame's length prefix.
 	LengthBytes = byteio.FrameHeaderBytes
@@ -57,8 +57,8 @@ func seal(frame []byte, s epoch.Stamp) {
 	binary.BigEndian.PutUint64(frame[LengthBytes+11:], uint64(s.Applied))
 }
 
-// ReadHead reads a frame's stamp, and whether a notice follows the elements. Nothing else is looked at before the fence
-// has admitted the stamp.
+// ReadHead reads a frame's stamp, and whether a notice follows the elements. Nothing else is looked
+// at before the fence has admitted the stamp.
 func ReadHead(r *wire.Reader) (s epoch.Stamp, withNotice bool, err error) {
 	n := r.ArrayLen(4)
 	if n < 3 && r.Err() == nil {

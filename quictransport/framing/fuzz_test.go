@@ -117,7 +117,8 @@ func FuzzNotice(f *testing.F) {
 	})
 }
 
-// An item of the forward lane survives a round trip through the encoder, and its size is never understated.
+// An item of the forward lane survives a round trip through the encoder, and its size is never
+// understated.
 func FuzzItem(f *testing.F) {
 	for _, it := range []Item{
 		{Kind: ItemRequest, ID: 1, Number: 5000, Body: []byte("request")},

@@ -26,8 +26,8 @@ const (
 	maxTimeout = 365 * 24 * 3600 * 1000
 )
 
-// Item is one request, reply, error or cancellation: [Kind, ID, Number, Body], where Number is a request's time left in
-// milliseconds (0: none) and Body is binary, an encoded error, or nil.
+// Item is one request, reply, error or cancellation: [Kind, ID, Number, Body], where Number is a
+// request's time left in milliseconds (0: none) and Body is binary, an encoded error, or nil.
 type Item struct {
 	Kind   ItemKind
 	ID     uint64

@@ -7,9 +7,11 @@ type NoticeKind uint8
 
 // The notices.
 const (
-	// NoticeRefused: frame Seq of Lane was refused by the fence; the stamp of this frame carries the epoch to observe.
+	// NoticeRefused: frame Seq of Lane was refused by the fence; the stamp of this frame carries
+	// the epoch to observe.
 	NoticeRefused NoticeKind = 1
-	// NoticeGoodbye: the sender is closing down on purpose and waits for this side to close the connection.
+	// NoticeGoodbye: the sender is closing down on purpose and waits for this side to close the
+	// connection.
 	NoticeGoodbye NoticeKind = 2
 	// NoticeCommits: the sender's log has made Seq commits durable.
 	NoticeCommits NoticeKind = 3
@@ -36,7 +38,8 @@ func appendNotice(dst []byte, n Notice) []byte {
 	return wire.AppendUint(dst, n.Seq)
 }
 
-// ReadNotice reads what appendNotice appends after the elements. Kinds of a later version are returned as they are.
+// ReadNotice reads what appendNotice appends after the elements. Kinds of a later version are
+// returned as they are.
 func ReadNotice(r *wire.Reader) Notice {
 	r.Array(4)
 	return Notice{

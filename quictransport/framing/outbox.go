@@ -5,8 +5,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Outbox holds frames that are filled and not yet written, one after the other in one buffer. It is not safe for
-// concurrent use; its lane's mutex guards it.
+// Outbox holds frames that are filled and not yet written, one after the other in one buffer. It is
+// not safe for concurrent use; its lane's mutex guards it.
 type Outbox struct {
 	buf    []byte
 	frames []pendingFrame
@@ -21,7 +21,8 @@ type pendingFrame struct {
 	closed bool
 }
 
-// open begins a new frame unless the last one has space for an element with the given size and number of log entries.
+// open begins a new frame unless the last one has space for an element with the given size and
+// number of log entries.
 func (o *Outbox) open(size, entries int) {
 	if n := len(o.frames); n > 0 {
 		f := o.frames[n-1]
@@ -61,7 +62,8 @@ func (o *Outbox) AddNotice(n Notice) {
 	o.buf = appendNotice(o.buf, n)
 }
 
-// AddFrame appends a separate frame of count encoded elements. A frame without elements is a beacon.
+// AddFrame appends a separate frame of count encoded elements. A frame without elements is
+// a beacon.
 func (o *Outbox) AddFrame(count int, elements []byte) {
 	o.frames = append(o.frames, pendingFrame{start: len(o.buf), count: count, closed: true})
 	o.buf = append(appendHead(o.buf), elements...)
@@ -73,7 +75,8 @@ func (o *Outbox) Len() int { return len(o.buf) }
 // Frames returns the number of frames.
 func (o *Outbox) Frames() int { return len(o.frames) }
 
-// Bytes returns all frames, valid until the next change. Call Sealed for each frame before writing them.
+// Bytes returns all frames, valid until the next change. Call Sealed for each frame before
+// writing them.
 func (o *Outbox) Bytes() []byte { return o.buf }
 
 // Elements returns how many elements frame i has, and their bytes. Valid until the next change.

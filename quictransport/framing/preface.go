@@ -8,10 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// prefaceMagic are the first bytes of every lane stream, the last of them the preface's own version.
+// prefaceMagic are the first bytes of every lane stream, the last of them the preface's own
+// version.
 var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 
-// Every preface has minPrefaceFields. This build writes prefaceFields and a Profile if it has one, and skips any that a later one appends.
+// Every preface has minPrefaceFields. This build writes prefaceFields and a Profile if it has one,
+// and skips any that a later one appends.
 const (
 	minPrefaceFields = 10
 	prefaceFields    = 11
@@ -30,10 +32,12 @@ type Preface struct {
 	Index uint8
 	// Versions is the range of wire versions spoken.
 	Versions Versions
-	// KeepsStarts says that the sender keeps a record of starts. Seen is then the latest point at which it has seen the receiver.
+	// KeepsStarts says that the sender keeps a record of starts. Seen is then the latest point at
+	// which it has seen the receiver.
 	KeepsStarts bool
 	Seen        wire.Start
-	// Registration is what the sender's catalog says about the receiver; zero if the sender does not send it.
+	// Registration is what the sender's catalog says about the receiver; zero if the sender does
+	// not send it.
 	Registration wire.Registration
 	Profile      Profile
 }
@@ -46,7 +50,8 @@ type Profile struct {
 	EtcdAddr string
 	// Upgraded says that the program is later than version 0.2.
 	Upgraded bool
-	// Level is the highest upgrade level that the program knows, or 0 from versions before 0.4. It is sent only with Upgraded.
+	// Level is the highest upgrade level that the program knows, or 0 from versions before 0.4. It
+	// is sent only with Upgraded.
 	Level uint8
 }
 
@@ -129,7 +134,8 @@ func ReadPreface(r io.Reader) (Preface, error) {
 	return parsePreface(body)
 }
 
-// Confirms returns an error if a later preface of the same connection differs from p in more than its lane.
+// Confirms returns an error if a later preface of the same connection differs from p in more than
+// its lane.
 func (p *Preface) Confirms(later *Preface) error {
 	same := *p
 	same.Lane, same.Index = later.Lane, later.Index

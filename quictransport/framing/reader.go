@@ -16,11 +16,12 @@ type Reader struct {
 	buf  []byte
 }
 
-// NewReader returns a reader of the frames after a preface. If keep is set, the caller may keep each frame. Otherwise a frame is
-// valid until the next call of Next.
+// NewReader returns a reader of the frames after a preface. If keep is set, the caller may keep
+// each frame. Otherwise a frame is valid until the next call of Next.
 func NewReader(src io.Reader, keep bool) Reader { return Reader{src: src, keep: keep} }
 
-// Next returns the next frame without its length prefix. Errors are ErrBadFrame or the stream's own.
+// Next returns the next frame without its length prefix. Errors are ErrBadFrame or the
+// stream's own.
 func (f *Reader) Next() ([]byte, error) {
 	if _, err := io.ReadFull(f.src, f.head[:]); err != nil {
 		return nil, err

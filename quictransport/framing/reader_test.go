@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A declared length costs nothing until bytes come: memory is at most twice what arrived, plus one step.
+// A declared length costs nothing until bytes come: memory is at most twice what arrived, plus
+// one step.
 func TestFrameMemoryFollowsArrival(t *testing.T) {
 	for _, arrived := range []int{0, 1, readStep, readStep + 1, 3 << 20} {
 		head := binary.BigEndian.AppendUint32(nil, MaxFrame)

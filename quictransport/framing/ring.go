@@ -1,8 +1,8 @@
 package framing
 
-// Ring keeps the elements of the latest forward frames, so that one refused by the fence can be written again.
-// Bounded in frames and bytes; the oldest go first. It is not safe for
-// concurrent use; its lane's mutex guards it.
+// Ring keeps the elements of the latest forward frames, so that one refused by the fence can be
+// written again. Bounded in frames and bytes; the oldest go first. It is not safe for concurrent
+// use; its lane's mutex guards it.
 type Ring struct {
 	slots [resendFrames]resendSlot
 	// oldest and next are frame numbers; slots hold [oldest, next).

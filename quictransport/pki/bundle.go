@@ -37,14 +37,16 @@ type Bundle struct {
 	key         *ecdsa.PrivateKey
 }
 
-// WriteDir writes ca.crt, NAME.crt and NAME.key to dir, where NAME is node or client. The key gets mode 0600 and a new dir 0700.
-// Each file is replaced atomically, the key first. A concurrent Reload may find a mismatch and fail; the next one succeeds.
+// WriteDir writes ca.crt, NAME.crt and NAME.key to dir, where NAME is node or client. The key gets
+// mode 0600 and a new dir 0700. Each file is replaced atomically, the key first. A concurrent
+// Reload may find a mismatch and fail; the next one succeeds.
 func (b *Bundle) WriteDir(dir string) error {
 	return b.write(dir, file{CAFile, encodeCertificates(b.CAs...), 0o644})
 }
 
-// WriteNew is like WriteDir, but fails if the key or certificate exists. An existing ca.crt must contain the signer or its parent.
-// It is left unchanged, so that issuing a certificate never changes what a node trusts.
+// WriteNew is like WriteDir, but fails if the key or certificate exists. An existing ca.crt must
+// contain the signer or its parent. It is left unchanged, so that issuing a certificate never
+// changes what a node trusts.
 func (b *Bundle) WriteNew(dir string) error {
 	certFile, keyFile := fileNames(b.Name.Role)
 	if err := refuseExisting(filepath.Join(dir, keyFile), filepath.Join(dir, certFile)); err != nil {
@@ -53,7 +55,8 @@ func (b *Bundle) WriteNew(dir string) error {
 	return b.Replace(dir)
 }
 
-// Replace is WriteNew for a directory that may hold an earlier key and certificate. It refuses if those are another node's or cluster's.
+// Replace is WriteNew for a directory that may hold an earlier key and certificate. It refuses if
+// those are another node's or cluster's.
 func (b *Bundle) Replace(dir string) error {
 	certFile, _ := fileNames(b.Name.Role)
 	// one that is missing or damaged may be replaced
@@ -98,7 +101,8 @@ func (b *Bundle) Credentials() (*Credentials, error) {
 	return newCredentials(b.Name, b.chain(), b.key, b.CAs, origin{})
 }
 
-// chain returns what the holder presents. It includes an intermediate CA, because others may trust only the root.
+// chain returns what the holder presents. It includes an intermediate CA, because others may trust
+// only the root.
 func (b *Bundle) chain() []*x509.Certificate {
 	chain := []*x509.Certificate{b.Certificate}
 	for _, ca := range b.CAs {

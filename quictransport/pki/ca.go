@@ -48,7 +48,8 @@ func CreateCA(cluster string) (*Authority, error) {
 	return &Authority{Certificate: cert, key: key}, nil
 }
 
-// LoadCA reads ca.crt and ca.key from dir. The key is RSA, ECDSA or Ed25519, and others must not be able to read it.
+// LoadCA reads ca.crt and ca.key from dir. The key is RSA, ECDSA or Ed25519, and others must not be
+// able to read it.
 func LoadCA(dir string) (*Authority, error) {
 	certs, err := readCertificates(filepath.Join(dir, CAFile))
 	if err != nil {
@@ -92,7 +93,8 @@ func checkCA(c *x509.Certificate, path string) error {
 	return err
 }
 
-// WriteDir writes ca.crt and ca.key (mode 0600) to dir, making dir with mode 0700. It never overwrites a CA.
+// WriteDir writes ca.crt and ca.key (mode 0600) to dir, making dir with mode 0700. It never
+// overwrites a CA.
 func (a *Authority) WriteDir(dir string) error {
 	der, err := x509.MarshalPKCS8PrivateKey(a.key)
 	if err != nil {
@@ -109,7 +111,8 @@ func (a *Authority) WriteDir(dir string) error {
 // caPrefix comes before the cluster's name in the common name of a CA made here.
 const caPrefix = "flotilla CA "
 
-// Cluster returns the name of the cluster that the CA was made for, or "" for one that was made elsewhere.
+// Cluster returns the name of the cluster that the CA was made for, or "" for one that was made
+// elsewhere.
 func (a *Authority) Cluster() string {
 	name, ok := strings.CutPrefix(a.Certificate.Subject.CommonName, caPrefix)
 	if !ok || ValidateCluster(name) != nil {
@@ -121,8 +124,9 @@ func (a *Authority) Cluster() string {
 // PEM returns the CA's certificate.
 func (a *Authority) PEM() []byte { return encodeCertificates(a.Certificate) }
 
-// IssueNode makes the certificate and key of one node. Hosts are names and addresses under which its HTTP
-// side and its etcd port are reached; they play no part between nodes. A name may be a wildcard, such as *.etcd.example.com.
+// IssueNode makes the certificate and key of one node. Hosts are names and addresses under which
+// its HTTP side and its etcd port are reached; they play no part between nodes. A name may be a
+// wildcard, such as *.etcd.example.com.
 func (a *Authority) IssueNode(cluster string, id wire.NodeID, hosts []string, validity time.Duration) (*Bundle, error) {
 	return a.issue(
 		NodeName(cluster, id),
@@ -186,7 +190,8 @@ func (a *Authority) issueFor(
 	}
 
 	tmpl := template(common, validity)
-	// etcd's grpc-proxy starts only with a certificate that has no common name, and relies on it having no rights of its own.
+	// etcd's grpc-proxy starts only with a certificate that has no common name, and relies on it
+	// having no rights of its own.
 	if rights.Scope == ScopeProxy {
 		tmpl.Subject = pkix.Name{OrganizationalUnit: []string{common}}
 	}

@@ -35,8 +35,8 @@ func LoadNode(dir, cluster string, id wire.NodeID) (*Credentials, error) {
 	return load(dir, NodeName(cluster, id))
 }
 
-// LoadClient reads and checks ca.crt, client.crt and client.key of dir. An empty cluster accepts the
-// certificate's own. Errors are *Error.
+// LoadClient reads and checks ca.crt, client.crt and client.key of dir. An empty cluster accepts
+// the certificate's own. Errors are *Error.
 func LoadClient(dir, cluster string) (*Credentials, error) { return load(dir, ClientName(cluster)) }
 
 // origin says which files a set of credentials came from, for errors.
@@ -72,7 +72,8 @@ func load(dir string, want Name) (*Credentials, error) {
 	return c, withDamage(err, o.ca, o.cert)
 }
 
-// newCredentials validates a certificate, its key and its CAs. The checks with the most helpful errors come first.
+// newCredentials validates a certificate, its key and its CAs. The checks with the most helpful
+// errors come first.
 func newCredentials(
 	want Name,
 	chain []*x509.Certificate,

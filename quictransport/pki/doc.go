@@ -1,15 +1,17 @@
-// Package pki makes, stores, loads and checks the certificates of a flotilla cluster, and builds the TLS
-// configurations of its connections. It hides x509 and file modes; it guarantees that a loaded
-// Credentials belongs to the node or client it was loaded for, was signed by its own CA bundle and has not
-// expired, and that every TLS configuration built here demands TLS 1.3, a certificate on both sides, this CA
-// bundle only, and a name of the same cluster, with session tickets and 0-RTT off. EtcdConfig alone also speaks TLS 1.2.
+// Package pki makes, stores, loads and checks the certificates of a flotilla cluster, and builds
+// the TLS configurations of its connections. It hides x509 and file modes; it guarantees that a
+// loaded Credentials belongs to the node or client it was loaded for, was signed by its own CA
+// bundle and has not expired, and that every TLS configuration built here demands TLS 1.3, a
+// certificate on both sides, this CA bundle only, and a name of the same cluster, with session
+// tickets and 0-RTT off. EtcdConfig alone also speaks TLS 1.2.
 //
-// A name is one URI in the certificate: flotilla://CLUSTER/node/ID or flotilla://CLUSTER/client. Host names play no
-// part in who a node is; they are in a node's certificate for browsers and HTTP clients only.
+// A name is one URI in the certificate: flotilla://CLUSTER/node/ID or flotilla://CLUSTER/client.
+// Host names play no part in who a node is; they are in a node's certificate for browsers and HTTP
+// clients only.
 //
-// A restricted client's URI goes on with its Rights: /read-only, /metrics, /keyspace/NAME or /keyspace/NAME/read-only.
-// A proxy's is one of the last two, followed by /proxy.
-// Only EtcdConfig and the configurations named WithRights admit such a certificate.
+// A restricted client's URI goes on with its Rights: /read-only, /metrics, /keyspace/NAME or
+// /keyspace/NAME/read-only. A proxy's is one of the last two, followed by /proxy. Only EtcdConfig
+// and the configurations named WithRights admit such a certificate.
 //
 //	ca, err := pki.CreateCA("flotilla")
 //	node, err := ca.IssueNode("flotilla", 1, []string{"127.0.0.1"}, pki.NodeValidity)

@@ -30,7 +30,8 @@ const (
 	FaultWrongRole Fault = 9
 	// FaultExpired: the certificate has expired.
 	FaultExpired Fault = 10
-	// FaultNotYetValid: the certificate's validity has not begun, or this machine's clock is behind.
+	// FaultNotYetValid: the certificate's validity has not begun, or this machine's clock
+	// is behind.
 	FaultNotYetValid Fault = 11
 	// FaultUnknownCA: the certificate was not signed by the CA bundle at hand.
 	FaultUnknownCA Fault = 12
@@ -83,7 +84,8 @@ type Error struct {
 	next string
 }
 
-// Next returns what an operator does about the error. Unlike Fault.Next it takes into account whose certificate is at fault.
+// Next returns what an operator does about the error. Unlike Fault.Next it takes into account whose
+// certificate is at fault.
 func (e *Error) Next() string { return cmp.Or(e.next, e.Fault.Next()) }
 
 // Error returns path, fault, detail and the next step.

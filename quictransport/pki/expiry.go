@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// WarnBefore is how long before their end credentials are warned of. A monthly renewal that works never comes so close.
+// WarnBefore is how long before their end credentials are warned of. A monthly renewal that works
+// never comes so close.
 const WarnBefore = 30 * 24 * time.Hour
 
 const renewCA = "make a new CA with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
@@ -17,11 +18,13 @@ const renewCA = "make a new CA with `flotilla cert init`, add it to every ca.crt
 type Expiry struct {
 	At     time.Time
 	Holder Name
-	// Authority is true if the CA that signed the holder's certificate ends before that certificate.
+	// Authority is true if the CA that signed the holder's certificate ends before that
+	// certificate.
 	Authority bool
 }
 
-// Expiry returns when others stop accepting c. If several paths lead to a CA, the last to end counts.
+// Expiry returns when others stop accepting c. If several paths lead to a CA, the last to
+// end counts.
 func (c *Credentials) Expiry() Expiry {
 	var signer time.Time
 	for _, path := range c.paths {
@@ -69,7 +72,8 @@ func (n Name) holder() string {
 	return "a client"
 }
 
-// chainError explains why a chain did not verify. Package x509 has one reason for "too early" and "too late", in any certificate of the chain.
+// chainError explains why a chain did not verify. Package x509 has one reason for "too early" and
+// "too late", in any certificate of the chain.
 func chainError(err error, path string) *Error {
 	e := &Error{Fault: FaultUnknownCA, Path: path, Cause: err}
 	switch invalid, ok := errors.AsType[x509.CertificateInvalidError](err); {
@@ -87,8 +91,9 @@ func chainError(err error, path string) *Error {
 	return e
 }
 
-// remoteChainError is chainError for a chain that the other side showed. It names the holder, so that nobody renews the wrong
-// certificate. The name is unverified, so only its role and number are printed.
+// remoteChainError is chainError for a chain that the other side showed. It names the holder, so
+// that nobody renews the wrong certificate. The name is unverified, so only its role and number are
+// printed.
 func remoteChainError(err error, chain []*x509.Certificate) *Error {
 	e := chainError(err, "")
 	if len(chain) == 0 || e.Detail != "" {

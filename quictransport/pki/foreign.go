@@ -15,8 +15,9 @@ import (
 
 // This file reads certificates that were not issued here, and so carry no flotilla name.
 
-// ParseAuthorities returns the CAs in a file of PEM or DER. A file may also hold keys, and certificates that cannot sign or
-// have expired. Those are left out, and skipped says why for each certificate. It is an error if none is left, or if a block is damaged.
+// ParseAuthorities returns the CAs in a file of PEM or DER. A file may also hold keys, and
+// certificates that cannot sign or have expired. Those are left out, and skipped says why for each
+// certificate. It is an error if none is left, or if a block is damaged.
 func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, err error) {
 	if len(file) > maxFile {
 		return nil, nil, fmt.Errorf("the file is larger than %d bytes", maxFile)
@@ -45,8 +46,8 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 	return cas, skipped, nil
 }
 
-// CheckAuthority returns an error if c may not sign certificates or has expired. One that is not valid yet passes, so that it
-// can be trusted ahead of a rotation.
+// CheckAuthority returns an error if c may not sign certificates or has expired. One that is not
+// valid yet passes, so that it can be trusted ahead of a rotation.
 func CheckAuthority(c *x509.Certificate) error {
 	switch e, failed := errors.AsType[*Error](checkCA(c, "")); {
 	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer):
@@ -59,8 +60,9 @@ func CheckAuthority(c *x509.Certificate) error {
 	return fmt.Errorf("the certificate of %q is not a CA certificate: use that of its issuer, %q", c.Subject, c.Issuer)
 }
 
-// VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster. Unlike package x509, it accepts the key usage
-// of a restricted certificate. The caller must check the name and enforce the rights that RightsOf returns.
+// VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster. Unlike
+// package x509, it accepts the key usage of a restricted certificate. The caller must check the
+// name and enforce the rights that RightsOf returns.
 func VerifyClient(chain []*x509.Certificate, ca *x509.Certificate) error {
 	other := Credentials{pool: x509.NewCertPool()}
 	other.pool.AddCert(ca)
@@ -68,14 +70,16 @@ func VerifyClient(chain []*x509.Certificate, ca *x509.Certificate) error {
 	return err
 }
 
-// ServerCertificate is a server's certificate of any CA, with its key. It is safe for concurrent use.
+// ServerCertificate is a server's certificate of any CA, with its key. It is safe for
+// concurrent use.
 type ServerCertificate struct {
 	certFile, keyFile string
 	current           atomic.Pointer[tls.Certificate]
 	mu                sync.Mutex // serializes Reload
 }
 
-// OpenServerCertificate reads and checks a certificate, followed by its intermediates, and its key. One file may hold both.
+// OpenServerCertificate reads and checks a certificate, followed by its intermediates, and its key.
+// One file may hold both.
 func OpenServerCertificate(certFile, keyFile string) (*ServerCertificate, error) {
 	s := &ServerCertificate{certFile: certFile, keyFile: keyFile}
 	if err := errors.Join(fileutil.MakeAbs(&s.certFile), fileutil.MakeAbs(&s.keyFile)); err != nil {
@@ -90,7 +94,8 @@ func OpenServerCertificate(certFile, keyFile string) (*ServerCertificate, error)
 // Current returns the certificate in force. Its Leaf is set.
 func (s *ServerCertificate) Current() *tls.Certificate { return s.current.Load() }
 
-// Reload reads and checks the files again, for new handshakes. On an error the old certificate stays in force.
+// Reload reads and checks the files again, for new handshakes. On an error the old certificate
+// stays in force.
 func (s *ServerCertificate) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,13 +106,15 @@ func (s *ServerCertificate) Reload() error {
 	return withForeignAdvice(err, "server")
 }
 
-// LoadClientCertificate reads and checks a client certificate of any CA, followed by its intermediates, and its key.
+// LoadClientCertificate reads and checks a client certificate of any CA, followed by its
+// intermediates, and its key.
 func LoadClientCertificate(certFile, keyFile string) (*tls.Certificate, error) {
 	cert, err := readKeyPair(certFile, keyFile, "client", x509.ExtKeyUsageClientAuth)
 	return cert, withForeignAdvice(err, "client")
 }
 
-// withForeignAdvice replaces the usual next step, which is `flotilla cert`, for files that another tool has made.
+// withForeignAdvice replaces the usual next step, which is `flotilla cert`, for files that another
+// tool has made.
 func withForeignAdvice(err error, side string) error {
 	e, ok := errors.AsType[*Error](err)
 	if ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {

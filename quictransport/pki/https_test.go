@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Each handshake of every listener uses the certificate and the CA bundle that are current, HTTPS too; and none
-// hands out tickets, with which a certificate would outlive its reload.
+// Each handshake of every listener uses the certificate and the CA bundle that are current, HTTPS
+// too; and none hands out tickets, with which a certificate would outlive its reload.
 func TestHandshakesUseWhatIsCurrent(t *testing.T) {
 	credentials := func(ca *Authority) *Credentials {
 		t.Helper()

@@ -26,12 +26,14 @@ type Info struct {
 	Algorithm string    `json:"algorithm"`
 	// SHA256 is the fingerprint of the whole certificate, in hex.
 	SHA256 string `json:"sha256"`
-	// UnsafeForProxy says that the certificate has rights to keys but no common name, as those of keyspaces from version 0.3 do.
-	// etcd grpc-proxy accepts such a certificate, and extends its rights to every caller who has not logged in.
+	// UnsafeForProxy says that the certificate has rights to keys but no common name, as those of
+	// keyspaces from version 0.3 do. etcd grpc-proxy accepts such a certificate, and extends its
+	// rights to every caller who has not logged in.
 	UnsafeForProxy bool `json:"unsafe_for_proxy,omitempty"`
 }
 
-// Inspect describes each certificate of a PEM file. It checks nothing but the form. Errors are *Error.
+// Inspect describes each certificate of a PEM file. It checks nothing but the form. Errors
+// are *Error.
 func Inspect(path string) ([]Info, error) {
 	certs, err := readCertificates(path)
 	e, ok := errors.AsType[*Error](err)

@@ -21,8 +21,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// JoinProtocol is for nodes that ask to join the cluster. It is the only protocol that needs no certificate, so that a new node
-// can request one.
+// JoinProtocol is for nodes that ask to join the cluster. It is the only protocol that needs no
+// certificate, so that a new node can request one.
 const JoinProtocol = "flotilla-join/1"
 
 // tokenPrefix says what the text is and in which version.
@@ -34,8 +34,9 @@ const secretBytes = 24
 // maxHosts bounds the names in a request for a certificate.
 const maxHosts = 16
 
-// JoinToken lets a node without a certificate get one. The cluster stores only the hash of its secret. The token also names the
-// cluster's CA, so the bearer can authenticate a member before it sends the secret.
+// JoinToken lets a node without a certificate get one. The cluster stores only the hash of its
+// secret. The token also names the cluster's CA, so the bearer can authenticate a member before it
+// sends the secret.
 type JoinToken struct {
 	secret []byte
 	caHash [sha256.Size]byte
@@ -95,8 +96,8 @@ func HashSecret(secret []byte) [32]byte {
 // Names reports whether the token names ca as the cluster's CA.
 func (t *JoinToken) Names(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
 
-// TLS returns the configuration for dialling a member with this token. The member must be signed by the CA that the token
-// names, and present it.
+// TLS returns the configuration for dialling a member with this token. The member must be signed by
+// the CA that the token names, and present it.
 func (t *JoinToken) TLS(cluster string) *tls.Config {
 	conf := &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -131,8 +132,8 @@ func (c *Credentials) issuer() *x509.Certificate {
 	return c.CAs[i]
 }
 
-// joinConfig is the server's side of JoinProtocol. A client certificate is optional, but must be a node's. The server's chain
-// includes the CA, because the bearer of a token knows only its hash.
+// joinConfig is the server's side of JoinProtocol. A client certificate is optional, but must be a
+// node's. The server's chain includes the CA, because the bearer of a token knows only its hash.
 func (c *Credentials) joinConfig() *tls.Config {
 	conf := c.serverConfig(tls.VerifyClientCertIfGiven, JoinProtocol, RoleNode)
 	if issuer := c.issuer(); issuer != nil {
@@ -150,8 +151,8 @@ type Request struct {
 	key *ecdsa.PrivateKey
 }
 
-// NewRequest makes a key and a certificate request for a node. Hosts are as in IssueNode. It refuses hosts that SignNode would
-// refuse, so that no token is wasted.
+// NewRequest makes a key and a certificate request for a node. Hosts are as in IssueNode. It
+// refuses hosts that SignNode would refuse, so that no token is wasted.
 func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error) {
 	name := NodeName(cluster, id)
 	if err := name.Validate(); err != nil {
@@ -176,8 +177,8 @@ func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error
 	return &Request{Name: name, CSR: der, key: key}, nil
 }
 
-// WriteDir writes the key and a member's PEM answer to a TLS directory. It first checks that the certificate matches the request
-// and that t names the CA, because the node will trust that CA.
+// WriteDir writes the key and a member's PEM answer to a TLS directory. It first checks that the
+// certificate matches the request and that t names the CA, because the node will trust that CA.
 func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) error {
 	leaf, err := oneCertificate(certificate)
 	if err != nil {
@@ -214,7 +215,8 @@ func oneCertificate(text []byte) (*x509.Certificate, error) {
 	return x509.ParseCertificate(block.Bytes)
 }
 
-// SignNode returns a PEM certificate for node id. The caller must have authenticated the node. Any identity in csr is ignored.
+// SignNode returns a PEM certificate for node id. The caller must have authenticated the node. Any
+// identity in csr is ignored.
 func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte, error) {
 	q, err := x509.ParseCertificateRequest(csr)
 	if err != nil {
@@ -275,7 +277,8 @@ func checkHosts(names []string, ips []net.IP) error {
 	return nil
 }
 
-// plausibleHost accepts names of letters, digits, dots, hyphens, and underscores, which names of containers have.
+// plausibleHost accepts names of letters, digits, dots, hyphens, and underscores, which names of
+// containers have.
 func plausibleHost(h string) bool {
 	if _, err := netip.ParseAddr(h); err == nil || h == "" || len(h) > 253 {
 		return false

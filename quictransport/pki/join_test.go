@@ -21,7 +21,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The CA certifies what its caller granted, whatever the request says, and only to the holder of the key.
+// The CA certifies what its caller granted, whatever the request says, and only to the holder of
+// the key.
 func TestRequestsAreSigned(t *testing.T) {
 	ca, err := CreateCA("alpha")
 	check(t, err)
@@ -159,7 +160,8 @@ func rawRequest(t testing.TB, key crypto.Signer, tmpl x509.CertificateRequest) [
 	return csr
 }
 
-// A request that claims to be a CA, a client and another node gets what its caller granted and nothing else.
+// A request that claims to be a CA, a client and another node gets what its caller granted and
+// nothing else.
 func TestRequestsGrantNothing(t *testing.T) {
 	ca := newCA(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -199,7 +201,8 @@ func TestRequestsGrantNothing(t *testing.T) {
 	}
 }
 
-// A caller without a certificate speaks the join protocol or none, whatever else it offers and in whichever order.
+// A caller without a certificate speaks the join protocol or none, whatever else it offers and in
+// whichever order.
 func TestNoCertificateNoOtherProtocol(t *testing.T) {
 	ca := newCA(t)
 	server := source(t, ca, NodeName("alpha", 1), NodeValidity)
@@ -237,7 +240,8 @@ func FuzzParseJoinToken(f *testing.F) {
 	})
 }
 
-// FuzzSignNode: whatever is signed is a certificate of the node that was granted, and never a CA certificate.
+// FuzzSignNode: whatever is signed is a certificate of the node that was granted, and never a CA
+// certificate.
 func FuzzSignNode(f *testing.F) {
 	ca := newCA(f)
 	q, err := NewRequest("alpha", 7, []string{"seven.example", "127.0.0.7", "::1"})

@@ -9,8 +9,8 @@ const (
 	NodeValidity = 90 * 24 * time.Hour
 	// CAValidity is how long a CA is valid. Its rotation touches every machine, so it is rare.
 	CAValidity = 10 * 365 * 24 * time.Hour
-	// backdate lets a certificate be used at once on machines whose clocks are behind the CA's. IssuedAt relies on it for
-	// the certificates of older versions too, so it never changes.
+	// backdate lets a certificate be used at once on machines whose clocks are behind the CA's.
+	// IssuedAt relies on it for the certificates of older versions too, so it never changes.
 	backdate = time.Hour
 	// maxFile bounds what is read of one PEM file: a bundle of a hundred CAs fits.
 	maxFile = 256 << 10

@@ -78,8 +78,9 @@ func (n Name) Validate() error {
 	return nil
 }
 
-// ValidateCluster says whether name may be a cluster's: 1 to 63 of a-z, 0-9, '-' and '.', beginning and
-// ending with a letter or digit. Upper case is refused because host parts of URIs do not tell it apart.
+// ValidateCluster says whether name may be a cluster's: 1 to 63 of a-z, 0-9, '-' and '.', beginning
+// and ending with a letter or digit. Upper case is refused because host parts of URIs do not tell
+// it apart.
 func ValidateCluster(name string) error {
 	if name == "" || len(name) > maxClusterName {
 		return fmt.Errorf("cluster name %q: must have 1 to %d characters", name, maxClusterName)
@@ -126,8 +127,8 @@ func parseURI(u *url.URL) (Name, error) {
 	return n, nil
 }
 
-// NameOf returns the flotilla name in cert. It fails unless there is exactly one.
-// It also fails for a restricted certificate, so that a caller who knows no Rights grants it nothing.
+// NameOf returns the flotilla name in cert. It fails unless there is exactly one. It also fails for
+// a restricted certificate, so that a caller who knows no Rights grants it nothing.
 func NameOf(cert *x509.Certificate) (Name, error) {
 	u, err := uriOf(cert)
 	if err != nil {

@@ -18,14 +18,15 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// toASCII undoes what editors do to ASCII text. Without its zero bytes, UTF-16 is ASCII. Byte-order marks go wherever they stand,
-// because bundles are made by joining files.
+// toASCII undoes what editors do to ASCII text. Without its zero bytes, UTF-16 is ASCII. Byte-order
+// marks go wherever they stand, because bundles are made by joining files.
 var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "")
 
 // toLines unifies line ends, and separates blocks that were joined without one.
 var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
 
-// pemBlocks returns the whole blocks of a file and ignores the text around them. damage describes the first block that is not whole.
+// pemBlocks returns the whole blocks of a file and ignores the text around them. damage describes
+// the first block that is not whole.
 func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	var (
 		text  []byte
@@ -62,7 +63,8 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	return blocks, damage
 }
 
-// withDamage adds the damaged blocks of the files at paths to err, if a missing certificate can have caused err.
+// withDamage adds the damaged blocks of the files at paths to err, if a missing certificate can
+// have caused err.
 func withDamage(err error, paths ...string) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok ||
@@ -115,7 +117,8 @@ func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-// parseKey returns the first private key of a PEM file. Its errors leave out the parsers' texts, which may quote the secret.
+// parseKey returns the first private key of a PEM file. Its errors leave out the parsers' texts,
+// which may quote the secret.
 func parseKey(data []byte) (crypto.Signer, error) {
 	blocks, damage := pemBlocks(data)
 	for _, block := range blocks {

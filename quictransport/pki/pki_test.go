@@ -54,8 +54,8 @@ func TestWrittenDirectoryLoads(t *testing.T) {
 	}
 }
 
-// Issuing a certificate keeps the keys and the trusted CAs that are in a directory, even a bundle with more CAs than the
-// signing one.
+// Issuing a certificate keeps the keys and the trusted CAs that are in a directory, even a bundle
+// with more CAs than the signing one.
 func TestNewCertificateReplacesNothing(t *testing.T) {
 	ca, other := newCA(t), newCA(t)
 	dir := nodeDir(t, ca)

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// ServerConfigWithRights is like ServerConfig, but ClientProtocol also admits restricted certificates.
-// The caller must enforce PeerRights.
+// ServerConfigWithRights is like ServerConfig, but ClientProtocol also admits restricted
+// certificates. The caller must enforce PeerRights.
 func (s *Source) ServerConfigWithRights() *tls.Config {
 	others := s.ServerConfig()
 	return perHandshake(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -28,9 +28,10 @@ func (s *Source) HTTPConfigWithRights() *tls.Config {
 	})
 }
 
-// EtcdConfig returns the configuration of the listener for etcd's API. It requires a certificate of this cluster, restricted or not.
-// The caller must enforce PeerRights. The protocols are in order of preference, by default h2 and http/1.1.
-// It is the only configuration that also speaks TLS 1.2, at which many of etcd's clients stop.
+// EtcdConfig returns the configuration of the listener for etcd's API. It requires a certificate of
+// this cluster, restricted or not. The caller must enforce PeerRights. The protocols are in order
+// of preference, by default h2 and http/1.1. It is the only configuration that also speaks TLS 1.2,
+// at which many of etcd's clients stop.
 func (s *Source) EtcdConfig(protocols ...string) *tls.Config {
 	if len(protocols) == 0 {
 		protocols = []string{"h2", "http/1.1"}
@@ -74,8 +75,9 @@ func refuse(cs tls.ConnectionState, err error) error {
 	return refusal{err, cs.PeerCertificates[0]}
 }
 
-// RefusedCertificate returns the certificate for which a listener's handshake has failed with err, or nil if it has failed for
-// another reason. Nothing in the certificate is verified, not even that the caller has its key.
+// RefusedCertificate returns the certificate for which a listener's handshake has failed with err,
+// or nil if it has failed for another reason. Nothing in the certificate is verified, not even that
+// the caller has its key.
 func RefusedCertificate(err error) *x509.Certificate {
 	if r, ok := errors.AsType[refusal](err); ok {
 		return r.presented
@@ -87,8 +89,8 @@ func RefusedCertificate(err error) *x509.Certificate {
 	return nil
 }
 
-// rightsConfig admits every certificate of this cluster. The check of crypto/tls would refuse restrictedUsage, so
-// VerifyConnection checks the chain, and the connection has no VerifiedChains.
+// rightsConfig admits every certificate of this cluster. The check of crypto/tls would refuse
+// restrictedUsage, so VerifyConnection checks the chain, and the connection has no VerifiedChains.
 func (c *Credentials) rightsConfig(auth tls.ClientAuthType, protocols ...string) *tls.Config {
 	conf := c.baseConfig(protocols...)
 	conf.ClientAuth, conf.ClientCAs = auth, c.pool

@@ -23,11 +23,13 @@ const (
 	ScopeKeyspace Scope = 2
 	// ScopeMetrics is the metrics, health and version of nodes.
 	ScopeMetrics Scope = 3
-	// ScopeProxy is one keyspace, for a holder that passes on the calls of others, such as etcd grpc-proxy. While the keyspace has
-	// Auth on, a call has only the rights of its login. MayRead and MayWrite know of no login, so they report false.
+	// ScopeProxy is one keyspace, for a holder that passes on the calls of others, such as etcd
+	// grpc-proxy. While the keyspace has Auth on, a call has only the rights of its login. MayRead
+	// and MayWrite know of no login, so they report false.
 	ScopeProxy Scope = 4
-	// ScopeStandby is what the standby of a cluster needs, all over etcd's API: it reads every keyspace and what the catalog has of it,
-	// raises and lifts alarms, and renews leases. It is always ReadOnly otherwise. MayRead reports false, as for any other port.
+	// ScopeStandby is what the standby of a cluster needs, all over etcd's API: it reads every
+	// keyspace and what the catalog has of it, raises and lifts alarms, and renews leases. It is
+	// always ReadOnly otherwise. MayRead reports false, as for any other port.
 	ScopeStandby Scope = 5
 )
 
@@ -58,7 +60,8 @@ func (r Rights) MayRead(keyspace string) bool {
 // MayWrite reports whether r allows changing the keyspace of this name.
 func (r Rights) MayWrite(keyspace string) bool { return r.MayRead(keyspace) && !r.ReadOnly }
 
-// String returns "all", "read-only", "metrics", "standby", "keyspace NAME", "keyspace NAME, read-only" or "none". For a proxy, ", proxy" follows.
+// String returns "all", "read-only", "metrics", "standby", "keyspace NAME", "keyspace NAME,
+// read-only" or "none". For a proxy, ", proxy" follows.
 func (r Rights) String() string {
 	switch {
 	case r.Validate() != nil:
@@ -80,7 +83,8 @@ func (r Rights) String() string {
 	return "all"
 }
 
-// Refusal returns the sentence that tells a holder of r that an action, such as "write keys", is forbidden.
+// Refusal returns the sentence that tells a holder of r that an action, such as "write keys", is
+// forbidden.
 func (r Rights) Refusal(action string) string {
 	return fmt.Sprintf("a certificate with the role '%s' may not %s", r, action)
 }
@@ -172,7 +176,8 @@ func RightsOf(cert *x509.Certificate) (Name, Rights, error) {
 	return parseRights(u)
 }
 
-// PeerRights returns the rights of the other side of an established connection. With an error it returns no rights.
+// PeerRights returns the rights of the other side of an established connection. With an error it
+// returns no rights.
 func PeerRights(cs tls.ConnectionState) (Rights, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return Rights{}, &Error{Fault: FaultName, Detail: "no certificate was presented"}
@@ -181,15 +186,16 @@ func PeerRights(cs tls.ConnectionState) (Rights, error) {
 	return r, err
 }
 
-// restrictedUsage is the extended key usage that a restricted certificate has instead of clientAuth. A listener that trusts the
-// CA and reads no URI therefore refuses it. The number is a random GUID under the arc that Microsoft keeps open for those.
-// The standard arc for UUIDs, 2.25, has components too large for crypto/x509.
+// restrictedUsage is the extended key usage that a restricted certificate has instead of
+// clientAuth. A listener that trusts the CA and reads no URI therefore refuses it. The number is a
+// random GUID under the arc that Microsoft keeps open for those. The standard arc for UUIDs, 2.25,
+// has components too large for crypto/x509.
 var restrictedUsage = asn1.ObjectIdentifier{
 	1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600,
 }
 
-// IssuedAt returns when a restricted certificate was issued. Those of an Authority are valid from an hour earlier. For those of
-// other tools, it is the beginning of their validity.
+// IssuedAt returns when a restricted certificate was issued. Those of an Authority are valid from
+// an hour earlier. For those of other tools, it is the beginning of their validity.
 func IssuedAt(cert *x509.Certificate) time.Time {
 	if slices.ContainsFunc(cert.UnknownExtKeyUsage, restrictedUsage.Equal) {
 		return cert.NotBefore.Add(backdate)
@@ -197,7 +203,8 @@ func IssuedAt(cert *x509.Certificate) time.Time {
 	return cert.NotBefore
 }
 
-// withClientAuth returns leaf as it is verified: in a restricted certificate, restrictedUsage counts as clientAuth.
+// withClientAuth returns leaf as it is verified: in a restricted certificate, restrictedUsage
+// counts as clientAuth.
 func withClientAuth(leaf *x509.Certificate) *x509.Certificate {
 	if !slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal) {
 		return leaf

@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EnsureCA makes a new CA in dir, unless dir exists. If several processes call it at once, all end up with the same one.
+// EnsureCA makes a new CA in dir, unless dir exists. If several processes call it at once, all end
+// up with the same one.
 func EnsureCA(dir, cluster string) error {
 	dir = filepath.Clean(dir)
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
@@ -28,7 +29,8 @@ func EnsureCA(dir, cluster string) error {
 		return fmt.Errorf("make CA: %w", err)
 	}
 
-	// The directory gets its name when it is complete. Of several such renames only the first succeeds.
+	// The directory gets its name when it is complete. Of several such renames only the first
+	// succeeds.
 	staged, err := os.MkdirTemp(parent, filepath.Base(dir)+".new-")
 	if err != nil {
 		return fmt.Errorf("make CA: %w", err)
@@ -46,9 +48,9 @@ func EnsureCA(dir, cluster string) error {
 	return fileutil.SyncDir(parent)
 }
 
-// SelfIssued returns the credentials of a node that has the CA's key in caDir, and so needs no certificate from anybody.
-// They exist only in memory. Each Reload reads caDir again and issues new ones. All CAs in its ca.crt are trusted, so
-// they can be rotated. hosts are those of IssueNode.
+// SelfIssued returns the credentials of a node that has the CA's key in caDir, and so needs no
+// certificate from anybody. They exist only in memory. Each Reload reads caDir again and issues new
+// ones. All CAs in its ca.crt are trusted, so they can be rotated. hosts are those of IssueNode.
 func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source, error) {
 	if err := fileutil.MakeAbs(&caDir); err != nil {
 		return nil, err

@@ -41,7 +41,8 @@ func TestRacingNodesEndUpWithOneCA(t *testing.T) {
 	}
 }
 
-// An empty directory may be a volume whose files have not arrived. A new CA there would split the cluster.
+// An empty directory may be a volume whose files have not arrived. A new CA there would split the
+// cluster.
 func TestNoCAIsCreatedInAnExistingDirectory(t *testing.T) {
 	dir := t.TempDir()
 	if err := pki.EnsureCA(dir, "test"); err != nil {

@@ -10,15 +10,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Source holds the current credentials and can reload them. A reload affects new TLS handshakes, not established connections.
-// Safe for concurrent use.
+// Source holds the current credentials and can reload them. A reload affects new TLS handshakes,
+// not established connections. Safe for concurrent use.
 type Source struct {
 	current atomic.Pointer[Credentials]
 	reload  func() (*Credentials, error)
 	mu      sync.Mutex // serializes Reload
 }
 
-// NewSource returns a source of fixed credentials, for tests and clusters in one process. Swap replaces them.
+// NewSource returns a source of fixed credentials, for tests and clusters in one process. Swap
+// replaces them.
 func NewSource(c *Credentials) *Source {
 	s := &Source{}
 	s.reload = func() (*Credentials, error) { return s.Current(), nil }

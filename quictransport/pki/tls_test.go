@@ -32,8 +32,8 @@ func handshake(server, client *tls.Config) (serverErr, clientErr error) {
 	if clientErr != nil {
 		b.Close()
 	} else {
-		// In TLS 1.3 the client is done before the server has verified its certificate: a read would
-		// show a refusal. net.Pipe is synchronous, so the server's alert needs a reader.
+		// In TLS 1.3 the client is done before the server has verified its certificate: a read
+		// would show a refusal. net.Pipe is synchronous, so the server's alert needs a reader.
 		go func() { _, _ = c.Read(make([]byte, 1)) }()
 	}
 	return <-done, clientErr
@@ -57,8 +57,9 @@ func source(t *testing.T, ca *Authority, name Name, validity time.Duration) *Sou
 	return NewSource(c)
 }
 
-// Callers without a valid certificate are refused on every protocol but the join protocol, and each role gets only its
-// own protocols. A certificate that is presented must be valid, even where none is needed.
+// Callers without a valid certificate are refused on every protocol but the join protocol, and each
+// role gets only its own protocols. A certificate that is presented must be valid, even where none
+// is needed.
 func TestHandshakeTable(t *testing.T) {
 	ca, foreign := newCA(t), newCA(t)
 	server := source(t, ca, NodeName("alpha", 1), NodeValidity)

@@ -17,9 +17,10 @@ const (
 	ClientProtocol = "flotilla-client/1"
 )
 
-// ServerConfig returns the configuration of a node's listener. PeerProtocol needs a node certificate of this cluster,
-// ClientProtocol a node or client certificate, and JoinProtocol a node certificate or none. Each handshake uses the current
-// credentials. Restricted certificates are refused.
+// ServerConfig returns the configuration of a node's listener. PeerProtocol needs a node
+// certificate of this cluster, ClientProtocol a node or client certificate, and JoinProtocol a node
+// certificate or none. Each handshake uses the current credentials. Restricted certificates are
+// refused.
 func (s *Source) ServerConfig() *tls.Config {
 	return perHandshake(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c := s.Current()
@@ -29,12 +30,14 @@ func (s *Source) ServerConfig() *tls.Config {
 		case slices.Contains(hello.SupportedProtos, JoinProtocol):
 			return c.joinConfig(), nil
 		}
-		// A hello with an unknown protocol also gets this configuration, and fails with the standard ALPN alert.
+		// A hello with an unknown protocol also gets this configuration, and fails with the
+		// standard ALPN alert.
 		return c.serverConfig(tls.RequireAndVerifyClientCert, PeerProtocol, RoleNode), nil
 	})
 }
 
-// serverConfig admits the unrestricted certificates of this cluster that have one of roles. auth says whether one must be shown.
+// serverConfig admits the unrestricted certificates of this cluster that have one of roles. auth
+// says whether one must be shown.
 func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, roles ...Role) *tls.Config {
 	conf := c.baseConfig(protocol)
 	conf.ClientAuth, conf.ClientCAs = auth, c.pool
@@ -51,13 +54,13 @@ func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, rol
 	return conf
 }
 
-// DialNode returns the configuration for dialling one node on the given protocol. The node that answers must
-// be the one asked for; NoNode accepts any node of the cluster.
+// DialNode returns the configuration for dialling one node on the given protocol. The node that
+// answers must be the one asked for; NoNode accepts any node of the cluster.
 func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 	c := s.Current()
 	conf := c.baseConfig(protocol)
-	// The standard check needs a host name, but a node's identity does not depend on its address. So VerifyConnection, which runs
-	// on every handshake, checks the chain and the name instead.
+	// The standard check needs a host name, but a node's identity does not depend on its address.
+	// So VerifyConnection, which runs on every handshake, checks the chain and the name instead.
 	conf.InsecureSkipVerify = true
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
 		name, err := c.verify(cs, x509.ExtKeyUsageServerAuth)
@@ -73,8 +76,9 @@ func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 	return conf
 }
 
-// HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate; one that is shown must be
-// of this cluster, and not restricted. Credentials are taken again for each handshake.
+// HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate; one
+// that is shown must be of this cluster, and not restricted. Credentials are taken again for each
+// handshake.
 func (s *Source) HTTPConfig() *tls.Config {
 	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		return s.Current().serverConfig(tls.VerifyClientCertIfGiven, "http/1.1", RoleClient, RoleNode), nil
@@ -92,7 +96,8 @@ func (c *Credentials) baseConfig(protocols ...string) *tls.Config {
 	}
 }
 
-// verify checks the other side's chain and cluster and returns its name. It refuses a restricted certificate.
+// verify checks the other side's chain and cluster and returns its name. It refuses a restricted
+// certificate.
 func (c *Credentials) verify(cs tls.ConnectionState, usage x509.ExtKeyUsage) (Name, error) {
 	name, rights, err := c.verifyRights(cs, usage)
 	if err == nil && !rights.All() {
@@ -135,7 +140,8 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 	return withClientAuth(chain[0]).Verify(opts)
 }
 
-// PeerName returns the identity of the other side of an established connection. It fails for a restricted certificate.
+// PeerName returns the identity of the other side of an established connection. It fails for a
+// restricted certificate.
 func PeerName(cs tls.ConnectionState) (Name, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return Name{}, &Error{Fault: FaultName, Detail: "no certificate was presented"}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Test nodes use ports below the ephemeral range (net.ipv4.ip_local_port_range). Otherwise the kernel could give a node's port to
-// another socket while the node restarts.
+// Test nodes use ports below the ephemeral range (net.ipv4.ip_local_port_range). Otherwise the
+// kernel could give a node's port to another socket while the node restarts.
 const (
 	FirstPort = 20000
 	LastPort  = 32000

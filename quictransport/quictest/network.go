@@ -32,7 +32,8 @@ func NewNetwork(delay time.Duration) *Network {
 	}
 }
 
-// Endpoint is one socket on a Network. Close it as a real one; its address can be listened on again then.
+// Endpoint is one socket on a Network. Close it as a real one; its address can be listened on
+// again then.
 type Endpoint struct {
 	net.PacketConn
 	net   *Network
@@ -124,7 +125,8 @@ func (n *Network) Lose(p float64, seed uint64) {
 	n.router.set(func(r *router) { r.loss, r.rng = p, rand.New(rand.NewPCG(seed, 1)) })
 }
 
-// DropAbove drops every datagram with more than size bytes of payload, as a tunnel does. Heal does not undo it; 0 does.
+// DropAbove drops every datagram with more than size bytes of payload, as a tunnel does. Heal does
+// not undo it; 0 does.
 func (n *Network) DropAbove(size int) {
 	n.router.set(func(r *router) { r.maxPayload = size })
 }
@@ -139,8 +141,8 @@ func (n *Network) Sent() int {
 // directedLink is one direction between two sockets.
 type directedLink struct{ from, to string }
 
-// router delivers datagrams, or does not. Drops happen at the receiver, as they do in real networks: the sender
-// sees no error.
+// router delivers datagrams, or does not. Drops happen at the receiver, as they do in real
+// networks: the sender sees no error.
 type router struct {
 	simnet.PerfectRouter
 	mu         sync.Mutex

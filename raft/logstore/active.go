@@ -20,8 +20,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// activeSegment is a segment that this process writes. A blob goes to its journal, and waits in memory until it is flushed
-// to bbolt. The journal keeps each waiting blob, so its size bounds that memory.
+// activeSegment is a segment that this process writes. A blob goes to its journal, and waits in
+// memory until it is flushed to bbolt. The journal keeps each waiting blob, so its size bounds
+// that memory.
 type activeSegment struct {
 	num           uint32
 	path          string
@@ -32,7 +33,8 @@ type activeSegment struct {
 	file          *os.File        // the journal's
 	journalWriter *journal.Writer // belongs to the committing goroutine
 
-	// txToken holds a token during a transaction. queued is set while one runs in the background or is about to.
+	// txToken holds a token during a transaction. queued is set while one runs in the background or
+	// is about to.
 	txToken chan struct{}
 	queued  atomic.Bool
 
@@ -50,9 +52,11 @@ type backlog struct {
 	// bytes is their size, and journalSpace what they take of the journal.
 	bytes, journalSpace int64
 	cursor              journal.Cursor
-	// fileBytes is what bbolt uses of its file. journalBytes is the length of the journal, as of its last record.
+	// fileBytes is what bbolt uses of its file. journalBytes is the length of the journal, as of
+	// its last record.
 	fileBytes, journalBytes int64
-	// err is the outcome of the last transaction. After an error other than wire.ErrNoSpace, no transaction follows.
+	// err is the outcome of the last transaction. After an error other than wire.ErrNoSpace, no
+	// transaction follows.
 	err error
 }
 
@@ -75,8 +79,9 @@ func (a *activeSegment) close() error {
 	return errors.Join(a.db.Close(), a.boltFile.Close(), a.file.Close())
 }
 
-// checkMeta fails if neither meta page is readable. Call it before each transaction: bbolt would panic with its locks held, and
-// every later call would hang. One page is enough, because a transaction may be writing the other.
+// checkMeta fails if neither meta page is readable. Call it before each transaction: bbolt would
+// panic with its locks held, and every later call would hang. One page is enough, because a
+// transaction may be writing the other.
 func (a *activeSegment) checkMeta() (err error) {
 	var failed error
 	for page := range int64(2) {
@@ -120,13 +125,16 @@ func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) erro
 	return a.flush(txExtras{state: state, blob: blob})
 }
 
-// append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written. If
-// treeSuspect is set, a scrub may have found bbolt's tree damaged. A transaction could then halt the store, so size alone causes none.
+// append makes blob durable. If it is large or the journal is full, it waits for bbolt. After
+// wire.ErrNoSpace nothing was written. If treeSuspect is set, a scrub may have found bbolt's tree
+// damaged. A transaction could then halt the store, so size alone causes none.
 func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error {
-	// An empty journal takes even a large blob. Its record, unlike the trace that bypassJournal leaves, is sure to survive a power
-	// cut, and tells a start that a missing bbolt file was in use (checkOrphanJournal).
+	// An empty journal takes even a large blob. Its record, unlike the trace that bypassJournal
+	// leaves, is sure to survive a power cut, and tells a start that a missing bbolt file was in
+	// use (checkOrphanJournal).
 	if len(blob) >= directBytes && !treeSuspect && a.backlog().cursor.Seq != 0 {
-		// If bbolt lacks space, the journal may still have space. The votes of many groups need that.
+		// If bbolt lacks space, the journal may still have space. The votes of many groups
+		// need that.
 		if err := a.bypassJournal(seq, blob); !errors.Is(err, wire.ErrNoSpace) {
 			return err
 		}
@@ -145,7 +153,8 @@ func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error 
 	return err
 }
 
-// bypassJournal writes blob straight to bbolt. The journal gets only a trace of it, so that a start notices an older copy of the file.
+// bypassJournal writes blob straight to bbolt. The journal gets only a trace of it, so that a start
+// notices an older copy of the file.
 func (a *activeSegment) bypassJournal(seq uint64, blob []byte) error {
 	if err := a.flush(txExtras{blob: blob}); err != nil {
 		return err
@@ -182,7 +191,8 @@ type txExtras struct {
 	final bool
 }
 
-// excludeTransactions waits for the transaction in progress, and lets no other goroutine begin one until release.
+// excludeTransactions waits for the transaction in progress, and lets no other goroutine begin one
+// until release.
 func (a *activeSegment) excludeTransactions() (release func()) {
 	a.txToken <- struct{}{}
 	return func() { <-a.txToken }
@@ -237,7 +247,8 @@ func (a *activeSegment) flush(x txExtras) error {
 
 // transact commits what fill writes, and returns how much of the file is then in use.
 //
-// A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then untouched, and another try is safe.
+// A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then
+// untouched, and another try is safe.
 func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 	var tx *bolt.Tx
 	defer onPanic(func(v any) {
@@ -270,7 +281,8 @@ func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err err
 	return size, err
 }
 
-// finish moves everything to bbolt and removes the journal. On failure the journal stays, as after a crash.
+// finish moves everything to bbolt and removes the journal. On failure the journal stays, as after
+// a crash.
 func (a *activeSegment) finish() error {
 	if err := a.flush(txExtras{final: true}); err != nil {
 		return err
@@ -278,8 +290,8 @@ func (a *activeSegment) finish() error {
 	return removeIfExists(a.files, journalPath(a.path))
 }
 
-// withBlobs calls use with a function that returns the blobs from sequence minSeq on. They are valid during the
-// call. If all of them are in the backlog, the file is not touched.
+// withBlobs calls use with a function that returns the blobs from sequence minSeq on. They are
+// valid during the call. If all of them are in the backlog, the file is not touched.
 func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) ([]byte, error)) error) error {
 	b := a.backlog() // before the transaction, which then has all earlier blobs
 	var flushed *bolt.Bucket
@@ -302,8 +314,9 @@ func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) (
 	})
 }
 
-// view runs fn in a read transaction. A read that the disk fails is an I/O error, which may be transient. Any other error,
-// panic or memory fault becomes a *CorruptionError, for which the caller gives up data.
+// view runs fn in a read transaction. A read that the disk fails is an I/O error, which may be
+// transient. Any other error, panic or memory fault becomes a *CorruptionError, for which the
+// caller gives up data.
 func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	var mapped uintptr
 	defer onPanic(func(v any) {
@@ -330,8 +343,9 @@ func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	return err
 }
 
-// failedRead returns an I/O error if the panic v is a memory fault within the file, which bbolt has at the address mapped. That
-// is how the kernel reports a failed read of a mapping. A damaged pointer or a file that was cut faults beyond the file's end.
+// failedRead returns an I/O error if the panic v is a memory fault within the file, which bbolt has
+// at the address mapped. That is how the kernel reports a failed read of a mapping. A damaged
+// pointer or a file that was cut faults beyond the file's end.
 func (a *activeSegment) failedRead(v any, mapped uintptr) error {
 	fault, ok := v.(interface{ Addr() uintptr })
 	if !ok || mapped == 0 || fault.Addr() < mapped {

@@ -24,7 +24,8 @@ type hookedFiles struct {
 
 func (f *hookedFiles) commit(tx *bolt.Tx) error { return f.hook(tx) }
 
-// openHooked opens a store with group 1 and a journal of 32 blocks. Later transactions go through hook.
+// openHooked opens a store with group 1 and a journal of 32 blocks. Later transactions go
+// through hook.
 func openHooked(t *testing.T, hook func(*bolt.Tx) error) (*Store, *hookedFiles) {
 	files := &hookedFiles{hook: (*bolt.Tx).Commit}
 	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20, files: files})
@@ -71,7 +72,8 @@ func reopen(t *testing.T, s *Store) *Store {
 	return open(t, Options{Dir: s.opts.Dir})
 }
 
-// TestSyncsInTheLongRun: once the journal has its size, a commit costs one sync, and each quarter of the journal one transaction.
+// TestSyncsInTheLongRun: once the journal has its size, a commit costs one sync, and each quarter
+// of the journal one transaction.
 func TestSyncsInTheLongRun(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	_, warm := appendUpTo(s, 40)
@@ -97,7 +99,8 @@ func TestFileBytesCountTheJournal(t *testing.T) {
 	}
 }
 
-// TestSlowBbolt: while a transaction hangs, commits continue until the journal is full, and then wait. Reads continue throughout.
+// TestSlowBbolt: while a transaction hangs, commits continue until the journal is full, and then
+// wait. Reads continue throughout.
 func TestSlowBbolt(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		resume := make(chan struct{})
@@ -118,8 +121,8 @@ func TestSlowBbolt(t *testing.T) {
 	})
 }
 
-// TestQuota: bbolt runs out of space that the file system had reported as free. Entries are refused, votes are accepted,
-// and nothing is lost.
+// TestQuota: bbolt runs out of space that the file system had reported as free. Entries are
+// refused, votes are accepted, and nothing is lost.
 func TestQuota(t *testing.T) {
 	for _, errno := range []error{syscall.EDQUOT, syscall.ENOSPC} {
 		for _, heals := range []bool{true, false} {
@@ -149,8 +152,8 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestFailedFlushHaltsTheStore: a transaction fails in the background. The next commit is refused, and a start finds all earlier
-// ones.
+// TestFailedFlushHaltsTheStore: a transaction fails in the background. The next commit is refused,
+// and a start finds all earlier ones.
 func TestFailedFlushHaltsTheStore(t *testing.T) {
 	for name, hook := range map[string]func(*bolt.Tx) error{
 		"write fails":               func(tx *bolt.Tx) error { return errors.Join(syscall.EIO, tx.Rollback()) },
@@ -177,7 +180,8 @@ func zeroAt(t *testing.T, s *Store, off, n int64) {
 	must(t, errors.Join(err, f.Close()))
 }
 
-// TestLostMetaPagesHangNobody: without its meta pages the active file fails reads and commits, and can still be closed.
+// TestLostMetaPagesHangNobody: without its meta pages the active file fails reads and commits, and
+// can still be closed.
 func TestLostMetaPagesHangNobody(t *testing.T) {
 	for name, damage := range map[string]func(*Store){
 		"zeroed": func(s *Store) { zeroAt(t, s, 0, 2*boltfile.PageSize) },
@@ -200,8 +204,8 @@ func TestLostMetaPagesHangNobody(t *testing.T) {
 	}
 }
 
-// TestScrubFlushesIntoNoDamagedTree: bbolt's tree is damaged where it holds no live entry. The store rotates away from the file and loses
-// nothing.
+// TestScrubFlushesIntoNoDamagedTree: bbolt's tree is damaged where it holds no live entry. The
+// store rotates away from the file and loses nothing.
 func TestScrubFlushesIntoNoDamagedTree(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	s = reopen(t, s) // group 1 is now in the state records
@@ -219,7 +223,8 @@ func TestScrubFlushesIntoNoDamagedTree(t *testing.T) {
 	wantEntries(t, reopen(t, s), 2)
 }
 
-// TestDrainOutlastsRefusal: a commit that carried moved entries is refused. A later one moves them, so the old file is still removed.
+// TestDrainOutlastsRefusal: a commit that carried moved entries is refused. A later one moves them,
+// so the old file is still removed.
 func TestDrainOutlastsRefusal(t *testing.T) {
 	s, files := openHooked(t, (*bolt.Tx).Commit)
 	must(t, appendOne(s))
@@ -243,7 +248,8 @@ func TestDrainOutlastsRefusal(t *testing.T) {
 	}
 }
 
-// A worker waits while it reads for a lagging follower, so many small records must not cost a transaction each.
+// A worker waits while it reads for a lagging follower, so many small records must not cost a
+// transaction each.
 func TestReadSharesOneTransaction(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	_, err := appendUpTo(s, 100)

@@ -54,7 +54,8 @@ func BenchmarkTurn(b *testing.B) {
 	b.Run("1000groups", func(b *testing.B) { benchCommits(b, 1000, 1000) })
 }
 
-// BenchmarkEntries: a follower that keeps up, one that is behind in the active file, one that is further behind.
+// BenchmarkEntries: a follower that keeps up, one that is behind in the active file, one that is
+// further behind.
 func BenchmarkEntries(b *testing.B) {
 	for name, o := range map[string]logstore.Options{
 		"backlog": {}, "active file": {RotateBytes: 1 << 20}, "sealed file": {RotateBytes: 32 << 10},

@@ -9,15 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A blob is what one commit wrote for all groups; docs/internals/format.md has the byte table. Numbers are big endian.
+// A blob is what one commit wrote for all groups; docs/internals/format.md has the byte table.
+// Numbers are big endian.
 //
 //	header (32)  magic u32, version u32, segment u64, sequence u64, count u32, CRC32C u32 of header and directory
 //	directory    count times {group u64, length u32}
 //	records      count times {length u32, CRC32C u32, payload}
 //
-// Each record carries its own checksum, so a flipped bit concerns one group; lengths are stored twice, so
-// no flipped bit makes the others unfindable. The scope of a record's checksum begins with segment,
-// sequence and offset: a record found at another position than it was written to is not valid.
+// Each record carries its own checksum, so a flipped bit concerns one group; lengths are stored
+// twice, so no flipped bit makes the others unfindable. The scope of a record's checksum begins
+// with segment, sequence and offset: a record found at another position than it was written to is
+// not valid.
 const (
 	blobMagic       = 0x464c544a // "FLTJ"
 	blobVersion     = 1
@@ -25,7 +27,8 @@ const (
 	dirEntryBytes   = 12
 	recHeaderBytes  = 8
 
-	// minEntryBytes is the smallest encoding of an entry; it bounds what a count may make us allocate.
+	// minEntryBytes is the smallest encoding of an entry; it bounds what a count may make us
+	// allocate.
 	minEntryBytes = 5
 )
 
@@ -143,7 +146,8 @@ func partFlags(rec *record) uint64 {
 	return p
 }
 
-// decodePayload reads what appendPayload wrote. Entries alias b and are appended to dst; contiguity is checked.
+// decodePayload reads what appendPayload wrote. Entries alias b and are appended to dst; contiguity
+// is checked.
 func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	r := wire.NewReader(b)
 	p := r.UintMax(allParts)
@@ -203,8 +207,8 @@ type blobDamage struct {
 	version uint32
 }
 
-// readBlob hands each intact record of the blob under seq to use, in order, and returns the damage that it
-// found. Entries alias b.
+// readBlob hands each intact record of the blob under seq to use, in order, and returns the damage
+// that it found. Entries alias b.
 func readBlob(b []byte, seg uint32, seq uint64, use func(record)) []blobDamage {
 	dir, bad := readDirectory(b, seg, seq)
 	if bad != nil {
@@ -297,8 +301,8 @@ func readDirectory(b []byte, seg uint32, seq uint64) ([]byte, *blobDamage) {
 	return dir, nil
 }
 
-// findRecords finds the records when header or directory is damaged. It tries each directory size until that many valid records
-// fill the rest of the blob exactly. If none does, it returns nil.
+// findRecords finds the records when header or directory is damaged. It tries each directory size
+// until that many valid records fill the rest of the blob exactly. If none does, it returns nil.
 func findRecords(b []byte, seg uint32, seq uint64) []record {
 	for off := blobHeaderBytes + dirEntryBytes; off < len(b); off += dirEntryBytes {
 		if countRecords(b[off:]) != (off-blobHeaderBytes)/dirEntryBytes {
@@ -311,7 +315,8 @@ func findRecords(b []byte, seg uint32, seq uint64) []record {
 	return nil
 }
 
-// intactRecords decodes the records from off on, whose lengths must fit b. It returns nil if one is damaged.
+// intactRecords decodes the records from off on, whose lengths must fit b. It returns nil if one is
+// damaged.
 func intactRecords(b []byte, off int, seg uint32, seq uint64) (recs []record) {
 	for off < len(b) {
 		payload := b[off+recHeaderBytes:][:binary.BigEndian.Uint32(b[off:])]
@@ -329,7 +334,8 @@ func intactRecords(b []byte, off int, seg uint32, seq uint64) (recs []record) {
 	return recs
 }
 
-// countRecords counts the records in b by following their lengths. It returns -1 if they do not end where b does.
+// countRecords counts the records in b by following their lengths. It returns -1 if they do not end
+// where b does.
 func countRecords(b []byte) (n int) {
 	for ; len(b) > 0; n++ {
 		if len(b) < recHeaderBytes || int64(binary.BigEndian.Uint32(b)) > int64(len(b)-recHeaderBytes) {

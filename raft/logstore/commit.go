@@ -13,11 +13,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Commit makes batch durable atomically, and then visible. That takes one write and one fdatasync, or two syncs for a large batch.
-// It keeps the batch's slices, so entry data and member lists must not change afterwards.
+// Commit makes batch durable atomically, and then visible. That takes one write and one fdatasync,
+// or two syncs for a large batch. It keeps the batch's slices, so entry data and member lists must
+// not change afterwards.
 //
-// After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After wire.ErrFenced, the outcome
-// is unknown and every later Commit fails; reads still work. A closed store returns ErrClosed.
+// After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After
+// wire.ErrFenced, the outcome is unknown and every later Commit fails; reads still work. A closed
+// store returns ErrClosed.
 func (s *Store) Commit(batch []wire.LogUpdate) error {
 	assert.That(s.committing.CompareAndSwap(false, true), "two commits at once: one goroutine owns Commit")
 	defer s.committing.Store(false)
@@ -56,9 +58,9 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	return err
 }
 
-// Fenced returns nil while the store takes commits. Once a failed write has halted it, Fenced returns an error with
-// wire.ErrFenced and the reason. In this package's exported names, "fenced" means halted; it has nothing to do with the epoch
-// fence.
+// Fenced returns nil while the store takes commits. Once a failed write has halted it, Fenced
+// returns an error with wire.ErrFenced and the reason. In this package's exported names, "fenced"
+// means halted; it has nothing to do with the epoch fence.
 func (s *Store) Fenced() error {
 	if p := s.halted.Load(); p != nil {
 		return *p
@@ -72,7 +74,8 @@ func (s *Store) isClosed() bool {
 	return s.mu.closed
 }
 
-// check validates batch against the rules of wire.LogUpdate. Only this goroutine changes the index, so it reads without the lock.
+// check validates batch against the rules of wire.LogUpdate. Only this goroutine changes the index,
+// so it reads without the lock.
 func (s *Store) check(batch []wire.LogUpdate) error {
 	w := &s.writer
 	// key by key, because the cost of clear grows with the largest size that the map ever had
@@ -99,10 +102,11 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// spaceNeeded returns the bytes of entries in batch, and how much of the disk's reserve must stay free after it. Updates that help
-// to free space may use more of the reserve than ordinary entries; Options.ReserveBytes has the shares. The share of group 0 leaves
-// enough for the catalog to apply its entries. Empty entries have the share of a closing group, because a new leader answers no read
-// before it has committed one.
+// spaceNeeded returns the bytes of entries in batch, and how much of the disk's reserve must stay
+// free after it. Updates that help to free space may use more of the reserve than ordinary entries;
+// Options.ReserveBytes has the shares. The share of group 0 leaves enough for the catalog to apply
+// its entries. Empty entries have the share of a closing group, because a new leader answers no
+// read before it has committed one.
 func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 	all := s.opts.ReserveBytes
 	reserve = all / 4
@@ -124,7 +128,8 @@ func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 	return size, reserve
 }
 
-// checkSpace fails with wire.ErrNoSpace unless need bytes are free. It returns the figures in either case.
+// checkSpace fails with wire.ErrNoSpace unless need bytes are free. It returns the figures in
+// either case.
 func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	if s.opts.ReserveBytes < 0 {
 		return SpaceLow{}, nil
@@ -136,8 +141,9 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	return SpaceLow{FreeBytes: free, NeedBytes: need}, err
 }
 
-// checkFlush halts the store if bbolt has failed. If bbolt lacked space, as under a quota that checkSpace cannot see, entries are
-// refused until another try succeeds. That keeps the rest of the journal for votes and compactions.
+// checkFlush halts the store if bbolt has failed. If bbolt lacked space, as under a quota that
+// checkSpace cannot see, entries are refused until another try succeeds. That keeps the rest of the
+// journal for votes and compactions.
 func (s *Store) checkFlush(size int64) (err error) {
 	if s.writer.segment == nil {
 		return nil
@@ -192,7 +198,8 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// halt makes the store refuse every later commit, because the disk may now differ from what the index says.
+// halt makes the store refuse every later commit, because the disk may now differ from what the
+// index says.
 func (s *Store) halt(cause error) error {
 	err := fmt.Errorf("%w: %w; restart the node once the disk is healthy", wire.ErrFenced, cause)
 	s.halted.Store(&err)
@@ -219,7 +226,8 @@ func (s *Store) write(seg *segment) (err error) {
 	return err
 }
 
-// flushIfDue starts a transaction in the background once the backlog takes its share of the journal.
+// flushIfDue starts a transaction in the background once the backlog takes its share of the
+// journal.
 func (s *Store) flushIfDue() {
 	src := s.writer.segment.source
 	a := src.active
@@ -273,7 +281,8 @@ func (g *group) record() groupRecord {
 	return groupRecord{state: g.state(), runs: runs}
 }
 
-// apply makes the committed records visible. The index changes only after the disk has, so readers see only durable data.
+// apply makes the committed records visible. The index changes only after the disk has, so readers
+// see only durable data.
 func (s *Store) apply(seg *segment) {
 	w := &s.writer
 	s.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"flotilla/raft/logstore/logstoretest"
 )
 
-// boltHarness runs the suite on files. A crash is a copy of the directory taken while the store runs: what the
-// operating system would hold after kill -9.
+// boltHarness runs the suite on files. A crash is a copy of the directory taken while the store
+// runs: what the operating system would hold after kill -9.
 func boltHarness(o logstore.Options) func(t *testing.T) *logstoretest.Harness {
 	return func(t *testing.T) *logstoretest.Harness {
 		dir := t.TempDir()
@@ -45,7 +45,8 @@ func boltHarness(o logstore.Options) func(t *testing.T) *logstoretest.Harness {
 	}
 }
 
-// copyDir copies the files of a directory in use; one that vanishes meanwhile was not needed any more.
+// copyDir copies the files of a directory in use; one that vanishes meanwhile was not needed
+// any more.
 func copyDir(t testing.TB, from, to string) {
 	t.Helper()
 	names, err := os.ReadDir(from)

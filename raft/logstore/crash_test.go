@@ -27,8 +27,8 @@ const (
 	childSeed  = 77
 )
 
-// runKilledChild is the process that TestKill kills. It checks that the store holds the last acknowledged batch or the one after
-// it, then goes on committing and reports each commit.
+// runKilledChild is the process that TestKill kills. It checks that the store holds the last
+// acknowledged batch or the one after it, then goes on committing and reports each commit.
 func runKilledChild(t *testing.T, dir string) {
 	acked, err := strconv.Atoi(os.Getenv(childAcked))
 	must(t, err)
@@ -54,8 +54,8 @@ func runKilledChild(t *testing.T, dir string) {
 	}
 }
 
-// TestKill kills a committing process again and again, at random moments. Every acknowledged commit is there afterwards, and the
-// files are intact.
+// TestKill kills a committing process again and again, at random moments. Every acknowledged commit
+// is there afterwards, and the files are intact.
 func TestKill(t *testing.T) {
 	if dir := os.Getenv(childDir); dir != "" {
 		runKilledChild(t, dir)
@@ -118,7 +118,8 @@ func checkKilled(t *testing.T, dir string, acked int) {
 	checkFiles(t, dir)
 }
 
-// mixedBatch draws a batch of the model. If the step is marked L, it adds an entry that sends the commit straight to bbolt.
+// mixedBatch draws a batch of the model. If the step is marked L, it adds an entry that sends the
+// commit straight to bbolt.
 func mixedBatch(m *logstoretest.Model, step int) []wire.LogUpdate {
 	const group = 9 // the model draws none of its updates
 	batch := m.Batch(5)
@@ -135,12 +136,14 @@ func mixedBatch(m *logstoretest.Model, step int) []wire.LogUpdate {
 	return append(batch, u)
 }
 
-// mixedSteps has large commits after a backlog, after each other, before small ones, and on both sides of a rotation.
+// mixedSteps has large commits after a backlog, after each other, before small ones, and on both
+// sides of a rotation.
 const mixedSteps = "sssLLssLsLLLLLLLLLLsLssLs"
 
-// TestKillBeforePowerCut: a process is killed after it has written the meta page of its last commit and before it has synced it.
-// Or the sync failed, and the system takes the page for written. The next process finds that commit in the page cache and acts
-// on it. So a later power cut must not take the commit away, or the node could vote twice in one term.
+// TestKillBeforePowerCut: a process is killed after it has written the meta page of its last commit
+// and before it has synced it. Or the sync failed, and the system takes the page for written. The
+// next process finds that commit in the page cache and acts on it. So a later power cut must not
+// take the commit away, or the node could vote twice in one term.
 func TestKillBeforePowerCut(t *testing.T) {
 	dir, after := t.TempDir(), t.TempDir()
 	files := logstore.NewForgetfulFiles()
@@ -202,8 +205,8 @@ func filesAfterPowerCut(t *testing.T, files *logstore.ForgetfulFiles, dir string
 	return image
 }
 
-// tornImage returns before with those sectors of after's data pages that rng picks, all of them without rng; the
-// meta pages stay as they were before.
+// tornImage returns before with those sectors of after's data pages that rng picks, all of them
+// without rng; the meta pages stay as they were before.
 func tornImage(rng *rand.Rand, before, after map[string][]byte) map[string][]byte {
 	const metaPages, sector = 2 * 4096, 512
 	image := map[string][]byte{}
@@ -224,7 +227,8 @@ func tornImage(rng *rand.Rand, before, after map[string][]byte) map[string][]byt
 	return image
 }
 
-// recoversTo opens the image and says whether it holds what the model had after minBatches to maxBatches batches.
+// recoversTo opens the image and says whether it holds what the model had after minBatches to
+// maxBatches batches.
 func recoversTo(t *testing.T, image map[string][]byte, minBatches, maxBatches int) error {
 	return recoversToFrom(t, image, minBatches, maxBatches, func(m *logstoretest.Model, _ int) []wire.LogUpdate {
 		return m.Batch(5)

@@ -37,7 +37,8 @@ func sampleLog(t *testing.T, dir string) *logstoretest.Model {
 	return m
 }
 
-// quarantined skips the groups that the store has quarantined, after checking that it does not serve them.
+// quarantined skips the groups that the store has quarantined, after checking that it does not
+// serve them.
 func quarantined(t *testing.T, s *logstore.Store) func(wire.GroupState) bool {
 	return func(st wire.GroupState) bool {
 		if st.Err == nil {
@@ -111,8 +112,8 @@ func segmentFiles(t *testing.T, dir string) []string {
 	return names
 }
 
-// TestBitFlips flips one bit anywhere: it is found, or the flipped byte does not matter; wrong data is
-// never served, and no group silently loses its end.
+// TestBitFlips flips one bit anywhere: it is found, or the flipped byte does not matter; wrong data
+// is never served, and no group silently loses its end.
 func TestBitFlips(t *testing.T) {
 	dir := t.TempDir()
 	m := sampleLog(t, dir)
@@ -142,7 +143,8 @@ func TestBitFlips(t *testing.T) {
 	}
 }
 
-// flip changes one bit of the file; every third one in the first bytes of a page, where bbolt keeps its header.
+// flip changes one bit of the file; every third one in the first bytes of a page, where bbolt keeps
+// its header.
 func flip(t *testing.T, name string, rng *rand.Rand, i int) string {
 	t.Helper()
 	b, err := os.ReadFile(name)
@@ -157,7 +159,8 @@ func flip(t *testing.T, name string, rng *rand.Rand, i int) string {
 	return fmt.Sprintf("%s byte %d (page %d+%d) bit %d", filepath.Base(name), at, at/4096, at%4096, bit)
 }
 
-// TestFlipWhileOpen flips bits under a running store: a read gives what was written or a typed error.
+// TestFlipWhileOpen flips bits under a running store: a read gives what was written or a
+// typed error.
 func TestFlipWhileOpen(t *testing.T) {
 	dir := t.TempDir()
 	m := sampleLog(t, dir)
@@ -185,8 +188,8 @@ func TestFlipWhileOpen(t *testing.T) {
 	}
 }
 
-// TestTruncatedFiles cuts a file at any length. The result is a typed error or a quarantine, never a SIGBUS, and never a shorter
-// log without a report.
+// TestTruncatedFiles cuts a file at any length. The result is a typed error or a quarantine, never
+// a SIGBUS, and never a shorter log without a report.
 func TestTruncatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := sampleLog(t, dir)
@@ -290,8 +293,8 @@ func TestGarbageFiles(t *testing.T) {
 	t.Logf("%+v", n)
 }
 
-// TestQuarantineStays: a group found corrupt stays so through restarts and rotations until it is dropped, and
-// accepts no updates meanwhile; the others continue.
+// TestQuarantineStays: a group found corrupt stays so through restarts and rotations until it is
+// dropped, and accepts no updates meanwhile; the others continue.
 func TestQuarantineStays(t *testing.T) {
 	dir := t.TempDir()
 	s, err := logstore.Open(logstore.Options{Dir: dir})
@@ -336,8 +339,9 @@ func TestQuarantineStays(t *testing.T) {
 	testenv.NoError(t, err)
 }
 
-// TestLostGroupIsKeptAside: if a start or a scrub finds that a group has lost an entry, the files with the rest of its log stay
-// as hard links, however many files are removed later. The links go when the group is dropped.
+// TestLostGroupIsKeptAside: if a start or a scrub finds that a group has lost an entry, the files
+// with the rest of its log stay as hard links, however many files are removed later. The links go
+// when the group is dropped.
 func TestLostGroupIsKeptAside(t *testing.T) {
 	for name, find := range map[string]func(*logstore.Store, logstore.Options) *logstore.Store{
 		"start": func(s *logstore.Store, o logstore.Options) *logstore.Store {
@@ -425,9 +429,10 @@ func corruptText(t *testing.T, name string, text []byte) {
 	must(t, os.WriteFile(name, b, 0o600))
 }
 
-// TestLostEnd: the last commit vanishes, once through the element count of its page, and once with its meta page, in which case
-// bbolt silently uses the one before. The shorter log is not served. Nor is any other group, because the lost commit may have
-// created one, which could otherwise be created again and vote twice.
+// TestLostEnd: the last commit vanishes, once through the element count of its page, and once with
+// its meta page, in which case bbolt silently uses the one before. The shorter log is not served.
+// Nor is any other group, because the lost commit may have created one, which could otherwise be
+// created again and vote twice.
 func TestLostEnd(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir})
@@ -461,8 +466,9 @@ func TestLostEnd(t *testing.T) {
 	}
 }
 
-// TestDamagedKeyHidesNoGroup: a corrupt key makes only its own blob unreadable. A group that was created in a later blob
-// is reported as damaged. If it were taken for one that never existed, it would be created again and could vote twice.
+// TestDamagedKeyHidesNoGroup: a corrupt key makes only its own blob unreadable. A group that was
+// created in a later blob is reported as damaged. If it were taken for one that never existed, it
+// would be created again and could vote twice.
 func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir})
@@ -475,7 +481,8 @@ func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	root, _ := logstore.BlobsRoot(t, name)
 	b, err := os.ReadFile(name)
 	must(t, err)
-	// after the page's header and the first element: flags, where the key is, its length, the value's
+	// after the page's header and the first element: flags, where the key is, its length,
+	// the value's
 	second := root + 16 + 16
 	b[second+int64(binary.NativeEndian.Uint32(b[second+4:]))] = 0x7f
 	must(t, os.WriteFile(name, b, 0o600))

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestQuotaStillAdmitsTheVotesOfManyGroups: bbolt is out of space, and so many groups vote at once that their commit is large.
+// TestQuotaStillAdmitsTheVotesOfManyGroups: bbolt is out of space, and so many groups vote at once
+// that their commit is large.
 func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 	const groups = 10_000
 	files := &hookedFiles{hook: (*bolt.Tx).Commit}
@@ -44,7 +45,8 @@ func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 	}
 }
 
-// TestBboltMissingAfterLargeCommits: a segment has had only large commits. Its journal must still show that it was in use.
+// TestBboltMissingAfterLargeCommits: a segment has had only large commits. Its journal must still
+// show that it was in use.
 func TestBboltMissingAfterLargeCommits(t *testing.T) {
 	// with the second, no commit fits into the journal
 	for _, rotateBytes := range []int64{4 << 20, 1 << 20} {
@@ -73,7 +75,8 @@ func (f *gatedFiles) open(path string, flag int) (*os.File, error) {
 	return f.osFiles.open(path, flag)
 }
 
-// TestLargeCommitAvoidsADamagedTree: a scrub has found bbolt's tree damaged, and a large commit comes before the next file is ready.
+// TestLargeCommitAvoidsADamagedTree: a scrub has found bbolt's tree damaged, and a large commit
+// comes before the next file is ready.
 func TestLargeCommitAvoidsADamagedTree(t *testing.T) {
 	files := &gatedFiles{}
 	o := Options{Dir: t.TempDir(), files: files}
@@ -98,7 +101,8 @@ func TestLargeCommitAvoidsADamagedTree(t *testing.T) {
 	wantEntries(t, reopen(t, s), 202)
 }
 
-// TestBboltRolledBackBeforeALargeCommit: the copy lacks only commits that were never in the journal.
+// TestBboltRolledBackBeforeALargeCommit: the copy lacks only commits that were never in the
+// journal.
 func TestBboltRolledBackBeforeALargeCommit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		rotateBytes int64

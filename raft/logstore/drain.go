@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Draining copies the live entries of the oldest segment into the next commits, so that its file can be removed. Files are
-// removed oldest first, so without draining one idle group would keep every later file.
+// Draining copies the live entries of the oldest segment into the next commits, so that its file
+// can be removed. Files are removed oldest first, so without draining one idle group would keep
+// every later file.
 
 // drainState is a drain in progress.
 type drainState struct {
@@ -16,8 +17,9 @@ type drainState struct {
 	groups  []wire.GroupID // those that may have entries in that segment, ascending
 }
 
-// chooseDrain starts draining the oldest segment if it is nearly empty, or if the log holds more than twice its live data plus
-// three files. This bounds the space used, and copies about one byte per byte freed.
+// chooseDrain starts draining the oldest segment if it is nearly empty, or if the log holds more
+// than twice its live data plus three files. This bounds the space used, and copies about one byte
+// per byte freed.
 func (s *Store) chooseDrain() {
 	w := &s.writer
 	w.drain = nil
@@ -37,8 +39,8 @@ func (s *Store) chooseDrain() {
 	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: inOldest})
 }
 
-// measureUsage returns the bytes of live entries in the log and in its oldest segment, the bytes of all blobs, and the groups
-// that have entries in the oldest segment.
+// measureUsage returns the bytes of live entries in the log and in its oldest segment, the bytes of
+// all blobs, and the groups that have entries in the oldest segment.
 func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.GroupID) {
 	w := &s.writer
 	for id, g := range s.mu.groups {
@@ -75,7 +77,8 @@ func (s *Store) appendDrained(recs []record) []record {
 			var err error
 			recs, err = s.moveGroup(recs, g, m.segment, &budget)
 			if err != nil {
-				// Keep the file. A scrub or the next start reports the loss, and the next rotation retries the drain.
+				// Keep the file. A scrub or the next start reports the loss, and the next rotation
+				// retries the drain.
 				s.writer.drain = nil
 				return recs
 			}
@@ -83,7 +86,8 @@ func (s *Store) appendDrained(recs []record) []record {
 		if budget <= 0 {
 			break
 		}
-		// A group stays listed until it has nothing left to move, because this commit may be refused.
+		// A group stays listed until it has nothing left to move, because this commit may be
+		// refused.
 		if budget == moveBytesPerCommit {
 			m.groups = m.groups[1:]
 		}
@@ -117,7 +121,8 @@ func (s *Store) moveGroup(recs []record, g *group, seg *segment, budget *int) ([
 	return recs, nil
 }
 
-// appendMoved adds a record of moved entries, or extends the last record if the entries continue it.
+// appendMoved adds a record of moved entries, or extends the last record if the entries
+// continue it.
 func appendMoved(recs []record, id wire.GroupID, entries []wire.Entry) []record {
 	if n := len(recs); n > 0 && recs[n-1].update.Group == id {
 		last := &recs[n-1].update

@@ -13,7 +13,8 @@ var (
 	endRecordKey = []byte("end")
 )
 
-// endRecord says where the blobs of a bbolt file end, and where its journal goes on. Every transaction rewrites it.
+// endRecord says where the blobs of a bbolt file end, and where its journal goes on. Every
+// transaction rewrites it.
 type endRecord struct {
 	next   uint64 // sequence after the last blob
 	cursor journal.Cursor
@@ -21,7 +22,8 @@ type endRecord struct {
 	final bool
 }
 
-// endRecordScope puts the transaction under the checksum, so that a stale page cannot pass for the last one.
+// endRecordScope puts the transaction under the checksum, so that a stale page cannot pass for the
+// last one.
 func endRecordScope(tx uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'e'}, tx) }
 
 func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {

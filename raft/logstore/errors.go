@@ -10,19 +10,22 @@ import (
 
 // Sentinel errors. Commit also returns wire.ErrFenced and wire.ErrNoSpace.
 var (
-	// ErrInUse says that another process, or another Store of this one, holds the directory. Stop it first.
+	// ErrInUse says that another process, or another Store of this one, holds the directory. Stop
+	// it first.
 	ErrInUse = errors.New("log directory in use")
 	// ErrClosed says that the Store was closed.
 	ErrClosed = errors.New("log store closed")
 )
 
-// CorruptionError means that the bytes on disk differ from those written. A crash or power cut never causes it.
+// CorruptionError means that the bytes on disk differ from those written. A crash or power cut
+// never causes it.
 type CorruptionError struct {
 	// File is the path of the segment.
 	File string
 	// Key names the record: "meta", "page 17", "j/42", "j/42 group 7", "s/marker", "s/7".
 	Key string
-	// Want and Got are the checksums; both 0 where the fault was seen without one, then Detail says how.
+	// Want and Got are the checksums; both 0 where the fault was seen without one, then Detail
+	// says how.
 	Want, Got uint32
 	// Groups are those concerned, sorted; empty when every group may be.
 	Groups []wire.GroupID
@@ -59,8 +62,8 @@ type FormatError struct {
 // Error names the file and what was found.
 func (e *FormatError) Error() string { return fmt.Sprintf("log file %s: %s", e.File, e.Detail) }
 
-// UpdateError says that a batch breaks the contract of wire.LogUpdate. Nothing was attempted and the store is
-// not halted; the caller has a bug.
+// UpdateError says that a batch breaks the contract of wire.LogUpdate. Nothing was attempted and
+// the store is not halted; the caller has a bug.
 type UpdateError struct {
 	Group wire.GroupID
 	What  string
@@ -71,7 +74,8 @@ func (e *UpdateError) Error() string {
 	return fmt.Sprintf("log update of group %d: %s", e.Group, e.What)
 }
 
-// QuarantineError is GroupState.Err of a group that a previous start found corrupt: it stays so until dropped.
+// QuarantineError is GroupState.Err of a group that a previous start found corrupt: it stays so
+// until dropped.
 type QuarantineError struct {
 	Group  wire.GroupID
 	Reason string

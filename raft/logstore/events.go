@@ -2,8 +2,9 @@ package logstore
 
 import "flotilla/raft/wire"
 
-// Event is something that an operator should know: one of the types below. Options.Events is called from
-// whichever goroutine saw it, without a lock held; it must not block and must not call the Store.
+// Event is something that an operator should know: one of the types below. Options.Events is called
+// from whichever goroutine saw it, without a lock held; it must not block and must not call
+// the Store.
 type Event interface{ event() }
 
 // Opened says what a start found.
@@ -15,8 +16,9 @@ type Opened struct {
 	Bytes       int64
 }
 
-// Rotated says that a new log file has become the active one. Here and in the other events, Generation is the number of that
-// file (the segment). It is not the wire.Generation of the data directory.
+// Rotated says that a new log file has become the active one. Here and in the other events,
+// Generation is the number of that file (the segment). It is not the wire.Generation of the data
+// directory.
 type Rotated struct{ Generation uint32 }
 
 // Unlinked says that a log file was removed, because it held no live entry.
@@ -25,7 +27,8 @@ type Unlinked struct {
 	Bytes      int64
 }
 
-// Draining says that the live entries of the oldest log file are being copied to the active one, so that it can be removed.
+// Draining says that the live entries of the oldest log file are being copied to the active one, so
+// that it can be removed.
 type Draining struct {
 	Generation uint32
 	LiveBytes  int64
@@ -43,7 +46,8 @@ type Quarantined struct {
 	Err   error
 }
 
-// Fenced says that a write has failed with an unknown outcome. The Store has halted and takes no more commits.
+// Fenced says that a write has failed with an unknown outcome. The Store has halted and takes no
+// more commits.
 type Fenced struct{ Err error }
 
 // SpaceLow says that entries are being refused for lack of space.
@@ -52,7 +56,8 @@ type SpaceLow struct{ FreeBytes, NeedBytes int64 }
 // SpaceBack says that entries are accepted again.
 type SpaceBack struct{ FreeBytes int64 }
 
-// HousekeepingFailed says that preparing, sealing or removing a file failed. No data is lost by that.
+// HousekeepingFailed says that preparing, sealing or removing a file failed. No data is lost
+// by that.
 type HousekeepingFailed struct {
 	What string
 	Err  error

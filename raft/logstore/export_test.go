@@ -15,21 +15,24 @@ import (
 // DirectBytes is the size from which a commit goes straight to bbolt.
 const DirectBytes = directBytes
 
-// ForgetfulFiles is a directory that, at a power cut, forgets the names that were not synced, and the page of a file that was
-// not (Unsynced).
+// ForgetfulFiles is a directory that, at a power cut, forgets the names that were not synced, and
+// the page of a file that was not (Unsynced).
 type ForgetfulFiles struct {
 	osFiles
 	mu sync.Mutex
-	// durable are the names a power cut leaves; removed the content of those removed but not yet for good.
+	// durable are the names a power cut leaves; removed the content of those removed but not yet
+	// for good.
 	durable map[string]bool
 	removed map[string][]byte
 	// moved says where the file is that a power cut leaves under a name.
 	moved map[string]string
-	// unsynced are pages that exist only in the page cache and are never written back. It holds what a power cut leaves of them.
+	// unsynced are pages that exist only in the page cache and are never written back. It holds
+	// what a power cut leaves of them.
 	unsynced map[string]unsyncedPage
 	// journals holds each journal as it was last synced.
 	journals map[string][]byte
-	// Synced, if set, gets the files that a power cut would leave, before and after each sync of a journal and each transaction.
+	// Synced, if set, gets the files that a power cut would leave, before and after each sync of a
+	// journal and each transaction.
 	Synced func(before, after map[string][]byte)
 	// SyncErr, if set, fails the syncs of journals.
 	SyncErr error
@@ -51,7 +54,8 @@ type unsyncedPage struct {
 	durable []byte
 }
 
-// Unsynced says that the page at off of the file at path is in the system's cache alone; the disk has the bytes in durable.
+// Unsynced says that the page at off of the file at path is in the system's cache alone; the disk
+// has the bytes in durable.
 func (f *ForgetfulFiles) Unsynced(path string, off int64, durable []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -222,7 +226,8 @@ func RewriteMarker(t *testing.T, path string, version uint64) {
 	must(t, err)
 }
 
-// BlobsRoot is where in the file at path the root page of the blobs begins, and where its newest meta page.
+// BlobsRoot is where in the file at path the root page of the blobs begins, and where its newest
+// meta page.
 func BlobsRoot(t *testing.T, path string) (root, meta int64) {
 	t.Helper()
 	p, err := openSealed(osFiles{}, path)

@@ -45,8 +45,9 @@ func mustCommit(t testing.TB, s *logstore.Store, batch ...wire.LogUpdate) {
 	must(t, s.Commit(batch))
 }
 
-// failWrites puts /dev/full, where every write fails with ENOSPC, in the place of the descriptor on which path
-// is open, and returns a function that undoes that. bbolt does not notice before it writes.
+// failWrites puts /dev/full, where every write fails with ENOSPC, in the place of the descriptor on
+// which path is open, and returns a function that undoes that. bbolt does not notice before
+// it writes.
 func failWrites(t *testing.T, path string) (repair func()) {
 	t.Helper()
 	links, err := os.ReadDir("/proc/self/fd")
@@ -75,8 +76,8 @@ func failWrites(t *testing.T, path string) (repair func()) {
 	return nil
 }
 
-// After a failed commit, the store refuses all later ones, even when the disk works again. Reads continue, and show only what the
-// disk was known to hold.
+// After a failed commit, the store refuses all later ones, even when the disk works again. Reads
+// continue, and show only what the disk was known to hold.
 func TestFailedCommitHaltsTheStore(t *testing.T) {
 	var events []logstore.Event
 	dir := t.TempDir()
@@ -114,8 +115,8 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// On a nearly full disk, entries are refused with wire.ErrNoSpace, while reads and compactions go on. The store does not halt,
-// and takes entries again when there is space.
+// On a nearly full disk, entries are refused with wire.ErrNoSpace, while reads and compactions go
+// on. The store does not halt, and takes entries again when there is space.
 func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 	free := int64(1 << 40)
 	var events []logstore.Event
@@ -176,8 +177,8 @@ func TestDirectoryIsLockedUntilClose(t *testing.T) {
 	openStore(t, logstore.Options{Dir: dir, LockTimeout: time.Nanosecond}).Close()
 }
 
-// Verify must work on a disk that is mounted read-only. Here the lock file is replaced by a directory, which even root can open
-// only for reading.
+// Verify must work on a disk that is mounted read-only. Here the lock file is replaced by a
+// directory, which even root can open only for reading.
 func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 	dir := t.TempDir()
 	openStore(t, logstore.Options{Dir: dir}).Close()
@@ -186,8 +187,8 @@ func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 	testenv.NoError(t, logstore.Verify(dir, func(f logstore.Finding) { t.Error(f) }))
 }
 
-// TestReopenLeavesNothing opens and closes a hundred times, as a host restarted in its process does: no descriptor and no
-// file is left over.
+// TestReopenLeavesNothing opens and closes a hundred times, as a host restarted in its process
+// does: no descriptor and no file is left over.
 func TestReopenLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir})
@@ -210,7 +211,8 @@ func TestReopenLeavesNothing(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// Only the owner can read the log, and files in the directory that are not the store's are left alone.
+// Only the owner can read the log, and files in the directory that are not the store's are
+// left alone.
 func TestFilesArePrivateAndForeignOnesStay(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "deep", "log")
 	s := openStore(t, logstore.Options{Dir: dir})
@@ -245,8 +247,8 @@ func TestNewerFormat(t *testing.T) {
 	}
 }
 
-// TestLongReaderDelaysNobody: a read transaction held open on the active file while it grows by several times its
-// size does not hold a commit up: the map never has to move.
+// TestLongReaderDelaysNobody: a read transaction held open on the active file while it grows by
+// several times its size does not hold a commit up: the map never has to move.
 func TestLongReaderDelaysNobody(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 64 << 20})
@@ -271,8 +273,8 @@ func TestLongReaderDelaysNobody(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestSpaceReturns: what is compacted is given back to the file system, although one idle group has an old entry
-// that must be carried along.
+// TestSpaceReturns: what is compacted is given back to the file system, although one idle group has
+// an old entry that must be carried along.
 func TestSpaceReturns(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 256 << 10})
@@ -296,8 +298,8 @@ func TestSpaceReturns(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestNeverUnsynced: bbolt is configured to sync every transaction of every file. Without strace, TestSyncs cannot run, and this
-// is the only check of that.
+// TestNeverUnsynced: bbolt is configured to sync every transaction of every file. Without strace,
+// TestSyncs cannot run, and this is the only check of that.
 func TestNeverUnsynced(t *testing.T) {
 	s := openStore(t, logstore.Options{Dir: t.TempDir(), RotateBytes: 32 << 10})
 	mustCommit(t, s, newGroup(1))
@@ -314,7 +316,8 @@ func TestNeverUnsynced(t *testing.T) {
 	}
 }
 
-// TestSyncs counts what the kernel sees: one write and one fdatasync for each commit, while the journal has space.
+// TestSyncs counts what the kernel sees: one write and one fdatasync for each commit, while the
+// journal has space.
 func TestSyncs(t *testing.T) {
 	if dir := os.Getenv("LOGSTORE_TEST_SYNC_DIR"); dir != "" {
 		n, _ := strconv.Atoi(os.Getenv("LOGSTORE_TEST_SYNC_COMMITS"))
@@ -358,8 +361,8 @@ func TestFailedRotationLeaksNothing(t *testing.T) {
 	before.Check(t)
 }
 
-// TestStoreKeepsNoFrames: entries of followers alias the frame they came in, which many groups share. The store must
-// not keep the frame alive for the sake of a small entry.
+// TestStoreKeepsNoFrames: entries of followers alias the frame they came in, which many groups
+// share. The store must not keep the frame alive for the sake of a small entry.
 func TestStoreKeepsNoFrames(t *testing.T) {
 	s := openStore(t, logstore.Options{Dir: t.TempDir()})
 	mustCommit(t, s, newGroup(1), newGroup(2))
@@ -378,8 +381,9 @@ func TestStoreKeepsNoFrames(t *testing.T) {
 	}
 }
 
-// TestFailedWriteScansNothing: a write to bbolt fails while a page that it does not touch is unreadable. A scan for free pages
-// would meet that page in a goroutine of bbolt's, and end the process.
+// TestFailedWriteScansNothing: a write to bbolt fails while a page that it does not touch is
+// unreadable. A scan for free pages would meet that page in a goroutine of bbolt's, and end the
+// process.
 func TestFailedWriteScansNothing(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
@@ -395,7 +399,8 @@ func TestFailedWriteScansNothing(t *testing.T) {
 	}
 }
 
-// TestFlushAfterFailedWrites: bbolt's own writes meet a full disk again and again. Its tree and its free pages stay intact.
+// TestFlushAfterFailedWrites: bbolt's own writes meet a full disk again and again. Its tree and its
+// free pages stay intact.
 func TestFlushAfterFailedWrites(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})

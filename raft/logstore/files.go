@@ -42,7 +42,8 @@ func segmentNumber(name string) (uint32, bool) {
 	return uint32(n), err == nil && n > 0 && segmentName(uint32(n)) == name
 }
 
-// fileSystem is the store's access to its directory. Tests substitute one that loses unsynced changes.
+// fileSystem is the store's access to its directory. Tests substitute one that loses unsynced
+// changes.
 type fileSystem interface {
 	// open opens or creates a file, mode 0600.
 	open(path string, flag int) (*os.File, error)
@@ -50,9 +51,11 @@ type fileSystem interface {
 	// link makes a hard link. It is no error if to exists.
 	link(from, to string) error
 	remove(path string) error
-	// resync rewrites n bytes at off unchanged and syncs the file, including the writes of earlier processes.
+	// resync rewrites n bytes at off unchanged and syncs the file, including the writes of earlier
+	// processes.
 	resync(path string, off, n int64) error
-	// syncDir makes the directory's entries durable: a rename without it may not survive a power cut.
+	// syncDir makes the directory's entries durable: a rename without it may not survive a
+	// power cut.
 	syncDir(dir string) error
 	list(dir string) ([]string, error)
 	// syncData makes a journal durable, and commit a transaction.
@@ -110,8 +113,8 @@ func removeIfExists(fs fileSystem, path string) error {
 	return nil
 }
 
-// MakeDir is like os.MkdirAll with mode 0700, but syncs the parent of each new directory. Otherwise a power cut could lose the
-// directory together with the synced files in it.
+// MakeDir is like os.MkdirAll with mode 0700, but syncs the parent of each new directory. Otherwise
+// a power cut could lose the directory together with the synced files in it.
 func MakeDir(dir string) error { return makeDir(osFiles{}, dir) }
 
 // makeDir is MakeDir on fs.
@@ -129,7 +132,8 @@ func makeDir(fs fileSystem, dir string) error {
 	return fs.syncDir(parent)
 }
 
-// lockDir opens the lock file with flags and locks it, waiting up to timeout. how is syscall.LOCK_EX or LOCK_SH.
+// lockDir opens the lock file with flags and locks it, waiting up to timeout. how is
+// syscall.LOCK_EX or LOCK_SH.
 func lockDir(dir string, how, flags int, timeout time.Duration) (*os.File, error) {
 	path := filepath.Join(dir, lockName)
 	f, err := os.OpenFile(path, flags, 0o600)

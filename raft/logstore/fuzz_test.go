@@ -40,8 +40,8 @@ func sampleRecords() []record {
 	}
 }
 
-// FuzzBlob: no bytes make readBlob panic or hand out a record that was not checksummed for this position; what
-// it reads without damage encodes to the same blob again.
+// FuzzBlob: no bytes make readBlob panic or hand out a record that was not checksummed for this
+// position; what it reads without damage encodes to the same blob again.
 func FuzzBlob(f *testing.F) {
 	f.Add(appendBlob(nil, 3, 42, sampleRecords()))
 	f.Add(appendBlob(nil, 3, 42, nil))
@@ -60,7 +60,8 @@ func FuzzBlob(f *testing.F) {
 			raw := b[r.off:]
 			got := appendPayload(nil, &r)
 			if !bytes.HasPrefix(raw[recHeaderBytes:], got) && len(damage) == 0 {
-				// Another width of an integer decodes too; what matters is that it is the same record.
+				// Another width of an integer decodes too; what matters is that it is the
+				// same record.
 				again, err := decodePayload(got, nil)
 				if err != nil || again.update.Group != r.update.Group {
 					t.Fatalf("record does not survive: %v", err)

@@ -15,7 +15,8 @@ type span struct {
 	seq     uint64
 	segment uint32
 	count   uint32
-	// off is the record's in the blob; bytes the sum of Entry.Size, or a lower bound once the span was trimmed.
+	// off is the record's in the blob; bytes the sum of Entry.Size, or a lower bound once the span
+	// was trimmed.
 	off   uint32
 	bytes uint32
 }
@@ -44,13 +45,14 @@ func (rec *record) span(seg uint32, seq uint64) span {
 	}
 }
 
-// spanCounts says how many spans point into each segment. A segment without any holds no live entry and can be removed.
+// spanCounts says how many spans point into each segment. A segment without any holds no live entry
+// and can be removed.
 type spanCounts map[uint32]int
 
 // group is the in-memory index of one group's log. It holds no entry data.
 //
-// Invariants: I1 first >= 1 and last+1 >= first. I2 runs cover [first, last]. I3 spans cover [first, last] without gap
-// or overlap (but in replay, where holes are filled later).
+// Invariants: I1 first >= 1 and last+1 >= first. I2 runs cover [first, last]. I3 spans cover
+// [first, last] without gap or overlap (but in replay, where holes are filled later).
 type group struct {
 	id         wire.GroupID
 	hard       wire.HardState
@@ -62,7 +64,8 @@ type group struct {
 	spans      []span
 	// err is set if a start found the group damaged. The other fields are then meaningless.
 	err error
-	// damage is set by Scrub. The group then refuses reads and has dropped its spans, despite I3, but still accepts updates.
+	// damage is set by Scrub. The group then refuses reads and has dropped its spans, despite I3,
+	// but still accepts updates.
 	damage error
 }
 
@@ -110,7 +113,8 @@ func (g *group) apply(rec *record, seg uint32, seq uint64, counts spanCounts) {
 	}
 }
 
-// setHardState stores h but never lowers the commit index: h may have been built from an older state.
+// setHardState stores h but never lowers the commit index: h may have been built from an
+// older state.
 func (g *group) setHardState(h wire.HardState) {
 	h.Commit = max(h.Commit, g.hard.Commit)
 	g.hard = h
@@ -180,7 +184,8 @@ func (g *group) clipRuns() {
 	}
 }
 
-// relocate points the index at entries that were copied forward. It ignores those that the log no longer holds.
+// relocate points the index at entries that were copied forward. It ignores those that the log no
+// longer holds.
 func (g *group) relocate(at span, counts spanCounts) {
 	lo, hi := max(at.first, g.first), min(at.end(), g.last+1)
 	if lo >= hi {
@@ -257,7 +262,8 @@ func (g *group) hole() (wire.Index, bool) {
 	return next, next != g.last+1
 }
 
-// spansIn appends the spans that intersect [lo, hi) to dst. It stops once they are certain to hold maxBytes.
+// spansIn appends the spans that intersect [lo, hi) to dst. It stops once they are certain to hold
+// maxBytes.
 func (g *group) spansIn(dst []span, lo, hi wire.Index, maxBytes int) []span {
 	k := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
 	for n := 0; k < len(g.spans) && g.spans[k].first < hi && (len(dst) == 0 || n < maxBytes); k++ {

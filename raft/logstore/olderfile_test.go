@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestOlderSealedFile puts back a copy from the time when a sealed file was still written to. The count of commits stays as it was,
-// so the log itself must notice. In the second case the copy has an entry at the same index, but the one that was replaced.
+// TestOlderSealedFile puts back a copy from the time when a sealed file was still written to. The
+// count of commits stays as it was, so the log itself must notice. In the second case the copy has
+// an entry at the same index, but the one that was replaced.
 func TestOlderSealedFile(t *testing.T) {
 	for name, index := range map[string]wire.Index{"entry lost": 2, "replacement lost": 1} {
 		t.Run(name, func(t *testing.T) {
@@ -67,8 +68,8 @@ func TestOlderSealedFile(t *testing.T) {
 	}
 }
 
-// TestRemovalsOutOfOrder: unneeded files are removed in the background, so a crash may leave any of them. Gaps among them are no
-// damage.
+// TestRemovalsOutOfOrder: unneeded files are removed in the background, so a crash may leave any of
+// them. Gaps among them are no damage.
 func TestRemovalsOutOfOrder(t *testing.T) {
 	opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
 	left := map[string][]byte{}

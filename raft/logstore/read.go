@@ -18,8 +18,8 @@ func (s *Store) State(id wire.GroupID) (wire.GroupState, bool) {
 	return g.state(), true
 }
 
-// Bounds returns the first and last index held of group id; last is first-1 when there are none, and both are
-// 0 for a group that is not held.
+// Bounds returns the first and last index held of group id; last is first-1 when there are none,
+// and both are 0 for a group that is not held.
 func (s *Store) Bounds(id wire.GroupID) (first, last wire.Index) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -29,8 +29,8 @@ func (s *Store) Bounds(id wire.GroupID) (first, last wire.Index) {
 	return 0, 0
 }
 
-// Term returns the term of the entry at i. i may be one before the first index. Errors: wire.ErrCompacted, wire.ErrUnavailable,
-// ErrClosed, or the cause of the group's quarantine.
+// Term returns the term of the entry at i. i may be one before the first index. Errors:
+// wire.ErrCompacted, wire.ErrUnavailable, ErrClosed, or the cause of the group's quarantine.
 func (s *Store) Term(id wire.GroupID, i wire.Index) (wire.Term, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -58,10 +58,10 @@ func (s *Store) readable(id wire.GroupID) (*group, error) {
 	return g, g.quarantineErr()
 }
 
-// Entries appends to dst the entries of [lo, hi): at least one if lo < hi, then as long as the sum of their
-// Size stays within maxBytes. Errors: wire.ErrCompacted below the log's start,
-// wire.ErrUnavailable above its end, ErrClosed, *CorruptionError, or why the group is quarantined; dst is
-// returned as it was.
+// Entries appends to dst the entries of [lo, hi): at least one if lo < hi, then as long as the sum
+// of their Size stays within maxBytes. Errors: wire.ErrCompacted below the log's start,
+// wire.ErrUnavailable above its end, ErrClosed, *CorruptionError, or why the group is quarantined;
+// dst is returned as it was.
 func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	plan, err := s.plan(id, lo, hi, maxBytes)
 	if err != nil {
@@ -151,7 +151,8 @@ func (c *collector) read(l *segmentSpans) error {
 	})
 }
 
-// collectSpan collects from the payload of sp's record. It returns false if that lacks the entries of sp.
+// collectSpan collects from the payload of sp's record. It returns false if that lacks the entries
+// of sp.
 func (c *collector) collectSpan(sp *span, payload []byte) bool {
 	rec, err := decodePayload(payload, nil)
 	entries := rec.update.Entries

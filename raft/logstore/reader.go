@@ -17,8 +17,8 @@ type Reader struct {
 	written time.Time
 }
 
-// OpenReader replays the log in dir. Damage is no error: it is passed to found, and the groups concerned have
-// GroupState.Err set. Errors: ErrInUse, *FormatError, the disk's.
+// OpenReader replays the log in dir. Damage is no error: it is passed to found, and the groups
+// concerned have GroupState.Err set. Errors: ErrInUse, *FormatError, the disk's.
 func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 	r := &Reader{}
 	r.store.opts = Options{Dir: dir}.withDefaults()

@@ -33,7 +33,8 @@ func TestTiersOfTheReserve(t *testing.T) {
 	}
 }
 
-// Reclaim frees the space of a dropped group although the log refuses entries, before and after a restart, and keeps all else.
+// Reclaim frees the space of a dropped group although the log refuses entries, before and after a
+// restart, and keeps all else.
 func TestReclaim(t *testing.T) {
 	for name, restart := range map[string]bool{"running": false, "restarted": true} {
 		t.Run(name, func(t *testing.T) {

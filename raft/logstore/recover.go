@@ -14,8 +14,9 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its segment and is removed with it.
-// So a start needs no free space, and offline tools read the log just as a start does.
+// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its
+// segment and is removed with it. So a start needs no free space, and offline tools read the log
+// just as a start does.
 
 // replayDir replays all segments in dir, and returns the highest number in use.
 func (r *replay) replayDir(dir string) (last uint32, err error) {
@@ -57,8 +58,8 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 	return last, nil
 }
 
-// checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. That is damage if the journal has the
-// newest records. Otherwise a preparation or a removal was cut short.
+// checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. That is
+// damage if the journal has the newest records. Otherwise a preparation or a removal was cut short.
 func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	f, err := r.fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil {

@@ -99,7 +99,8 @@ func TestOneFileRolledBack(t *testing.T) {
 	}
 }
 
-// TestCorruptionInTheJournal: the last acknowledged record is corrupted. That is no torn tail, and it concerns only its group.
+// TestCorruptionInTheJournal: the last acknowledged record is corrupted. That is no torn tail, and
+// it concerns only its group.
 func TestCorruptionInTheJournal(t *testing.T) {
 	live, _ := openHooked(t, (*bolt.Tx).Commit)
 	commit(t, live, create(2))
@@ -143,7 +144,8 @@ func TestCorruptionInTheJournal(t *testing.T) {
 	})
 }
 
-// TestJournalsAreRemoved: the journals of killed processes are removed with their segments, and Close leaves none.
+// TestJournalsAreRemoved: the journals of killed processes are removed with their segments, and
+// Close leaves none.
 func TestJournalsAreRemoved(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	for range 4 {
@@ -158,7 +160,8 @@ func TestJournalsAreRemoved(t *testing.T) {
 	}
 }
 
-// TestFormat1 opens a directory that version 0.1 wrote, with 12 entries of appendOne, and continues in it.
+// TestFormat1 opens a directory that version 0.1 wrote, with 12 entries of appendOne, and continues
+// in it.
 func TestFormat1(t *testing.T) {
 	s := open(t, Options{Dir: copyOf(t, "testdata/format1"), RotateBytes: 1 << 20})
 	wantEntries(t, s, 12)
@@ -184,8 +187,9 @@ func (f *tracedFiles) syncDir(dir string) error {
 	return f.osFiles.syncDir(dir)
 }
 
-// TestKillWithinRemoval: a process removed a bbolt file and was killed before it synced the directory. If the next one removed the
-// journal first, a power cut could bring the file back alone, which counts as damage.
+// TestKillWithinRemoval: a process removed a bbolt file and was killed before it synced the
+// directory. If the next one removed the journal first, a power cut could bring the file back
+// alone, which counts as damage.
 func TestKillWithinRemoval(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	old := killedAfter(t, s, 1)

@@ -7,11 +7,12 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// refresh compares the files on the disk with the page cache, through which a replay has just read them, and rewrites what differs.
-// It returns the paths of such files. bbolt maps the active file, so its pages could not be taken out of the cache instead.
+// refresh compares the files on the disk with the page cache, through which a replay has just read
+// them, and rewrites what differs. It returns the paths of such files. bbolt maps the active file,
+// so its pages could not be taken out of the cache instead.
 //
-// A file in which the replay found damage is left alone, because its cached pages are no better than the disk's. So is the active
-// journal: the replay has flushed its records to bbolt.
+// A file in which the replay found damage is left alone, because its cached pages are no better
+// than the disk's. So is the active journal: the replay has flushed its records to bbolt.
 func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (paths []string, _ error) {
 	damaged := map[string]bool{}
 	for _, c := range found {

@@ -13,12 +13,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay builds the index from the segments, oldest first. Each segment begins with state records, which are compared with
-// the result so far. This detects a blob that vanished with its page.
+// replay builds the index from the segments, oldest first. Each segment begins with state records,
+// which are compared with the result so far. This detects a blob that vanished with its page.
 //
-// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The next segment's state
-// records clear the suspicion and say what each log must hold. Missing entries form a hole, which a later compaction or copy may
-// close. Groups that are still suspect or have a hole at the end are quarantined.
+// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The
+// next segment's state records clear the suspicion and say what each log must hold. Missing entries
+// form a hole, which a later compaction or copy may close. Groups that are still suspect or have a
+// hole at the end are quarantined.
 type replay struct {
 	fs       fileSystem
 	groups   map[wire.GroupID]*group
@@ -34,7 +35,8 @@ type replay struct {
 	causes   map[wire.GroupID]*CorruptionError
 	anyCause *CorruptionError
 
-	// leftovers lists the files that hold nothing of use. broken is set if the latest file so far is unreadable.
+	// leftovers lists the files that hold nothing of use. broken is set if the latest file so far
+	// is unreadable.
 	leftovers        []string
 	broken           *CorruptionError
 	newlyQuarantined bool // this replay has quarantined a group
@@ -73,7 +75,8 @@ func (r *replay) replayFile(num uint32, path string) error {
 	return nil
 }
 
-// replaySegment replays seg from p. hasMarker is false if the marker is unreadable, so that the blobs have no known position.
+// replaySegment replays seg from p. hasMarker is false if the marker is unreadable, so that the
+// blobs have no known position.
 func (r *replay) replaySegment(seg *segment, p *sealed) (hasMarker bool, err error) {
 	records, err := r.readStateRecords(seg, p)
 	if err != nil {
@@ -135,7 +138,8 @@ func (r *replay) end(seg *segment, want uint64) {
 	}
 }
 
-// tolerateDamage makes all groups suspect if err reports damage, so that the replay can go on. It returns any other error.
+// tolerateDamage makes all groups suspect if err reports damage, so that the replay can go on. It
+// returns any other error.
 func (r *replay) tolerateDamage(err error) error {
 	if damage, ok := errors.AsType[*CorruptionError](corruption(err)); ok {
 		r.suspectAll(damage)
@@ -161,7 +165,8 @@ func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 	}
 }
 
-// readStateRecords reads the state records and the marker of seg. Damaged pages are passed to report.
+// readStateRecords reads the state records and the marker of seg. Damaged pages are passed
+// to report.
 func (r *replay) readStateRecords(seg *segment, p *sealed) (stateValues, error) {
 	records := stateValues{}
 	root, ok, err := p.Bucket(bucketState)
@@ -178,8 +183,8 @@ func (r *replay) readStateRecords(seg *segment, p *sealed) (stateValues, error) 
 	return records, w.Walk(root)
 }
 
-// begin aligns the index with the state records of seg and returns the decoded marker. If the marker is unreadable it returns
-// nil, and seg cannot be replayed.
+// begin aligns the index with the state records of seg and returns the decoded marker. If the
+// marker is unreadable it returns nil, and seg cannot be replayed.
 func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 	m, bad := decodeMarker(records[string(markerKey)], seg.num)
 	switch {
@@ -201,7 +206,8 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 	}
 
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
-		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records resolve both.
+		// Either a crash undid the removal of an old file, or the previous file lost its end. The
+		// state records resolve both.
 		r.allSuspect = &CorruptionError{
 			File:   seg.path,
 			Key:    blobName(r.next),
@@ -268,8 +274,8 @@ func (r *replay) trusted(id wire.GroupID) bool {
 	return r.allSuspect == nil && r.suspects[id] == nil
 }
 
-// agrees reports whether the replayed group matches its state record. A record of a quarantine always matches, because a scrub
-// may have found damage that this replay did not see.
+// agrees reports whether the replayed group matches its state record. A record of a quarantine
+// always matches, because a scrub may have found damage that this replay did not see.
 func agrees(g *group, rec *groupRecord) bool {
 	a, b := g.state(), rec.state
 	return rec.reason != "" || a.HardState == b.HardState && a.First == b.First &&
@@ -277,8 +283,8 @@ func agrees(g *group, rec *groupRecord) bool {
 		slices.Equal(g.runs, rec.runs)
 }
 
-// reconcile sets g to rec. It keeps the entries whose index and term are in rec's log too, since those two identify an entry (log
-// matching, thesis section 3.5).
+// reconcile sets g to rec. It keeps the entries whose index and term are in rec's log too, since
+// those two identify an entry (log matching, thesis section 3.5).
 func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	s := &rec.state
 	g.cutSpans(0, s.First, counts)
@@ -297,7 +303,8 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	}
 }
 
-// dropConflicting removes the entries whose term differs in next. All spans must lie within next's log.
+// dropConflicting removes the entries whose term differs in next. All spans must lie within
+// next's log.
 func (g *group) dropConflicting(next *group, counts spanCounts) {
 	for _, s := range slices.Clone(g.spans) {
 		for i := s.first; i < s.end(); i++ {
@@ -308,8 +315,8 @@ func (g *group) dropConflicting(next *group, counts spanCounts) {
 	}
 }
 
-// blob replays one blob. Valid keys are below end. A key out of range is damaged and its blob is skipped. Later
-// blobs are still read, because they may hold the only trace of a group.
+// blob replays one blob. Valid keys are below end. A key out of range is damaged and its blob is
+// skipped. Later blobs are still read, because they may hold the only trace of a group.
 func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	if r.pace != nil {
 		if err := r.pace(len(value)); err != nil {

@@ -19,8 +19,8 @@ type prepareResult struct {
 	err  error
 }
 
-// housekeeper prepares, seals and removes files in the background, so that commits need not wait. Its fields belong to the
-// committing goroutine. Prepared files come back through ready.
+// housekeeper prepares, seals and removes files in the background, so that commits need not wait.
+// Its fields belong to the committing goroutine. Prepared files come back through ready.
 type housekeeper struct {
 	work     sync.WaitGroup
 	ready    chan prepareResult
@@ -44,7 +44,8 @@ func (h *housekeeper) prepare(s *Store) {
 	})
 }
 
-// prepareSegment makes the empty files of a segment. On failure it removes them; a later commit retries with the next number.
+// prepareSegment makes the empty files of a segment. On failure it removes them; a later commit
+// retries with the next number.
 func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err error) {
 	path := filepath.Join(o.Dir, segmentName(num))
 	a := &activeSegment{
@@ -65,7 +66,8 @@ func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err er
 		a.db, err = createSegment(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
 	}
 	if err == nil {
-		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync.
+		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each
+		// with an extra sync.
 		err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2)
 		if err == nil {
 			a.boltFile, err = o.files.open(path, os.O_RDONLY)
@@ -109,8 +111,9 @@ func (h *housekeeper) collect(s *Store) error {
 	return o.err
 }
 
-// rotationTarget returns the prepared segment if the coming commit should rotate to it, and otherwise nil. That segment
-// stays the spare until switchTo, because its first commit may still be refused.
+// rotationTarget returns the prepared segment if the coming commit should rotate to it, and
+// otherwise nil. That segment stays the spare until switchTo, because its first commit may still be
+// refused.
 func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	w := &s.writer
 	if w.segment == nil {
@@ -135,7 +138,8 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	return h.prepared, nil
 }
 
-// first returns the file for the first commit after Open. A full disk does not halt the store, because nothing was written yet.
+// first returns the file for the first commit after Open. A full disk does not halt the store,
+// because nothing was written yet.
 func (h *housekeeper) first(s *Store) (*segment, error) {
 	err := h.collect(s)
 	if err != nil || h.prepared == nil {
@@ -241,8 +245,8 @@ func cutToLength(path string, size int64) error {
 	return nil
 }
 
-// unlinkUnneeded removes the oldest segments that hold no live entry, and returns their number. It never leaves a gap, so the
-// rest can be replayed from its first state records.
+// unlinkUnneeded removes the oldest segments that hold no live entry, and returns their number. It
+// never leaves a gap, so the rest can be replayed from its first state records.
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
 	n := 0

@@ -22,26 +22,29 @@ type Scrubbed struct {
 	Bytes int64
 	// Damaged holds a *CorruptionError for each group that this pass quarantined.
 	Damaged map[wire.GroupID]error
-	// Renewed means that the active file is damaged and will be rotated early. The new file's state records are written from
-	// memory, which repairs all damage except lost entries.
+	// Renewed means that the active file is damaged and will be rotated early. The new file's state
+	// records are written from memory, which repairs all damage except lost entries.
 	Renewed bool
 	// Refreshed has the paths of the files that were repaired from the page cache.
 	Refreshed []string
 }
 
-// Scrub verifies every record of every file, as a start would, and quarantines the groups that have lost entries. Such a group
-// refuses reads until it is dropped, also after a restart. Its commits are still accepted, since some may be in flight. The
-// caller must take the replica out of service. Damage on the disk below an intact cached page is repaired from that page.
+// Scrub verifies every record of every file, as a start would, and quarantines the groups that have
+// lost entries. Such a group refuses reads until it is dropped, also after a restart. Its commits
+// are still accepted, since some may be in flight. The caller must take the replica out of service.
+// Damage on the disk below an intact cached page is repaired from that page.
 //
-// pace is called with the size of each chunk read. It may sleep without delaying commits or reads, and its error ends the pass. Other
-// errors: ErrClosed, wire.ErrFenced and I/O errors. Run one Scrub at a time.
+// pace is called with the size of each chunk read. It may sleep without delaying commits or reads,
+// and its error ends the pass. Other errors: ErrClosed, wire.ErrFenced and I/O errors. Run one
+// Scrub at a time.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
 	if err := s.Fenced(); err != nil { // the store has halted
 		return out, err
 	}
 
-	// Take s.writing only after inspect has released the files: Close holds that lock while it waits for them.
+	// Take s.writing only after inspect has released the files: Close holds that lock while it
+	// waits for them.
 	lost, rotateEarly, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
 	// An error that lasts may be a bad sector, and a commit that touches one halts the store.
 	if failed := errors.Is(err, syscall.EIO); s.unreadable.Swap(failed) && failed {
@@ -62,7 +65,8 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	return out, nil
 }
 
-// inspect replays a frozen view of the log. It returns the lost entries, whether to rotate early, and all damage found.
+// inspect replays a frozen view of the log. It returns the lost entries, whether to rotate early,
+// and all damage found.
 func (s *Store) inspect(
 	out *Scrubbed,
 	pace func(n int) error,
@@ -104,7 +108,8 @@ func (s *Store) rotateEarly() {
 	}
 }
 
-// frozenLog is the log at one moment: its files, its end, and the state that a replay should arrive at.
+// frozenLog is the log at one moment: its files, its end, and the state that a replay should
+// arrive at.
 type frozenLog struct {
 	segments []segment // by number, their sources acquired
 	next     uint64    // sequence after the last blob
@@ -165,7 +170,8 @@ func (f *frozenLog) replay(r *replay, i int) error {
 	return f.active(r, replayed, seg.source.active, seg.base, end)
 }
 
-// active replays a segment through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
+// active replays a segment through bbolt, blob by blob: a transaction that lives long would keep
+// bbolt from reusing pages.
 func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end uint64) error {
 	records := stateValues{}
 	err := r.tolerateDamage(a.view("s", func(tx *bolt.Tx) error {
@@ -199,8 +205,9 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 	}
 
 	r.end(seg, end)
-	// Flushing to bbolt from memory supersedes whatever is corrupt in the journal. The next commit reports a failure.
-	// If the tree is damaged, a flush could halt the store before a rotation repairs it.
+	// Flushing to bbolt from memory supersedes whatever is corrupt in the journal. The next commit
+	// reports a failure. If the tree is damaged, a flush could halt the store before a rotation
+	// repairs it.
 	if r.allSuspect == nil {
 		_ = a.flush(txExtras{})
 	}
@@ -211,8 +218,9 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 	}))
 }
 
-// findLosses aligns the replay with the frozen state, as if a new file began here, and returns the groups that then have
-// holes. rotateEarly is true if the end of the log has damage that a real new file would supersede.
+// findLosses aligns the replay with the frozen state, as if a new file began here, and returns the
+// groups that then have holes. rotateEarly is true if the end of the log has damage that a real new
+// file would supersede.
 func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	rotateEarly = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
 	virtual := &segment{num: math.MaxUint32}
@@ -241,8 +249,8 @@ type loss struct {
 	err   error
 }
 
-// quarantineLost quarantines the groups in lost and returns their errors. It skips a group that was meanwhile dropped,
-// quarantined, or compacted past the loss.
+// quarantineLost quarantines the groups in lost and returns their errors. It skips a group that was
+// meanwhile dropped, quarantined, or compacted past the loss.
 func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 	out := map[wire.GroupID]error{}
 	if len(lost) == 0 {

@@ -23,8 +23,8 @@ const scrubGroups = 8
 // unpaced lets a Scrub go as fast as it can.
 func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 
-// populatedStore makes a store with several sealed files and one that is written, whose groups 1 to scrubGroups
-// hold grow's entries, and returns for each where its log begins and ends.
+// populatedStore makes a store with several sealed files and one that is written, whose groups 1 to
+// scrubGroups hold grow's entries, and returns for each where its log begins and ends.
 func populatedStore(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.Index) {
 	t.Helper()
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 80 << 10, ReserveBytes: -1})
@@ -73,8 +73,9 @@ func checkEntries(s *logstore.Store, g wire.GroupID, first, last wire.Index) err
 	return nil
 }
 
-// TestScrub flips bits in all files of a running store. The groups that Scrub reports as damaged are no longer served, and all
-// others can be read. A later start agrees: it opens, misses no group, and quarantines none that Scrub found intact.
+// TestScrub flips bits in all files of a running store. The groups that Scrub reports as damaged
+// are no longer served, and all others can be read. A later start agrees: it opens, misses no
+// group, and quarantines none that Scrub found intact.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(9, 9))
 	flips := 150
@@ -152,8 +153,8 @@ func TestScrub(t *testing.T) {
 	}
 }
 
-// TestScrubBesideWork scrubs while groups grow, shrink, are dropped and are created. It finds no damage and delays no commit,
-// and a paced scrub ends with its context.
+// TestScrubBesideWork scrubs while groups grow, shrink, are dropped and are created. It finds no
+// damage and delays no commit, and a paced scrub ends with its context.
 func TestScrubBesideWork(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s, bounds := populatedStore(t, dir)
@@ -203,7 +204,8 @@ func TestScrubBesideWork(t *testing.T) {
 	}
 }
 
-// Close waits for the files that a scrub reads. So a scrub that has found damage must not wait for a lock that Close holds.
+// Close waits for the files that a scrub reads. So a scrub that has found damage must not wait for
+// a lock that Close holds.
 func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s, bounds := populatedStore(t, dir)
@@ -227,8 +229,9 @@ func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 	testenv.NoError(t, <-closed)
 }
 
-// TestSpaceReturnsAfterCorruption: a file cannot be drained while one group's entry in it is corrupt, and so keeps all later files.
-// Once a scrub has quarantined that group, the entries of the others are copied forward and the files are removed.
+// TestSpaceReturnsAfterCorruption: a file cannot be drained while one group's entry in it is
+// corrupt, and so keeps all later files. Once a scrub has quarantined that group, the entries of
+// the others are copied forward and the files are removed.
 func TestSpaceReturnsAfterCorruption(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
@@ -285,8 +288,9 @@ func corrupt(t *testing.T, dir string, data []byte) {
 	}
 }
 
-// The active file has a damaged blob without entries, whose content is all in memory. No group is quarantined for that: the
-// scrub has a new file begun. Otherwise the next start could not tell what the blob held, and would fail (TestLostEnd).
+// The active file has a damaged blob without entries, whose content is all in memory. No group is
+// quarantined for that: the scrub has a new file begun. Otherwise the next start could not tell
+// what the blob held, and would fail (TestLostEnd).
 func TestScrubRotatesAwayFromDamage(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s := openStore(t, logstore.Options{Dir: dir})

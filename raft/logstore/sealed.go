@@ -11,15 +11,16 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// preparedTx is the last transaction of a file that holds the empty buckets and nothing else: bbolt counts
-// from 1, and the first blob is written by the next one.
+// preparedTx is the last transaction of a file that holds the empty buckets and nothing else: bbolt
+// counts from 1, and the first blob is written by the next one.
 const preparedTx = 2
 
 // sealed is a segment that nobody writes any more. Its methods are safe for concurrent use.
 type sealed struct {
 	*boltfile.File
-	// blobs holds the location of each blob from sequence base on; a zero location means missing. Reads use it instead of the tree,
-	// whose pointers have no checksum. It is set before the file is shared.
+	// blobs holds the location of each blob from sequence base on; a zero location means missing.
+	// Reads use it instead of the tree, whose pointers have no checksum. It is set before the file
+	// is shared.
 	base  uint64
 	blobs []boltfile.Place
 	// journal is nil unless a crash left one. journalled are its blobs that bbolt lacks.
@@ -29,7 +30,8 @@ type sealed struct {
 
 // openSealed opens path and its journal for reading. Damage comes as a *CorruptionError.
 func openSealed(fs fileSystem, path string) (*sealed, error) {
-	// The journal is opened first and removed last, so a concurrent removal never looks like a lost journal.
+	// The journal is opened first and removed last, so a concurrent removal never looks like a lost
+	// journal.
 	j, err := fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("open journal: %w", err)
@@ -69,7 +71,8 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 	return &CorruptionError{File: s.Path(), Key: key, Detail: detail}
 }
 
-// recordBlob records where the blob under key is. If corruption has made two keys equal, the first counts, as in a replay.
+// recordBlob records where the blob under key is. If corruption has made two keys equal, the first
+// counts, as in a replay.
 func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 	if len(key) != 8 {
 		return

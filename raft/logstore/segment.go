@@ -17,7 +17,8 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// segment is one numbered part of the log: a bbolt file with its journal. Acquire source before reading from it.
+// segment is one numbered part of the log: a bbolt file with its journal. Acquire source before
+// reading from it.
 type segment struct {
 	num  uint32
 	path string
@@ -30,8 +31,9 @@ type segment struct {
 	source    *source
 }
 
-// source is an open file to read records from. While the segment is active, reads go through bbolt; once it is sealed, they use
-// preads (see boltfile). A source is closed when the store has retired it and the last reader has released it.
+// source is an open file to read records from. While the segment is active, reads go through bbolt;
+// once it is sealed, they use preads (see boltfile). A source is closed when the store has retired
+// it and the last reader has released it.
 type source struct {
 	active *activeSegment
 	file   *sealed
@@ -49,8 +51,8 @@ func newSource(a *activeSegment, file *sealed) *source {
 	return s
 }
 
-// acquire keeps the source open until release. Callers hold the store's lock, under which sources are
-// retired, so a retired one is never acquired.
+// acquire keeps the source open until release. Callers hold the store's lock, under which sources
+// are retired, so a retired one is never acquired.
 func (s *source) acquire() { s.refs.Add(1) }
 
 // retire closes the source, now or when the last reader releases it.
@@ -90,7 +92,8 @@ func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error 
 	})
 }
 
-// onPanic turns memory faults of the calling goroutine into panics. Defer its result, which recovers and calls report.
+// onPanic turns memory faults of the calling goroutine into panics. Defer its result, which
+// recovers and calls report.
 func onPanic(report func(any)) func() {
 	was := debug.SetPanicOnFault(true)
 	return func() {
@@ -150,9 +153,10 @@ func verifiedRecord(
 	return payload, nil
 }
 
-// boltOptions returns the options of every log file. The map is large from the start, because growing it waits for all readers.
-// NoSync is never set. Nor is NoFreelistSync: after a failed write bbolt would then scan the file in a goroutine of its own, where
-// a memory fault ends the process.
+// boltOptions returns the options of every log file. The map is large from the start, because
+// growing it waits for all readers. NoSync is never set. Nor is NoFreelistSync: after a failed
+// write bbolt would then scan the file in a goroutine of its own, where a memory fault ends the
+// process.
 func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *bolt.Options {
 	mapped := max(minMmapBytes, 4*rotateBytes)
 	if strconv.IntSize == 32 { // address space is scarce
@@ -170,7 +174,8 @@ func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *b
 	}
 }
 
-// createSegment makes a durable file with empty buckets. The state records are written with its first blob.
+// createSegment makes a durable file with empty buckets. The state records are written with its
+// first blob.
 func createSegment(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
 	tmp := path + tmpSuffix
 	if err := removeIfExists(fs, tmp); err != nil {

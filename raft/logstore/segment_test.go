@@ -25,9 +25,9 @@ func (f *fullFiles) rename(from, to string) error {
 	return f.osFiles.rename(from, to)
 }
 
-// TestPreparationFails: if the next file cannot be prepared in the background, only the commit that needs it fails. It is
-// prepared again when there is space. A failed attempt leaves no open file and nothing on the disk, which would otherwise fill
-// up.
+// TestPreparationFails: if the next file cannot be prepared in the background, only the commit that
+// needs it fails. It is prepared again when there is space. A failed attempt leaves no open file
+// and nothing on the disk, which would otherwise fill up.
 func TestPreparationFails(t *testing.T) {
 	before := leak.Open(t)
 	files, dir := &fullFiles{}, t.TempDir()
@@ -52,7 +52,8 @@ func TestPreparationFails(t *testing.T) {
 	before.Check(t)
 }
 
-// If Reclaim cannot make its new file, later commits must not go on copying every file that is alive.
+// If Reclaim cannot make its new file, later commits must not go on copying every file that
+// is alive.
 func TestFailedReclaimLeavesNoDrain(t *testing.T) {
 	files, drains := &fullFiles{}, atomic.Int32{}
 	s, err := Open(Options{Dir: t.TempDir(), RotateBytes: 8 << 20, files: files, Events: func(e Event) {

@@ -6,11 +6,13 @@ import (
 	"path/filepath"
 )
 
-// A quarantined group no longer keeps its files alive. But it may have lost just one entry, and this may be its last replica (ADR
-// 0007). So each file gets a hard link with the suffix ".bad", for manual recovery. The links are removed when every quarantined
-// group has been dropped, which never happens to a last replica.
+// A quarantined group no longer keeps its files alive. But it may have lost just one entry, and
+// this may be its last replica (ADR 0007). So each file gets a hard link with the suffix ".bad",
+// for manual recovery. The links are removed when every quarantined group has been dropped, which
+// never happens to a last replica.
 
-// linkDamagedFiles links the files of segments. An unreadable file is not among segments and stays where it is.
+// linkDamagedFiles links the files of segments. An unreadable file is not among segments and stays
+// where it is.
 func (s *Store) linkDamagedFiles(segments []*segment) {
 	s.writer.hasDamagedLinks = true
 	var errs []error

@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Shape is the part of a group's state that is needed to validate a wire.LogUpdate. Every LogStore checks a batch with it before
-// writing. Replay uses it too: a stored record that breaks the rules is damaged.
+// Shape is the part of a group's state that is needed to validate a wire.LogUpdate. Every LogStore
+// checks a batch with it before writing. Replay uses it too: a stored record that breaks the rules
+// is damaged.
 type Shape struct {
 	Held bool
 	// First, Last and Hard are those of a held group.
@@ -21,7 +22,8 @@ func ShapeOf(s wire.GroupState) Shape {
 	return Shape{Held: true, First: s.First, Last: s.Last, Hard: s.HardState}
 }
 
-// Apply checks u against s and advances s to what it is after u. The error is an *UpdateError; s is then undefined.
+// Apply checks u against s and advances s to what it is after u. The error is an *UpdateError; s is
+// then undefined.
 func (s *Shape) Apply(u *wire.LogUpdate) error {
 	violation := s.apply(u)
 	if violation == "" {
@@ -106,8 +108,8 @@ func (s *Shape) hardState(u *wire.LogUpdate) string {
 	return ""
 }
 
-// reset checks that a reset goes forward and comes with a matching hard state and membership. known is the highest index that was
-// committed or compacted before u.
+// reset checks that a reset goes forward and comes with a matching hard state and membership. known
+// is the highest index that was committed or compacted before u.
 func (s *Shape) reset(u *wire.LogUpdate, known wire.Index) string {
 	switch {
 	case u.ResetTo == 0:

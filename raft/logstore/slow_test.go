@@ -14,8 +14,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestPowerCut cuts the power during each sync of a journal and each transaction, when any of their sectors may be there, and after
-// each commit. Names of files that were not synced are forgotten. Files are so small that they are often rotated and drained.
+// TestPowerCut cuts the power during each sync of a journal and each transaction, when any of their
+// sectors may be there, and after each commit. Names of files that were not synced are forgotten.
+// Files are so small that they are often rotated and drained.
 func TestPowerCut(t *testing.T) {
 	steps := 90
 	if testing.Short() {
@@ -64,7 +65,8 @@ func TestPowerCut(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestPowerCutAmongLargeCommits is TestPowerCut for commits that bypass the journal, and so leave gaps in its sequences.
+// TestPowerCutAmongLargeCommits is TestPowerCut for commits that bypass the journal, and so leave
+// gaps in its sequences.
 func TestPowerCutAmongLargeCommits(t *testing.T) {
 	dir := t.TempDir()
 	files := logstore.NewForgetfulFiles()

@@ -10,13 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Bucket "s" of a segment holds the state of every group as it was when the segment began: one record
-// for each group and a marker that lists them. All are written by the transaction of the segment's first
-// blob, so they are there together or not at all. A value is {CRC32C u32, payload}; the scope of the checksum
-// begins with segment and key. docs/internals/format.md has the fields.
+// Bucket "s" of a segment holds the state of every group as it was when the segment began: one
+// record for each group and a marker that lists them. All are written by the transaction of the
+// segment's first blob, so they are there together or not at all. A value is {CRC32C u32, payload};
+// the scope of the checksum begins with segment and key. docs/internals/format.md has the fields.
 
 const (
-	// formatVersion is stored in the marker. A program that knows no journal refuses it, and so cannot overlook one.
+	// formatVersion is stored in the marker. A program that knows no journal refuses it, and so
+	// cannot overlook one.
 	formatVersion        = 2
 	formatWithoutJournal = 1
 	// stateVersion is stored in each group's record.

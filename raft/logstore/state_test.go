@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestEveryBitOfAStateCounts flips each bit of a marker and of a group's state record. No flip may be read as another term, vote
-// or log. The records of later segments are compared with the replay, but those of the oldest have only their checksum.
+// TestEveryBitOfAStateCounts flips each bit of a marker and of a group's state record. No flip may
+// be read as another term, vote or log. The records of later segments are compared with the replay,
+// but those of the oldest have only their checksum.
 func TestEveryBitOfAStateCounts(t *testing.T) {
 	rec := groupRecord{state: wire.GroupState{
 		Group:      7,

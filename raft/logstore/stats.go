@@ -16,7 +16,8 @@ type Stats struct {
 	Journalled uint64
 	// Transactions of bbolt that succeeded.
 	Transactions uint64
-	// Fdatasyncs is one for each journalled commit, one each time a journal grows, and two for each transaction.
+	// Fdatasyncs is one for each journalled commit, one each time a journal grows, and two for each
+	// transaction.
 	Fdatasyncs uint64
 	// BlobBytes is what the blobs of those commits hold.
 	BlobBytes uint64

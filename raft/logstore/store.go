@@ -27,9 +27,10 @@ type Options struct {
 	LockTimeout time.Duration
 	// CacheBytes has no effect: the store holds only the journal's backlog in memory.
 	CacheBytes int
-	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace. Those of a group that is being
-	// closed and empty ones need only half of it, those of group 0 three eighths, and updates without entries a quarter. Default 64 MiB; a
-	// negative value disables the check.
+	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace.
+	// Those of a group that is being closed and empty ones need only half of it, those of group 0
+	// three eighths, and updates without entries a quarter. Default 64 MiB; a negative value
+	// disables the check.
 	ReserveBytes int64
 	// FreeBytes returns the free space of Dir. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
@@ -77,24 +78,28 @@ func (o *Options) journalBytes() int64 {
 	return max(minJournalBytes, min(o.RotateBytes/8, maxJournalBytes))
 }
 
-// Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is safe for concurrent use.
+// Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is
+// safe for concurrent use.
 //
-// The syncs of a commit must not grow with the groups that it serves, and readers must not wait for them. So Commit appends one
-// blob to the active segment, as a rule to its journal, and then updates an index in memory that says where each entry is. Readers
-// look an entry up under the index's lock and read the file without it.
+// The syncs of a commit must not grow with the groups that it serves, and readers must not wait for
+// them. So Commit appends one blob to the active segment, as a rule to its journal, and then
+// updates an index in memory that says where each entry is. Readers look an entry up under the
+// index's lock and read the file without it.
 //
 // Invariants:
 //
 //   - The index changes only after the disk has, so readers see only durable data.
-//   - The index of a group is changed only with both writing and mu held, so the holder of either may read it.
+//   - The index of a group is changed only with both writing and mu held, so the holder of either
+//     may read it.
 //   - Segments are removed oldest first, and only when the index points to nothing in them.
-//   - After a write with an unknown outcome, the store has halted: it takes no more commits, and reads continue.
+//   - After a write with an unknown outcome, the store has halted: it takes no more commits, and
+//     reads continue.
 type Store struct {
 	opts Options
 	lock *os.File // keeps other processes out of the directory
 
-	// writing is held by Commit, Reclaim and Close, and guards writer and housekeeper. committing detects concurrent Commits,
-	// which are a bug of the caller.
+	// writing is held by Commit, Reclaim and Close, and guards writer and housekeeper. committing
+	// detects concurrent Commits, which are a bug of the caller.
 	writing     sync.Mutex
 	committing  atomic.Bool
 	writer      writer
@@ -135,10 +140,12 @@ type writer struct {
 	shapes map[wire.GroupID]Shape
 }
 
-// Open opens or creates the log in o.Dir and replays it. Damage to single groups is no error; their GroupState.Err is set.
+// Open opens or creates the log in o.Dir and replays it. Damage to single groups is no error; their
+// GroupState.Err is set.
 //
-// Errors: ErrInUse, *FormatError, *CorruptionError. The last means that the newest file is unreadable, or has lost a record of an
-// unknown group. That record could have been any group's creation or vote.
+// Errors: ErrInUse, *FormatError, *CorruptionError. The last means that the newest file is
+// unreadable, or has lost a record of an unknown group. That record could have been any group's
+// creation or vote.
 func Open(o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -217,10 +224,12 @@ func (s *Store) load() error {
 	return nil
 }
 
-// resync makes the last writes durable before Open exposes them. A killed process may have left a meta page, or the last record of
-// a journal, only in the page cache. After a failed sync Linux even marks the pages clean, so they are rewritten as well as synced.
+// resync makes the last writes durable before Open exposes them. A killed process may have left a
+// meta page, or the last record of a journal, only in the page cache. After a failed sync Linux
+// even marks the pages clean, so they are rewritten as well as synced.
 //
-// The directory is synced too. The removal of a bbolt file must be durable before Open removes its journal.
+// The directory is synced too. The removal of a bbolt file must be durable before Open removes its
+// journal.
 func (s *Store) resync(segments []*segment) (err error) {
 	for i, seg := range segments {
 		p, newest := seg.source.file, i == len(segments)-1
@@ -264,7 +273,8 @@ func (s *Store) emitOpened(r *replay) {
 	s.opts.Events(e)
 }
 
-// Commits returns how many commits are durable, counted since the log was made. It falls only if files are put back or removed.
+// Commits returns how many commits are durable, counted since the log was made. It falls only if
+// files are put back or removed.
 func (s *Store) Commits() uint64 { return s.commits.Load() }
 
 // Groups returns the state of every group, by id.
@@ -293,7 +303,8 @@ func (s *Store) Close() error {
 	return errors.Join(s.housekeeper.stop(s), s.finishActive(), s.closeSources(), s.lock.Close())
 }
 
-// finishActive empties the journal into bbolt, and truncates the unused end of the file. On a full disk the journal stays.
+// finishActive empties the journal into bbolt, and truncates the unused end of the file. On a full
+// disk the journal stays.
 func (s *Store) finishActive() error {
 	if s.writer.segment == nil || s.Fenced() != nil {
 		return nil

@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// A read that the disk fails says nothing of the data. Neither a scrub nor a reader may call it damage, for which the node would give
-// up its replicas.
+// A read that the disk fails says nothing of the data. Neither a scrub nor a reader may call it
+// damage, for which the node would give up its replicas.
 func TestFailedReadIsNoDamage(t *testing.T) {
 	for name, fail := range map[string]func(*testing.T, *logstore.Store) (heal func()){
 		"meta pages": failMetaPages,
@@ -43,7 +43,8 @@ func TestFailedReadIsNoDamage(t *testing.T) {
 	}
 }
 
-// failMetaPages puts a directory, which cannot be read, in the place of the descriptor through which the meta pages are checked.
+// failMetaPages puts a directory, which cannot be read, in the place of the descriptor through
+// which the meta pages are checked.
 func failMetaPages(t *testing.T, s *logstore.Store) (heal func()) {
 	dir, err := os.Open(t.TempDir())
 	must(t, err)
@@ -54,7 +55,8 @@ func failMetaPages(t *testing.T, s *logstore.Store) (heal func()) {
 	}
 }
 
-// failMapping makes all pages of bbolt's mapping fault but the two meta pages, as the kernel does when it cannot read them.
+// failMapping makes all pages of bbolt's mapping fault but the two meta pages, as the kernel does
+// when it cannot read them.
 func failMapping(t *testing.T, s *logstore.Store) (heal func()) {
 	info, err := os.Stat(s.ActivePath())
 	must(t, err)

@@ -31,8 +31,9 @@ func (f Finding) String() string {
 	return s
 }
 
-// Verify reads every record of the log in dir and reports the faults. It writes nothing, so it works on a read-only mount, and
-// takes as long as a start. The node must be stopped. Errors are those of OpenReader.
+// Verify reads every record of the log in dir and reports the faults. It writes nothing, so it
+// works on a read-only mount, and takes as long as a start. The node must be stopped. Errors are
+// those of OpenReader.
 func Verify(dir string, report func(Finding)) error {
 	r, err := OpenReader(dir, func(c Corrupted) {
 		report(Finding{Group: NoGroup, Err: c.Err, Harmless: c.Harmless})

@@ -32,7 +32,8 @@ var (
 	ErrBase = errors.New("membership has changed")
 )
 
-// Validate says what is wrong with m, nil if nothing is. A membership without members is well formed.
+// Validate says what is wrong with m, nil if nothing is. A membership without members is
+// well formed.
 func Validate(m *wire.Membership) error {
 	var faults []error
 	fault := func(format string, args ...any) {
@@ -69,8 +70,8 @@ func Validate(m *wire.Membership) error {
 	return errors.Join(faults...)
 }
 
-// Next returns what set, in the entry at index, makes of m. m and its slices stay as they are. The errors are
-// sentinels of this package, wrapped with the change they refuse.
+// Next returns what set, in the entry at index, makes of m. m and its slices stay as they are. The
+// errors are sentinels of this package, wrapped with the change they refuse.
 func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Membership, error) {
 	switch {
 	case set.SetBase && set.Base != m.Index:
@@ -109,8 +110,8 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 	return completeStep(m, next, demoted)
 }
 
-// completeStep completes the step from m to next: directly if at most one voter moves, else by a joint configuration. The demoted
-// nodes are not yet among next's learners.
+// completeStep completes the step from m to next: directly if at most one voter moves, else by a
+// joint configuration. The demoted nodes are not yet among next's learners.
 func completeStep(m, next wire.Membership, demoted []wire.NodeID) (wire.Membership, error) {
 	if moved := Moved(m.Voters, next.Voters); moved > 1 {
 		next.Outgoing, next.Demoted = m.Voters, demoted

@@ -113,8 +113,9 @@ func isQuorum(m *wire.Membership, set uint) bool {
 	return enough(m.Voters) && (!m.Joint() || enough(m.Outgoing))
 }
 
-// Random walks. Every membership reached is well formed, nothing handed in is written to, and for any majority of
-// one membership, the other nodes are no majority of the next: all sets of nodes are tried.
+// Random walks. Every membership reached is well formed, nothing handed in is written to, and for
+// any majority of one membership, the other nodes are no majority of the next: all sets of nodes
+// are tried.
 func TestQuorumsOfAStepOverlap(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	m := wire.Membership{Voters: ids{1}}

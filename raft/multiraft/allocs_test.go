@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The bounds are for all three nodes, from request to result, and include what the test's network and log allocate.
+// The bounds are for all three nodes, from request to result, and include what the test's network
+// and log allocate.
 func TestAllocationsPerBatch(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return nopMachine{} }

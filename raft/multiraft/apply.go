@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyJob is one unit of work for a group's machine: committed entries, a read, a freeze, an install or the replica's removal.
+// applyJob is one unit of work for a group's machine: committed entries, a read, a freeze, an
+// install or the replica's removal.
 type applyJob struct {
 	g       *group
 	entries []wire.Entry // contiguous
@@ -29,7 +30,8 @@ type waiter struct {
 	props []*proposal
 }
 
-// refuse fails the requests of a job that will not run. The outcome of its commands is unknown: other replicas may apply them.
+// refuse fails the requests of a job that will not run. The outcome of its commands is unknown:
+// other replicas may apply them.
 func (j *applyJob) refuse(why *wire.Error) {
 	for _, w := range j.waiters {
 		for _, p := range w.props {
@@ -45,8 +47,8 @@ func (j *applyJob) refuse(why *wire.Error) {
 	}
 }
 
-// applyGroup is the worker's part of applying. It matches entries with their proposals, and makes membership changes take effect
-// before the machine sees later entries.
+// applyGroup is the worker's part of applying. It matches entries with their proposals, and makes
+// membership changes take effect before the machine sees later entries.
 func (w *worker) applyGroup(job *applyJob) {
 	g := job.g
 	w.withCore(g, func(*raft.Core) {
@@ -103,8 +105,9 @@ type applier struct {
 	calling *group // not nil during callMachine
 }
 
-// callMachine is Engine.callInline for Apply and Query, which are too frequent for a goroutine per call.
-// If the machine calls runtime.Goexit, the applier ends, and applyPool.replace passes its remaining jobs on.
+// callMachine is Engine.callInline for Apply and Query, which are too frequent for a goroutine per
+// call. If the machine calls runtime.Goexit, the applier ends, and applyPool.replace passes its
+// remaining jobs on.
 func (a *applier) callMachine(g *group, method string, f func() error, ended func(error)) {
 	a.calling = g
 	a.e.callInline(&a.call, g.id, method, f, ended)
@@ -118,7 +121,8 @@ type applyBatch struct {
 	bytes    int // of the entries they came from
 }
 
-// span says which commands of the batch came from one entry, and which proposals wait for their results.
+// span says which commands of the batch came from one entry, and which proposals wait for their
+// results.
 type span struct {
 	index   wire.Index
 	term    wire.Term
@@ -126,8 +130,9 @@ type span struct {
 	waiting []*proposal
 }
 
-// run serves everything queued for g: first committed entries, in as few Apply calls as the limit allows, then the reads that are
-// due. If the machine has no space, entries are held back, but reads of the applied state continue.
+// run serves everything queued for g: first committed entries, in as few Apply calls as the limit
+// allows, then the reads that are due. If the machine has no space, entries are held back, but
+// reads of the applied state continue.
 func (a *applier) run(g *group) {
 	a.done = 0
 	noSpace := a.handleError(g, a.resume(g))
@@ -160,8 +165,8 @@ func (a *applier) run(g *group) {
 	a.serveReads(g)
 }
 
-// handleError deals with an error of the machine, if there is one. For wire.ErrNoSpace it keeps the batch for a retry and
-// returns true. Any other error quarantines g.
+// handleError deals with an error of the machine, if there is one. For wire.ErrNoSpace it keeps the
+// batch for a retry and returns true. Any other error quarantines g.
 func (a *applier) handleError(g *group, err error) (noSpace bool) {
 	switch {
 	case err == nil:
@@ -175,8 +180,8 @@ func (a *applier) handleError(g *group, err error) (noSpace bool) {
 	return false
 }
 
-// addToBatch adds a job's commands to the batch, and applies the batch when it is full. On error what was
-// not added to the batch is left in the job.
+// addToBatch adds a job's commands to the batch, and applies the batch when it is full. On error
+// what was not added to the batch is left in the job.
 func (a *applier) addToBatch(g *group, job *applyJob) error {
 	for i := range job.entries {
 		e := &job.entries[i]
@@ -224,8 +229,8 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 	return nil
 }
 
-// flush applies the batch. After the machine has returned, it advances the applied index, answers the proposals and notifies
-// the worker. A batch without commands advances the index too.
+// flush applies the batch. After the machine has returned, it advances the applied index, answers
+// the proposals and notifies the worker. A batch without commands advances the index too.
 func (a *applier) flush(g *group) error {
 	if len(a.spans) == 0 {
 		return nil
@@ -257,8 +262,9 @@ func (a *applier) flush(g *group) error {
 	return nil
 }
 
-// canDeferNotice reports whether the worker can wait until its next turn to learn of the batch that was just applied. It cannot if the core
-// may be holding back further entries, if an entry had no commands (such as the first of a term), in group 0, or while the node stops.
+// canDeferNotice reports whether the worker can wait until its next turn to learn of the batch that
+// was just applied. It cannot if the core may be holding back further entries, if an entry had no
+// commands (such as the first of a term), in group 0, or while the node stops.
 func (a *applier) canDeferNotice(g *group) bool {
 	return a.bytes <= maxDeferredNoticeBytes &&
 		g.applied.Load() == g.commit.Load() &&
@@ -289,7 +295,8 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 	return results, failure
 }
 
-// deliverResults gives each waiting proposal its command's result: position n of an entry's proposals is command n.
+// deliverResults gives each waiting proposal its command's result: position n of an entry's
+// proposals is command n.
 func (a *applier) deliverResults(g *group, results [][]byte) {
 	at := 0
 	for _, s := range a.spans {
@@ -328,9 +335,9 @@ func (a *applier) clear() {
 	a.bytes = 0
 }
 
-// deferredWork is the batch for which a machine had no space, and the jobs queued behind it. They wait here so that the applier
-// can serve other groups, and are retried with each tick. The core's MaxCommittedBytes bounds them. Owner: the applier that runs
-// the group.
+// deferredWork is the batch for which a machine had no space, and the jobs queued behind it. They
+// wait here so that the applier can serve other groups, and are retried with each tick. The core's
+// MaxCommittedBytes bounds them. Owner: the applier that runs the group.
 type deferredWork struct {
 	batch *applyBatch // nil if none is deferred
 	jobs  []applyJob

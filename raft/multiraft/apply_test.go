@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fullMachines makes the machines of group 1 on some nodes answer that they have no space while full is set.
+// fullMachines makes the machines of group 1 on some nodes answer that they have no space while
+// full is set.
 func fullMachines(full *atomic.Bool, tries *atomic.Int64, nodes ...*node) {
 	for _, n := range nodes {
 		n.machines[1].onApply = func([]Command) error {
@@ -25,8 +26,9 @@ func fullMachines(full *atomic.Bool, tries *atomic.Int64, nodes ...*node) {
 	}
 }
 
-// A machine without space is given the same entries again until it has some. Nothing is quarantined, lost or applied twice, and
-// each caller gets its result. Meanwhile new commands are refused with a typed error, and reads of the applied state continue.
+// A machine without space is given the same entries again until it has some. Nothing is
+// quarantined, lost or applied twice, and each caller gets its result. Meanwhile new commands are
+// refused with a typed error, and reads of the applied state continue.
 func TestMachineWithoutSpaceRecovers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
@@ -70,7 +72,8 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 	})
 }
 
-// Commands that commit while a follower's machine has no space are applied there once it has, in order and each once.
+// Commands that commit while a follower's machine has no space are applied there once it has, in
+// order and each once.
 func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -106,7 +109,8 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 	})
 }
 
-// A caller that waits for a machine without space is answered when the node stops, and the engine can stop.
+// A caller that waits for a machine without space is answered when the node stops, and the engine
+// can stop.
 func TestStopAnswersCallersThatWaitForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)

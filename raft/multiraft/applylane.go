@@ -8,7 +8,8 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// applyLane is a queue of runnable groups and the appliers that serve it. The pool's lock guards it.
+// applyLane is a queue of runnable groups and the appliers that serve it. The pool's lock
+// guards it.
 type applyLane struct {
 	cond     *sync.Cond // a group is runnable, or the pool is closed
 	runnable []*group
@@ -63,8 +64,8 @@ func (p *applyPool) addApplier(l *applyLane) {
 	})
 }
 
-// replace runs when a's goroutine ends. If a machine ended it with runtime.Goexit, the group's remaining jobs go back
-// to the head of its queue, and a new applier starts.
+// replace runs when a's goroutine ends. If a machine ended it with runtime.Goexit, the group's
+// remaining jobs go back to the head of its queue, and a new applier starts.
 func (p *applyPool) replace(l *applyLane, a *applier) {
 	g := a.calling
 	if g == nil {
@@ -79,7 +80,8 @@ func (p *applyPool) replace(l *applyLane, a *applier) {
 	p.addApplier(l)
 }
 
-// needsApplier reports whether data groups wait for an applier and another one is allowed. The caller holds the lock.
+// needsApplier reports whether data groups wait for an applier and another one is allowed. The
+// caller holds the lock.
 func (p *applyPool) needsApplier() bool {
 	l := &p.mu.data
 	return l.len() > l.idle && l.appliers < p.e.cfg.MaxApplyWorkers && !p.mu.closed
@@ -92,9 +94,10 @@ func (p *applyPool) wakeGrower() {
 	}
 }
 
-// grow adds an applier whenever a group has waited applierTimeout for one, because the present ones are then blocked in their
-// machines. There is one exception. If the timer fired late and the queue did move, the node is short of processors, not of
-// appliers, and more of them would only delay the workers.
+// grow adds an applier whenever a group has waited applierTimeout for one, because the present ones
+// are then blocked in their machines. There is one exception. If the timer fired late and the queue
+// did move, the node is short of processors, not of appliers, and more of them would only delay the
+// workers.
 func (p *applyPool) grow() {
 	l := &p.mu.data
 	for {

@@ -9,15 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyPool is the queue between the workers and the appliers. A group with work is queued once, and any applier may run it, but
-// only one at a time. A slow machine therefore occupies one applier, and the pool adds another for the other groups.
+// applyPool is the queue between the workers and the appliers. A group with work is queued once,
+// and any applier may run it, but only one at a time. A slow machine therefore occupies one
+// applier, and the pool adds another for the other groups.
 type applyPool struct {
 	e        *Engine
 	growWake chan struct{} // capacity 1: wakes grow
 
 	mu struct {
 		sync.Mutex
-		// In a started engine group 0 has a lane of its own, so that no machine of the embedder can delay it.
+		// In a started engine group 0 has a lane of its own, so that no machine of the embedder can
+		// delay it.
 		data, metadata applyLane
 		closed         bool
 	}
@@ -51,14 +53,14 @@ func (p *applyPool) submit(job applyJob) {
 	}
 }
 
-// submitLast has an applier call do after g's earlier jobs. g must have a fault, so that later jobs are refused. It returns false
-// after close.
+// submitLast has an applier call do after g's earlier jobs. g must have a fault, so that later jobs
+// are refused. It returns false after close.
 func (p *applyPool) submitLast(g *group, do func()) bool {
 	return p.put(g, &applyJob{g: g, last: do})
 }
 
-// read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier whose index is applied already
-// needs no applier, and is released at once.
+// read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier whose
+// index is applied already needs no applier, and is released at once.
 func (p *applyPool) read(r *read) bool {
 	if r.concurrent && uint64(r.index) <= r.g.applied.Load() {
 		r.g.w.inbox.callers.Expect(1)
@@ -68,7 +70,8 @@ func (p *applyPool) read(r *read) bool {
 	return p.put(r.g, &applyJob{g: r.g, read: r})
 }
 
-// put queues job and returns false after close. A nil job just runs g again, to notice a fault or to retry a deferred batch.
+// put queues job and returns false after close. A nil job just runs g again, to notice a fault or
+// to retry a deferred batch.
 func (p *applyPool) put(g *group, job *applyJob) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,11 +98,12 @@ func (p *applyPool) push(g *group) {
 	p.wakeGrower()
 }
 
-// runNext runs the next group of an engine that was not started; false when there is none, or after close.
+// runNext runs the next group of an engine that was not started; false when there is none, or
+// after close.
 func (p *applyPool) runNext(a *applier) bool { return p.runNextOf(&p.mu.data, a) }
 
-// runNextOf runs the next group of l. It returns false after close, and when there is none and a is not to wait for one.
-// Only the appliers of a started engine wait.
+// runNextOf runs the next group of l. It returns false after close, and when there is none and a is
+// not to wait for one. Only the appliers of a started engine wait.
 func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	p.mu.Lock()
 	for l.len() == 0 && !p.mu.closed && p.e.started.Load() {
@@ -151,7 +155,8 @@ func (p *applyPool) close() {
 	p.mu.metadata.cond.Broadcast()
 }
 
-// abandon fails g's waiting requests after close. If an applier is still inside the machine, it keeps the requests that it holds.
+// abandon fails g's waiting requests after close. If an applier is still inside the machine, it
+// keeps the requests that it holds.
 func (p *applyPool) abandon(g *group) {
 	p.mu.Lock()
 	queue, running := g.apply.queue, g.apply.running
@@ -166,8 +171,8 @@ func (p *applyPool) abandon(g *group) {
 	}
 }
 
-// park keeps r until the applied index reaches r.index. Whenever the number of parked reads has doubled, it removes those whose
-// callers have cancelled.
+// park keeps r until the applied index reaches r.index. Whenever the number of parked reads has
+// doubled, it removes those whose callers have cancelled.
 func (s *applyState) park(r *read) {
 	if len(s.parked) >= max(int(s.pruneAt), minPruneReads) {
 		s.parked = dropAbandoned(s.parked)
@@ -180,7 +185,8 @@ func (s *applyState) park(r *read) {
 	s.parked = slices.Insert(s.parked, at, r)
 }
 
-// reached returns how many of the parked reads can be answered once the machine has applied that index. They are the first ones.
+// reached returns how many of the parked reads can be answered once the machine has applied that
+// index. They are the first ones.
 func (s *applyState) reached(applied wire.Index) int {
 	return sort.Search(len(s.parked), func(i int) bool { return s.parked[i].index > applied })
 }

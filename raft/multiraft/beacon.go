@@ -8,13 +8,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// beacons watches other nodes on behalf of the sleeping groups, which have no heartbeats or election timeouts of their own. It
-// sends each peer one beacon per tick, and notifies the workers when a peer is lost, is back, or sends a wake-up for a group.
-// Groups that are awake act on a lost peer too, which spares them the random part of their timeouts.
-// sleep.go describes the whole mechanism. It is safe for concurrent use.
+// beacons watches other nodes on behalf of the sleeping groups, which have no heartbeats or
+// election timeouts of their own. It sends each peer one beacon per tick, and notifies the workers
+// when a peer is lost, is back, or sends a wake-up for a group. Groups that are awake act on a lost
+// peer too, which spares them the random part of their timeouts. sleep.go describes the whole
+// mechanism. It is safe for concurrent use.
 //
-// It changes a peer's state before it notifies the workers. So a replica that is about to sleep either sees the new state, or
-// is asleep when its worker gets the notification.
+// It changes a peer's state before it notifies the workers. So a replica that is about to sleep
+// either sees the new state, or is asleep when its worker gets the notification.
 type beacons struct {
 	e      *Engine
 	bootID uint64         // names this process in its beacons, so that peers notice a restart
@@ -36,7 +37,8 @@ type peer struct {
 
 	// What this node has received.
 	bootID uint64 // names the process that sent the last beacon
-	// that process's count of wake-ups, as far as they were acted on; a jump shows that one was lost
+	// that process's count of wake-ups, as far as they were acted on; a jump shows that one
+	// was lost
 	wakeUpsIn   uint64
 	silentTicks int  // ticks since the last beacon
 	alive       bool // beacons pass in both directions
@@ -80,8 +82,8 @@ func (b *beacons) setMembers(g *group, members []wire.NodeID) {
 	}
 }
 
-// wakeMembers raises a wake-up for each of g's other members. The next beacons carry them, and wake g on those nodes. Only g's
-// worker calls it.
+// wakeMembers raises a wake-up for each of g's other members. The next beacons carry them, and wake
+// g on those nodes. Only g's worker calls it.
 func (b *beacons) wakeMembers(g *group) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,7 +94,8 @@ func (b *beacons) wakeMembers(g *group) {
 	}
 }
 
-// tick marks the peers as lost that have been silent for an election timeout, and sends the beacons, one frame per peer.
+// tick marks the peers as lost that have been silent for an election timeout, and sends the
+// beacons, one frame per peer.
 func (b *beacons) tick() {
 	b.mu.Lock()
 	out := b.out[:0]
@@ -124,8 +127,8 @@ func (b *beacons) tick() {
 	}
 }
 
-// appendBeacons appends p's unsent wake-ups, or else a plain beacon.
-// A peer that sends beacons gets them even if it shares no group: a new or lagging replica here may not know yet that it does.
+// appendBeacons appends p's unsent wake-ups, or else a plain beacon. A peer that sends beacons gets
+// them even if it shares no group: a new or lagging replica here may not know yet that it does.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	// Alarms counts wake-ups
 	beacon := wire.Beacon{Boot: b.bootID, Alarms: p.wakeUpsOut - uint64(len(p.unsent))}
@@ -143,7 +146,8 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	return out
 }
 
-// isResponsive reports whether the replicas here would react if they were woken. Only then may a beacon vouch for them.
+// isResponsive reports whether the replicas here would react if they were woken. Only then may a
+// beacon vouch for them.
 func (e *Engine) isResponsive() bool {
 	hangs := func(w *worker) bool {
 		return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout
@@ -177,7 +181,8 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	b.setAlive(p, beacon.Hears == b.bootID)
 }
 
-// handlePeerEvent handles an event of the transport. It is the only sign that a node without beacons is back.
+// handlePeerEvent handles an event of the transport. It is the only sign that a node without
+// beacons is back.
 func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -188,7 +193,8 @@ func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	}
 }
 
-// setAlive notifies the workers if p was lost or is back. The caller holds the lock, which keeps these notifications in order.
+// setAlive notifies the workers if p was lost or is back. The caller holds the lock, which keeps
+// these notifications in order.
 func (b *beacons) setAlive(p *peer, alive bool) {
 	if p.alive == alive {
 		return

@@ -7,17 +7,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A replica is behind if it lacks its group's required index. That is the only definition: status, readiness, promotions, removals and
-// hand-overs all follow it. An entry is required if the leader has applied it, and
+// A replica is behind if it lacks its group's required index. That is the only definition: status,
+// readiness, promotions, removals and hand-overs all follow it. An entry is required if the leader
+// has applied it, and
 //
 //   - that was behindElections election timeouts ago, or up to twice that, or
 //   - behindBytes of log follow it, or
 //   - it has left the leader's log, and a follower lacks it. That follower awaits a snapshot.
 //
-// The leader compares the index with the logs of its followers. It also sends it with heartbeats and appends, and each follower compares
-// it with its own machine. A command that is slow on all replicas puts none behind, because the leader has not applied it either.
+// The leader compares the index with the logs of its followers. It also sends it with heartbeats
+// and appends, and each follower compares it with its own machine. A command that is slow on all
+// replicas puts none behind, because the leader has not applied it either.
 
-// requiredTracker computes the required index. Followers maintain it too, because they may lead next. Owner: the worker.
+// requiredTracker computes the required index. Followers maintain it too, because they may lead
+// next. Owner: the worker.
 type requiredTracker struct {
 	index wire.Index
 	next  wire.Index // what was applied here when index last moved by time
@@ -42,8 +45,9 @@ func (g *group) tickRequiredIndex() {
 	}
 }
 
-// compactedPastFollower returns the last index that has left the leader's log if a follower lacks it, or else 0. The core asks for a
-// snapshot only after the follower has answered, and by then a node that has just started would have called itself ready.
+// compactedPastFollower returns the last index that has left the leader's log if a follower lacks
+// it, or else 0. The core asks for a snapshot only after the follower has answered, and by then a
+// node that has just started would have called itself ready.
 func (g *group) compactedPastFollower() wire.Index {
 	for _, match := range g.core.Matches() {
 		if match < g.snaps.applied {
@@ -84,7 +88,8 @@ func carriesRequiredIndex(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeat || m.Type == wire.MsgAppend
 }
 
-// attachRequiredIndex writes the required index into a leader's message, and whether the snapshot for its receiver is urgent.
+// attachRequiredIndex writes the required index into a leader's message, and whether the snapshot
+// for its receiver is urgent.
 func (g *group) attachRequiredIndex(m *wire.Message) {
 	m.Hint = g.required.index
 	if g.snaps.isUrgent(m.To) {
@@ -93,9 +98,9 @@ func (g *group) attachRequiredIndex(m *wire.Message) {
 	}
 }
 
-// receiveRequiredIndex reads what attachRequiredIndex has written from a message that the core has accepted. It runs before the sender is
-// published as the leader, so a status that names a leader also says whether the replica is behind. Leaders before release 0.4 send no
-// required index.
+// receiveRequiredIndex reads what attachRequiredIndex has written from a message that the core has
+// accepted. It runs before the sender is published as the leader, so a status that names a leader
+// also says whether the replica is behind. Leaders before release 0.4 send no required index.
 func (g *group) receiveRequiredIndex(m *wire.Message) {
 	if m.Term < g.view.Load().term {
 		return

@@ -20,7 +20,8 @@ func (c *cluster) loseAppendsTo(n *node) {
 	c.net.dropIf(func(_, to wire.NodeID, m *wire.Message) bool { return to == n.id && m.Type == wire.MsgAppend })
 }
 
-// One entry is enough to be behind, once it is old. Both sides know it, and the leadership is not handed to that replica.
+// One entry is enough to be behind, once it is old. Both sides know it, and the leadership is not
+// handed to that replica.
 func TestBehindByTime(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -88,8 +89,8 @@ func TestBehindInApplying(t *testing.T) {
 	})
 }
 
-// A follower that awaits a snapshot is behind. Its transfer yields to clients until the log grows so fast that it becomes urgent, on both
-// nodes.
+// A follower that awaits a snapshot is behind. Its transfer yields to clients until the log grows
+// so fast that it becomes urgent, on both nodes.
 func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, lagging := newLagging(t)
@@ -151,7 +152,8 @@ func TestBusyFollowsTheDisk(t *testing.T) {
 	})
 }
 
-// A learner with syncs of 20 ms keeps up with a busy group, but never comes within a few entries of its leader.
+// A learner with syncs of 20 ms keeps up with a busy group, but never comes within a few entries of
+// its leader.
 func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2, 1)
@@ -177,8 +179,8 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 	})
 }
 
-// The log outgrows a small state during its transfer, and is kept all the same. If it has to be compacted, the next transfer follows at
-// once.
+// The log outgrows a small state during its transfer, and is kept all the same. If it has to be
+// compacted, the next transfer follows at once.
 func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 	for _, transfers := range []int{1, 2} {
 		inBubble(t, func(t *testing.T) {
@@ -208,7 +210,8 @@ func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 	}
 }
 
-// A follower that returns learns from the first heartbeat that it needs a snapshot, before its leader has heard from it.
+// A follower that returns learns from the first heartbeat that it needs a snapshot, before its
+// leader has heard from it.
 func TestBehindByCompaction(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4<<10)

@@ -16,8 +16,9 @@ type nopMachine struct{}
 func (nopMachine) Apply(batch []Command) ([][]byte, error) { return nil, nil }
 func (nopMachine) Query([]byte) ([]byte, error)            { return nil, nil }
 
-// BenchmarkPropose: three engines in one process, logs in memory, commands of 128 bytes from closed-loop clients.
-// An operation is one command, proposed to applied; allocations are those of all three nodes.
+// BenchmarkPropose: three engines in one process, logs in memory, commands of 128 bytes from
+// closed-loop clients. An operation is one command, proposed to applied; allocations are those of
+// all three nodes.
 func BenchmarkPropose(b *testing.B) {
 	for _, tc := range []struct{ groups, clients int }{{1, 1}, {1, 16}, {1, 256}, {1, 1024}, {64, 1024}, {1000, 1024}} {
 		b.Run(fmt.Sprintf("groups=%d/clients=%d", tc.groups, tc.clients), func(b *testing.B) {
@@ -26,7 +27,8 @@ func BenchmarkPropose(b *testing.B) {
 	}
 }
 
-// BenchmarkProposeSlowDisk is the same with a commit that takes half a millisecond, as on a real disk.
+// BenchmarkProposeSlowDisk is the same with a commit that takes half a millisecond, as on a
+// real disk.
 func BenchmarkProposeSlowDisk(b *testing.B) {
 	for _, tc := range []struct{ groups, clients int }{{1, 1}, {1, 256}, {1, 1024}, {64, 1024}, {1000, 1024}} {
 		b.Run(fmt.Sprintf("groups=%d/clients=%d", tc.groups, tc.clients), func(b *testing.B) {

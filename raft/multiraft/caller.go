@@ -29,8 +29,9 @@ const (
 	callerCancelled               // the caller has cancelled
 )
 
-// caller connects the loop with a goroutine, or a Stepper's callback, that waits for one outcome. The engine answers at most
-// once, and always unless the caller cancels. Answering never blocks, even if the caller has cancelled.
+// caller connects the loop with a goroutine, or a Stepper's callback, that waits for one outcome.
+// The engine answers at most once, and always unless the caller cancels. Answering never blocks,
+// even if the caller has cancelled.
 type caller struct {
 	state    atomic.Uint32
 	done     chan outcome  // capacity 1
@@ -52,10 +53,13 @@ func (c *caller) respond(out outcome) {
 	c.done <- out
 }
 
-// cancel gives up the wait and returns the caller's error. It decides what happens to a proposal when its caller cancels:
+// cancel gives up the wait and returns the caller's error. It decides what happens to a proposal
+// when its caller cancels:
 //
-//   - If the worker has not taken the proposal yet, worker.proposeGroup drops it. It is never applied: CodeTimeout.
-//   - Otherwise it cannot be withdrawn. It may still commit and be applied, and its result is discarded: CodeUnknownOutcome.
+//   - If the worker has not taken the proposal yet, worker.proposeGroup drops it. It is never
+//     applied: CodeTimeout.
+//   - Otherwise it cannot be withdrawn. It may still commit and be applied, and its result is
+//     discarded: CodeUnknownOutcome.
 //
 // The same holds for a leader transfer. A read has no effect and is never taken.
 func (c *caller) cancel(id wire.GroupID, cause error) *wire.Error {
@@ -66,7 +70,8 @@ func (c *caller) cancel(id wire.GroupID, cause error) *wire.Error {
 	return err
 }
 
-// wait returns the outcome. If ctx ends first, the caller cancels, and cancelErr is the error of cancel.
+// wait returns the outcome. If ctx ends first, the caller cancels, and cancelErr is the error
+// of cancel.
 func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, cancelErr *wire.Error) {
 	select {
 	case out = <-c.done:

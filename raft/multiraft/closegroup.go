@@ -8,24 +8,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrGroupClosed is the sentinel cause in the error of a replica whose group was closed by Engine.CloseGroup.
+// ErrGroupClosed is the sentinel cause in the error of a replica whose group was closed by
+// Engine.CloseGroup.
 var ErrGroupClosed = wire.NewVerdict("the group is closed")
 
 // closingData is the data of the entry that closes a group: a pack of version 0 without commands.
 //
-// No replica goes past that entry, so no snapshot includes it, and every start meets it again. A version that does not know the
-// entry cannot unpack it and takes its replica out of service, which is just as final.
+// No replica goes past that entry, so no snapshot includes it, and every start meets it again. A
+// version that does not know the entry cannot unpack it and takes its replica out of service, which
+// is just as final.
 var closingData = wire.AppendUint(wire.AppendArray(nil, 1), 0)
 
 func isClosing(e *wire.Entry) bool {
 	return e.Kind == wire.EntryData && bytes.Equal(e.Data, closingData)
 }
 
-// CloseGroup ends a group that this node leads through the group's own log. Once it has returned nil, no replica acknowledges a
-// later command or answers a later linearizable read, whatever it knows of the rest of the cluster. It does not wait for the
-// state machine. Errors are those of Propose, but nothing is forwarded.
+// CloseGroup ends a group that this node leads through the group's own log. Once it has returned
+// nil, no replica acknowledges a later command or answers a later linearizable read, whatever it
+// knows of the rest of the cluster. It does not wait for the state machine. Errors are those of
+// Propose, but nothing is forwarded.
 //
-// Call it at every member, also at those that do not lead: on a full disk, that lets their replicas use the log's reserve.
+// Call it at every member, also at those that do not lead: on a full disk, that lets their replicas
+// use the log's reserve.
 func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	g, err := e.group(id)
 	if err != nil {
@@ -54,8 +58,8 @@ func (g *group) closed() bool {
 	return fault != nil && fault.Cause == ErrGroupClosed
 }
 
-// refuseCode returns what peers are told of a replica that is out of service. They warn of one that is quarantined, so one that is only
-// closed or being removed counts as gone.
+// refuseCode returns what peers are told of a replica that is out of service. They warn of one that
+// is quarantined, so one that is only closed or being removed counts as gone.
 func (g *group) refuseCode() wire.RefuseCode {
 	if fault := g.fault.Load(); fault != nil && fault.Code == wire.CodeUnknownGroup {
 		return wire.RefuseUnknownGroup
@@ -90,8 +94,9 @@ func (w *worker) proposeClosing(p *proposal) {
 	}
 }
 
-// closeAt ends g's replica if the committed entry e closes the group, and reports whether it does. The replica stays listed and
-// out of service until it is removed. The caller must then fail the waiting proposals, which include that of CloseGroup.
+// closeAt ends g's replica if the committed entry e closes the group, and reports whether it does.
+// The replica stays listed and out of service until it is removed. The caller must then fail the
+// waiting proposals, which include that of CloseGroup.
 func (w *worker) closeAt(g *group, e *wire.Entry) bool {
 	if !isClosing(e) {
 		return false

@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Peers warn of a replica that is quarantined. One that has closed a moment before them must not pass for that.
+// Peers warn of a replica that is quarantined. One that has closed a moment before them must not
+// pass for that.
 func TestClosedReplicaRefusesAsUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A group's log keeps up to neededBytes for a reader, and among many groups at least minNeededBytes. That covers minutes of an
-// outage for a busy group, and hours for an ordinary one.
+// A group's log keeps up to neededBytes for a reader, and among many groups at least
+// minNeededBytes. That covers minutes of an outage for a busy group, and hours for an ordinary one.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
 // logSizes estimates how many bytes of log follow an index, from checkpoints at regular distances.
@@ -25,7 +25,8 @@ type sizeCheckpoint struct {
 	total int64
 }
 
-// start resets the count. The log begins after base, and the entries from there to index take bytes.
+// start resets the count. The log begins after base, and the entries from there to index
+// take bytes.
 func (m *logSizes) start(base, index wire.Index, bytes int64) {
 	m.total = bytes
 	m.checkpoints = append(m.checkpoints[:0], sizeCheckpoint{index: base})
@@ -73,7 +74,8 @@ func (m *logSizes) forget(index wire.Index) {
 	})
 }
 
-// shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it shrinks, down to minBytes.
+// shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it
+// shrinks, down to minBytes.
 func (w *worker) shareOf(full, minBytes int64) int64 {
 	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
 		return max(full*fullLogs/groups, min(full, minBytes))
@@ -81,7 +83,8 @@ func (w *worker) shareOf(full, minBytes int64) int64 {
 	return full
 }
 
-// tail returns how many bytes of log survive a compaction. Among many groups, only a state that is costly to send keeps TailBytes.
+// tail returns how many bytes of log survive a compaction. Among many groups, only a state that is
+// costly to send keeps TailBytes.
 func (w *worker) tail(s *snapshots) int64 {
 	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
@@ -102,14 +105,18 @@ func (w *worker) keptForFollowers(s *snapshots) int64 {
 
 // compact drops the log up to the newest snapshot, except for these entries:
 //
-//   - The tail, so that a follower that lags a little needs no snapshot. It is shorter if the log grows slowly (dueByAge).
-//   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state, beyond
-//     which a snapshot is cheaper, or by tailsForFollowers tails if that is more. While a transfer moves, and until its follower
-//     has caught up, the bound is neededBytes at least: for a small, busy state the next transfer would be wasted too.
-//   - Those after g.durableApplied. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
+//   - The tail, so that a follower that lags a little needs no snapshot. It is shorter if the log
+//     grows slowly (dueByAge).
+//   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by
+//     the size of the state, beyond which a snapshot is cheaper, or by tailsForFollowers tails if
+//     that is more. While a transfer moves, and until its follower has caught up, the bound is
+//     neededBytes at least: for a small, busy state the next transfer would be wasted too.
+//   - Those after g.durableApplied. A machine on disk restarts at its last command, and would
+//     otherwise need a restore at each start.
 //   - Those that Config.NeededAfter names, up to neededBytes.
 //
-// If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the state is kept for followers.
+// If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the
+// state is kept for followers.
 func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	s := &g.snaps
 	s.refresh(w.e, g) // a damaged snapshot may have been set aside
@@ -142,7 +149,8 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	w.activate(g)
 }
 
-// limitForReader returns the last index that may be dropped while the reader of Config.NeededAfter keeps its entries, within their bound.
+// limitForReader returns the last index that may be dropped while the reader of Config.NeededAfter
+// keeps its entries, within their bound.
 func (w *worker) limitForReader(g *group) wire.Index {
 	if w.e.cfg.NeededAfter != nil {
 		if index, needed := w.e.cfg.NeededAfter(g.id); needed {
@@ -152,7 +160,8 @@ func (w *worker) limitForReader(g *group) wire.Index {
 	return wire.MaxNumber
 }
 
-// DropTail compacts the log of group id up to its newest snapshot, for a node that is low on disk space. It does not wait.
+// DropTail compacts the log of group id up to its newest snapshot, for a node that is low on disk
+// space. It does not wait.
 func (e *Engine) DropTail(id wire.GroupID) {
 	if g := e.lookup(id); g != nil {
 		g.w.inbox.enqueueTask(func(w *worker) {

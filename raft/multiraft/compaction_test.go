@@ -56,7 +56,8 @@ func TestLargeStateIsWrittenSeldom(t *testing.T) {
 	}
 }
 
-// The log of a light tenant follows its small state, although it is far from SnapshotBytes and from TailBytes.
+// The log of a light tenant follows its small state, although it is far from SnapshotBytes and from
+// TailBytes.
 func TestSlowLogLevelsOff(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), defaultSnapshotBytes)
@@ -92,7 +93,8 @@ func TestSlowLogLevelsOff(t *testing.T) {
 	})
 }
 
-// A program that has asked for a long log, so that it can read old commands, keeps it however old it is.
+// A program that has asked for a long log, so that it can read old commands, keeps it however old
+// it is.
 func TestRaisedThresholdKeepsASlowLog(t *testing.T) {
 	for _, c := range []struct {
 		snapshotBytes, tailBytes int64

@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Condition says whether a replica can serve and whether it can lead. It is the only judgement of that: reads, watches, hand-overs,
-// health checks and status all follow it. It is about the replica alone, so a Fit one may still know no leader.
+// Condition says whether a replica can serve and whether it can lead. It is the only judgement of
+// that: reads, watches, hand-overs, health checks and status all follow it. It is about the replica
+// alone, so a Fit one may still know no leader.
 type Condition uint8
 
 // The conditions. If several apply, the replica is in the first.
@@ -17,11 +18,13 @@ const (
 	Absent Condition = iota
 	// OutOfService says that the replica is quarantined.
 	OutOfService
-	// Replaying says that the machine may lack commands that this node has shown to clients before, as after a start.
+	// Replaying says that the machine may lack commands that this node has shown to clients before,
+	// as after a start.
 	Replaying
 	// Stalled says that the disk hangs, is full or has failed, so nothing new is applied.
 	Stalled
-	// Stuck says that a call of the machine makes no progress, and that commands wait behind it. Or a read of its file hangs.
+	// Stuck says that a call of the machine makes no progress, and that commands wait behind it. Or
+	// a read of its file hangs.
 	Stuck
 	// Slow says that one write to the log after another takes a large part of an election timeout.
 	Slow
@@ -37,13 +40,16 @@ func (c Condition) String() string {
 // HasState reports whether the machine's state may be shown to a client that accepts an old one.
 func (c Condition) HasState() bool { return c > Replaying }
 
-// Serves reports whether the replica applies what its group commits. Only then may anybody wait for changes at it.
+// Serves reports whether the replica applies what its group commits. Only then may anybody wait for
+// changes at it.
 func (c Condition) Serves() bool { return c >= Slow }
 
-// CanLead reports whether the replica is a good leader. Any other hands the leadership to one that is, and does not take it back.
+// CanLead reports whether the replica is a good leader. Any other hands the leadership to one that
+// is, and does not take it back.
 func (c Condition) CanLead() bool { return c == Fit }
 
-// Condition returns the condition of this node's replica of group id. It takes no lock and does not wake the group.
+// Condition returns the condition of this node's replica of group id. It takes no lock and does not
+// wake the group.
 func (e *Engine) Condition(id wire.GroupID) Condition {
 	if g := e.lookup(id); g != nil {
 		return g.condition()
@@ -61,7 +67,8 @@ func (g *group) condition() Condition {
 	return g.localCondition()
 }
 
-// localCondition is condition without regard to what the machine has applied: Stalled, Stuck, Slow or Fit.
+// localCondition is condition without regard to what the machine has applied: Stalled, Stuck, Slow
+// or Fit.
 func (g *group) localCondition() Condition {
 	switch {
 	case g.e.halted.Load() || g.diskErr() != nil:
@@ -77,10 +84,10 @@ func (g *group) localCondition() Condition {
 // maxIdleTail bounds the entries that lastCommand reads. Each election leaves one.
 const maxIdleTail = 16
 
-// lastCommand returns how far a replica must replay before it may serve again: the highest index at which it may have applied a
-// command before this start. known is an index that it will reach without a leader. The stored commit index lags, so every
-// command in the log counts. Entries without commands at the end of the log do not, because they change nothing that a client
-// sees.
+// lastCommand returns how far a replica must replay before it may serve again: the highest index at
+// which it may have applied a command before this start. known is an index that it will reach
+// without a leader. The stored commit index lags, so every command in the log counts. Entries
+// without commands at the end of the log do not, because they change nothing that a client sees.
 func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index {
 	var entries []wire.Entry
 	for n := 0; last > known && n < maxIdleTail; last, n = last-1, n+1 {
@@ -93,8 +100,9 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 	return last
 }
 
-// trackWritten inspects entries on their way to the log. If they replace entries that the replica was to replay, replayTo falls:
-// those were never committed, so no client has seen them. It also records for storeCommit whether there is a command among them.
+// trackWritten inspects entries on their way to the log. If they replace entries that the replica
+// was to replay, replayTo falls: those were never committed, so no client has seen them. It also
+// records for storeCommit whether there is a command among them.
 func (g *group) trackWritten(entries []wire.Entry) {
 	isCommand := func(e wire.Entry) bool { return e.Kind == wire.EntryData }
 	g.sleep.commitUnstored = g.sleep.commitUnstored || slices.ContainsFunc(entries, isCommand)
@@ -103,8 +111,9 @@ func (g *group) trackWritten(entries []wire.Entry) {
 	}
 }
 
-// unfit reports whether g should avoid the leadership. Replaying counts only while the machine is behind what it was given. A
-// replica that has applied all of that is waiting for a leader to commit the rest, so it may as well become that leader.
+// unfit reports whether g should avoid the leadership. Replaying counts only while the machine is
+// behind what it was given. A replica that has applied all of that is waiting for a leader to
+// commit the rest, so it may as well become that leader.
 func (w *worker) unfit(g *group) bool {
 	return w.draining ||
 		g.isBehind() ||
@@ -112,15 +121,16 @@ func (w *worker) unfit(g *group) bool {
 		g.condition() == Replaying && g.snaps.applied < g.handedOut
 }
 
-// newlyStuck reports whether g has only just become Stuck. If its followers are stuck on the same command, they have not had the
-// time to say so yet.
+// newlyStuck reports whether g has only just become Stuck. If its followers are stuck on the same
+// command, they have not had the time to say so yet.
 func (g *group) newlyStuck() bool {
 	cfg := &g.e.cfg
 	return g.localCondition() == Stuck &&
 		g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(responsiveTicks+1)*cfg.Heartbeat
 }
 
-// handleCondition acts on g's condition once per tick. It notifies the feeds of a change, and has an unfit leader hand over.
+// handleCondition acts on g's condition once per tick. It notifies the feeds of a change, and has
+// an unfit leader hand over.
 func (w *worker) handleCondition(g *group) {
 	if now := g.condition(); now != g.lastCondition {
 		g.lastCondition = now
@@ -142,7 +152,8 @@ func (w *worker) handleCondition(g *group) {
 		return
 	}
 
-	// If a command is slow on every replica, the followers are stuck a moment later. A hand-over would only lose its result.
+	// If a command is slow on every replica, the followers are stuck a moment later. A hand-over
+	// would only lose its result.
 	if g.newlyStuck() {
 		return
 	}

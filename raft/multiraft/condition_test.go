@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An unfit leader hands over, releases those who wait for it, and does not take the leadership back.
+// An unfit leader hands over, releases those who wait for it, and does not take the
+// leadership back.
 func TestUnfitLeaderHandsOver(t *testing.T) {
 	for want, impair := range map[Condition]func(*node, <-chan struct{}){
 		Stuck: func(n *node, healed <-chan struct{}) {
@@ -73,7 +74,8 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 	}
 }
 
-// If idleness counted as recovery, the node would take its leaderships back, be slow again, and hand them over, for ever.
+// If idleness counted as recovery, the node would take its leaderships back, be slow again, and
+// hand them over, for ever.
 func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 	for _, takes := range []time.Duration{400 * time.Millisecond, 700 * time.Millisecond} {
 		inBubble(t, func(t *testing.T) {
@@ -158,7 +160,8 @@ func TestRestartedReplicaHasNoStateUntilItHasReplayed(t *testing.T) {
 	})
 }
 
-// A replica that has slept knows that its last command is committed, so it needs no leader to show it again.
+// A replica that has slept knows that its last command is committed, so it needs no leader to show
+// it again.
 func TestReplicaThatHasSleptServesAloneAfterACrash(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -258,8 +261,9 @@ func TestLongWorkIsNotStuck(t *testing.T) {
 	})
 }
 
-// A command that is slow on every replica is no reason for a hand-over, after which its result would be lost. The followers begin
-// it a moment after the leader, and so call themselves fit for a moment longer.
+// A command that is slow on every replica is no reason for a hand-over, after which its result
+// would be lost. The followers begin it a moment after the leader, and so call themselves fit for a
+// moment longer.
 func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -280,7 +284,8 @@ func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
 	})
 }
 
-// A former leader may have a long tail that was never committed. If a snapshot replaces it, nothing is left to replay.
+// A former leader may have a long tail that was never committed. If a snapshot replaces it, nothing
+// is left to replay.
 func TestSnapshotEndsTheReplayOfALostTail(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)

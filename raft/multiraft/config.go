@@ -10,66 +10,79 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config configures an engine. An optional field left at zero gets the default that its comment names.
+// Config configures an engine. An optional field left at zero gets the default that its
+// comment names.
 type Config struct {
 	// Self is this node.
 	Self wire.NodeID
-	// Workers own the groups' cores, ApplyWorkers run the state machines. Default GOMAXPROCS, 8 at most.
+	// Workers own the groups' cores, ApplyWorkers run the state machines. Default GOMAXPROCS, 8
+	// at most.
 	Workers      int
 	ApplyWorkers int
-	// MaxApplyWorkers bounds the goroutines that run the machines of data groups: while groups wait for one, more than
-	// ApplyWorkers are started. It bounds those that write their snapshots likewise. Default 256, or ApplyWorkers if that is more.
+	// MaxApplyWorkers bounds the goroutines that run the machines of data groups: while groups wait
+	// for one, more than ApplyWorkers are started. It bounds those that write their snapshots
+	// likewise. Default 256, or ApplyWorkers if that is more.
 	MaxApplyWorkers int
-	// Stamp may append up to 16 bytes to a command of a group with GroupConfig.Stamped, after Vet and just before this node proposes
-	// it. A command that then goes on to another leader is stamped there again. Stamp must not block or panic.
+	// Stamp may append up to 16 bytes to a command of a group with GroupConfig.Stamped, after Vet
+	// and just before this node proposes it. A command that then goes on to another leader is
+	// stamped there again. Stamp must not block or panic.
 	Stamp func(command []byte) []byte
-	// NoGoexit promises that no machine and no Vet calls runtime.Goexit. That saves a goroutine per call of Vet and of the
-	// snapshot methods. Panics are still contained.
+	// NoGoexit promises that no machine and no Vet calls runtime.Goexit. That saves a goroutine per
+	// call of Vet and of the snapshot methods. Panics are still contained.
 	NoGoexit bool
-	// Heartbeat is the length of a tick, default 100 ms; ElectionTimeout at least three of them, default 1 s.
+	// Heartbeat is the length of a tick, default 100 ms; ElectionTimeout at least three of them,
+	// default 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
-	// NoSleep keeps every group awake that has a replica on this node. By default idle groups sleep, except group 0.
+	// NoSleep keeps every group awake that has a replica on this node. By default idle groups
+	// sleep, except group 0.
 	NoSleep bool
-	// Seed feeds randomness. It must differ between starts (mix in the incarnation), because it keeps answers to an earlier
-	// start's reads from confirming new ones.
+	// Seed feeds randomness. It must differ between starts (mix in the incarnation), because it
+	// keeps answers to an earlier start's reads from confirming new ones.
 	Seed uint64
 	// Log and Transport are required. The caller closes them after Close.
 	Log       LogStore
 	Transport Transport
-	// Snapshots and Courier are closed by the caller too. Without Snapshots no log is compacted; without a Courier no snapshot is
-	// sent.
+	// Snapshots and Courier are closed by the caller too. Without Snapshots no log is compacted;
+	// without a Courier no snapshot is sent.
 	Snapshots SnapshotStore
 	Courier   Courier
-	// SnapshotBytes is the growth of a group's log that triggers a snapshot: more for a large state, less with many groups.
-	// Default 64 MiB. TailBytes of log survive a compaction, for followers that lag a little. Default a quarter of SnapshotBytes,
-	// and less with many groups. Unless one of them is above its default, a log that is minutes old and much larger than its state
-	// gets a snapshot and a shorter tail anyway.
+	// SnapshotBytes is the growth of a group's log that triggers a snapshot: more for a large
+	// state, less with many groups. Default 64 MiB. TailBytes of log survive a compaction, for
+	// followers that lag a little. Default a quarter of SnapshotBytes, and less with many groups.
+	// Unless one of them is above its default, a log that is minutes old and much larger than its
+	// state gets a snapshot and a shorter tail anyway.
 	SnapshotBytes int64
 	TailBytes     int64
 	// SnapshotSends bounds the transfers from this node in progress at once. Default 2.
 	SnapshotSends int
 	// YieldInstalls has the install of a data group's snapshot sleep while Engine.Yielding holds.
 	YieldInstalls bool
-	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may be a reference. It must not block. Nil
-	// allows it for none.
+	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may be a
+	// reference. It must not block. Nil allows it for none.
 	MayRefer func(wire.GroupID) bool
-	// EpochBump makes the command that this node proposes to group 0 each time it becomes that group's leader. It may be nil.
+	// EpochBump makes the command that this node proposes to group 0 each time it becomes that
+	// group's leader. It may be nil.
 	EpochBump func(wire.Term) []byte
-	// Promote says whether a learner that has caught up is to become a voter of the group, because placement may want it to stay
-	// a learner. Workers call it often, so it must not block. Nil promotes all.
+	// Promote says whether a learner that has caught up is to become a voter of the group, because
+	// placement may want it to stay a learner. Workers call it often, so it must not block. Nil
+	// promotes all.
 	Promote func(wire.GroupID, wire.NodeID) bool
-	// NeededAfter returns the index after which somebody has yet to read a group's log, if there is such a reader. Compactions keep
-	// those entries within a bound. It must not block, and may be nil.
+	// NeededAfter returns the index after which somebody has yet to read a group's log, if there is
+	// such a reader. Compactions keep those entries within a bound. It must not block, and may
+	// be nil.
 	NeededAfter func(wire.GroupID) (wire.Index, bool)
-	// NoteRestore durably replaces the record of a group's last restore. The next start passes it in GroupConfig.Restored. It
-	// may wait for the disk, is called concurrently for different groups, and may be nil.
+	// NoteRestore durably replaces the record of a group's last restore. The next start passes it
+	// in GroupConfig.Restored. It may wait for the disk, is called concurrently for different
+	// groups, and may be nil.
 	NoteRestore func(wire.GroupID, RestoreNote) error
 	// Events receives the events, in the engine's goroutines. It must not block, and may be nil.
 	Events func(Event)
-	// Now is the clock that times turns, commits and divergences. Raft itself counts ticks. Default time.Now.
+	// Now is the clock that times turns, commits and divergences. Raft itself counts ticks. Default
+	// time.Now.
 	Now func() time.Time
-	// NodeBytes and GroupBytes bound the commands and requests waiting here. Defaults 64 MiB and 8 MiB.
+	// NodeBytes and GroupBytes bound the commands and requests waiting here. Defaults 64 MiB and
+	// 8 MiB.
 	NodeBytes  int
 	GroupBytes int
 }

@@ -30,7 +30,8 @@ func TestDeathOfTheLeadersNode(t *testing.T) {
 	d.asleepWithin(25, 2, 3)
 }
 
-// A node that keeps wrongly reporting the leader as dead causes no election, and the groups sleep again afterwards.
+// A node that keeps wrongly reporting the leader as dead causes no election, and the groups sleep
+// again afterwards.
 func TestFalseReportOfADeath(t *testing.T) {
 	d := newSleepingCluster(t, 8)
 	for range 30 {
@@ -42,7 +43,8 @@ func TestFalseReportOfADeath(t *testing.T) {
 	d.write(1)
 }
 
-// A survivor behind a firewall is not notified. The groups then elect when it has noticed the silence.
+// A survivor behind a firewall is not notified. The groups then elect when it has noticed the
+// silence.
 func TestDeathKnownToOneSurvivor(t *testing.T) {
 	const groups = 300
 	d := newSleepingCluster(t, groups)
@@ -54,7 +56,8 @@ func TestDeathKnownToOneSurvivor(t *testing.T) {
 	d.wantTerm(2)
 }
 
-// The groups of a node that falls silent have new leaders one tick after an election timeout, whether they slept or not.
+// The groups of a node that falls silent have new leaders one tick after an election timeout,
+// whether they slept or not.
 func TestSilenceOfTheLeadersNode(t *testing.T) {
 	const groups = 30
 	isolate := func(ids ...wire.NodeID) func(sleepCluster) {
@@ -86,7 +89,8 @@ func TestSilenceOfTheLeadersNode(t *testing.T) {
 			d.c.net.isolate(2, false)
 			d.c.net.isolate(1, true)
 		}},
-		// Where node 2 ranks first, the others give way to it in vain, and then elect by their timeouts.
+		// Where node 2 ranks first, the others give way to it in vain, and then elect by their
+		// timeouts.
 		"a follower is deaf too": {5, 4 * raft.DefaultElectionTicks, drop(func(from, to wire.NodeID) bool { return from == 1 || to <= 2 })},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -108,7 +112,8 @@ func TestSilenceOfTheLeadersNode(t *testing.T) {
 	}
 }
 
-// Neither a silence of less than an election timeout deposes a leader, nor one that only a minority notices.
+// Neither a silence of less than an election timeout deposes a leader, nor one that only a minority
+// notices.
 func TestSilenceThatDeposesNobody(t *testing.T) {
 	d := newSleepingCluster(t, 4)
 	d.write(1)

@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// watchDisk counts the ticks for which this worker has waited for the disk. After an election timeout it hands its leaderships
-// over. A core with a pending write steps down by itself; this also moves idle groups, before a request needs them.
+// watchDisk counts the ticks for which this worker has waited for the disk. After an election
+// timeout it hands its leaderships over. A core with a pending write steps down by itself; this
+// also moves idle groups, before a request needs them.
 func (w *worker) watchDisk() {
 	w.ticked.Store(w.e.ticks.Load())
 	w.stallTicks++
@@ -32,8 +33,9 @@ func (w *worker) watchDisk() {
 	}
 }
 
-// halt stops everything after a commit with an unknown outcome: what is in memory and what is on disk may
-// differ now, so no group may vote, acknowledge or lead from here. Called by the log writer.
+// halt stops everything after a commit with an unknown outcome: what is in memory and what is on
+// disk may differ now, so no group may vote, acknowledge or lead from here. Called by the
+// log writer.
 func (e *Engine) halt(err error) {
 	if e.halted.Swap(true) {
 		return
@@ -56,8 +58,8 @@ func (w *worker) halt() {
 	w.batch.reset()
 }
 
-// sendTimeoutNow sends MsgTimeoutNow to the best follower if g is led here, even if that follower lags. This is safe with a
-// halted log, because the message claims nothing about the log.
+// sendTimeoutNow sends MsgTimeoutNow to the best follower if g is led here, even if that follower
+// lags. This is safe with a halted log, because the message claims nothing about the log.
 func (w *worker) sendTimeoutNow(g *group) {
 	v := g.view.Load()
 	if g.core == nil || v.role != raft.Leader {
@@ -75,7 +77,8 @@ func (w *worker) sendTimeoutNow(g *group) {
 	}
 }
 
-// Failed returns a channel that is closed when the log has halted: the node must be stopped and started.
+// Failed returns a channel that is closed when the log has halted: the node must be stopped and
+// started.
 func (e *Engine) Failed() <-chan struct{} { return e.failedCh }
 
 // Err returns why the log has halted, or nil if it has not.
@@ -86,12 +89,14 @@ func (e *Engine) Err() error {
 	return nil
 }
 
-// A log counts as slow when its writes keep taking longer than an election timeout divided by slowShare. Each tick that finds such
-// a write adds slowWeight to a score, and any other tick takes one away. The log is slow from a score of slowElections election
-// timeouts until the score is back at zero.
+// A log counts as slow when its writes keep taking longer than an election timeout divided by
+// slowShare. Each tick that finds such a write adds slowWeight to a score, and any other tick takes
+// one away. The log is slow from a score of slowElections election timeouts until the score is back
+// at zero.
 //
-// With the default timeouts, one write of 700 ms after another makes the log slow in about three seconds, and it stays so for eight
-// seconds after the last slow one. A single write never does: beyond an election timeout it counts as a hang.
+// With the default timeouts, one write of 700 ms after another makes the log slow in about three
+// seconds, and it stays so for eight seconds after the last slow one. A single write never does:
+// beyond an election timeout it counts as a hang.
 const (
 	slowShare     = 5
 	slowWeight    = 4
@@ -122,8 +127,9 @@ func (e *Engine) watchSlowness() {
 	}
 }
 
-// probeSlowDisk keeps a slow log busy, by having group 0 store its commit index again. An idle disk would otherwise pass for a fast
-// one. The node would get its leaderships back, be slow at their first writes, and hand them over again.
+// probeSlowDisk keeps a slow log busy, by having group 0 store its commit index again. An idle disk
+// would otherwise pass for a fast one. The node would get its leaderships back, be slow at their
+// first writes, and hand them over again.
 func (w *worker) probeSlowDisk(g *group) {
 	if g.id == wire.MetadataGroup && g.localCondition() == Slow && !w.e.log.inStore.Load() {
 		g.core.StoreCommit()

@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A leader whose disk hangs stops heartbeating and loses its groups; the others continue; when the disk comes back it
-// follows, catches up, and can lead again.
+// A leader whose disk hangs stops heartbeating and loses its groups; the others continue; when the
+// disk comes back it follows, catches up, and can lead again.
 func TestHungDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -71,8 +71,8 @@ func TestHungDisk(t *testing.T) {
 	})
 }
 
-// A commit error halts the log: the node says so, is silent from then on, and callers get typed errors. No
-// restart of the node happens, no election is won by it.
+// A commit error halts the log: the node says so, is silent from then on, and callers get typed
+// errors. No restart of the node happens, no election is won by it.
 func TestFailedCommitHaltsTheNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 0, 1, 2)
@@ -120,7 +120,8 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 	})
 }
 
-// A leader whose log has halted sends a last MsgTimeoutNow, so nobody waits for an election timeout.
+// A leader whose log has halted sends a last MsgTimeoutNow, so nobody waits for an election
+// timeout.
 func TestHaltedLeaderHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -142,8 +143,8 @@ func TestHaltedLeaderHandsOver(t *testing.T) {
 	})
 }
 
-// Without space, writes are refused with a typed error and stale reads continue. When space returns, the node recovers without a
-// restart.
+// Without space, writes are refused with a typed error and stale reads continue. When space
+// returns, the node recovers without a restart.
 func TestNoSpaceRecovers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
@@ -292,8 +293,9 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 	})
 }
 
-// A node whose disk has no space for entries goes on voting in other groups, election after election. A vote that went ahead of
-// the waiting entries must not be written again later, when it would lower the term.
+// A node whose disk has no space for entries goes on voting in other groups, election after
+// election. A vote that went ahead of the waiting entries must not be written again later, when it
+// would lower the term.
 func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)

@@ -9,11 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outvotedElections is for how many election timeouts a leader must go on without a diverged replica. A leader that no majority
-// answers steps down after one.
+// outvotedElections is for how many election timeouts a leader must go on without a diverged
+// replica. A leader that no majority answers steps down after one.
 const outvotedElections = 3
 
-// divergence is the cause of a quarantine after a message proved that the replicas of a group have different histories.
+// divergence is the cause of a quarantine after a message proved that the replicas of a group have
+// different histories.
 type divergence struct {
 	proof    error
 	at       time.Time
@@ -26,14 +27,16 @@ func (d *divergence) Error() string {
 
 func (d *divergence) Unwrap() error { return d.proof }
 
-// Outvoted reports whether err is that of a diverged replica whose group goes on without it. Only then may it be rebuilt: while
-// no majority agrees, its log may be the one that an operator wants to save.
+// Outvoted reports whether err is that of a diverged replica whose group goes on without it. Only
+// then may it be rebuilt: while no majority agrees, its log may be the one that an operator wants
+// to save.
 func Outvoted(err error) bool {
 	d, diverged := errors.AsType[*divergence](err)
 	return diverged && d.outvoted.Load()
 }
 
-// stepCore gives m to the core of g and reports whether the core took it. A proof of divergence takes the replica out of service.
+// stepCore gives m to the core of g and reports whether the core took it. A proof of divergence
+// takes the replica out of service.
 func (w *worker) stepCore(g *group, m *wire.Message) bool {
 	err := g.core.Step(*m)
 	if err == nil {
@@ -47,8 +50,8 @@ func (w *worker) stepCore(g *group, m *wire.Message) bool {
 	return false
 }
 
-// observeHeartbeat inspects a message for g, which is out of service. A heartbeat proves that the group continues under another
-// leader, which GroupStatus.LeftBehind and Outvoted report.
+// observeHeartbeat inspects a message for g, which is out of service. A heartbeat proves that the
+// group continues under another leader, which GroupStatus.LeftBehind and Outvoted report.
 func (g *group) observeHeartbeat(m *wire.Message) {
 	if m.Type != wire.MsgHeartbeat {
 		return

@@ -12,20 +12,24 @@ import (
 
 // Engine drives all groups of a node. Its methods are safe for concurrent use.
 //
-// Raft needs the network, the disk and the state machine, and each of them can be slow or hang. The engine gives each its own
-// goroutines, so that none holds up the others: workers run the cores, one log writer commits for all groups, appliers run the
-// machines, savers write snapshots, and one ticker keeps the time. They pass work to each other through queues.
+// Raft needs the network, the disk and the state machine, and each of them can be slow or hang. The
+// engine gives each its own goroutines, so that none holds up the others: workers run the cores,
+// one log writer commits for all groups, appliers run the machines, savers write snapshots, and one
+// ticker keeps the time. They pass work to each other through queues.
 //
 // Invariants:
 //
 //   - A group always belongs to the same worker, which its id determines.
 //   - At most one creation, restart or removal of a group is in progress at a time.
-//   - The requests that wait in the node have reserved their bytes, within Config.NodeBytes. Those that wait for a stuck machine
-//     count only against Config.GroupBytes.
-//   - After a log commit with an unknown outcome, the engine has halted for good, and no group acts here any more.
-//   - A stop closes each queue before it empties it, so every request is either answered or refused at once.
+//   - The requests that wait in the node have reserved their bytes, within Config.NodeBytes. Those
+//     that wait for a stuck machine count only against Config.GroupBytes.
+//   - After a log commit with an unknown outcome, the engine has halted for good, and no group acts
+//     here any more.
+//   - A stop closes each queue before it empties it, so every request is either answered or refused
+//     at once.
 type Engine struct {
-	// The parts. They are set up before the first use and never replaced; each says what guards its own state.
+	// The parts. They are set up before the first use and never replaced; each says what guards its
+	// own state.
 	cfg           Config
 	stepped       bool // driven by a Stepper: no goroutine is started
 	workers       []*worker
@@ -40,7 +44,8 @@ type Engine struct {
 	slowness      logSlowness
 	foreground    foregroundLoad
 
-	// The replicas. groups is the registry; the two sets after it save a status report from visiting thousands of sleeping ones.
+	// The replicas. groups is the registry; the two sets after it save a status report from
+	// visiting thousands of sleeping ones.
 	groups           sync.Map // wire.GroupID -> *group
 	awake            sync.Map // set of *group: those that do not sleep
 	outOfSpaceGroups sync.Map // set of *group: those whose machine has no space
@@ -55,8 +60,8 @@ type Engine struct {
 	reads          sync.Pool // of *read
 	routingBuffers sync.Pool // of *routingBuffer
 
-	// What all groups share, written by any goroutine. To reserve, a goroutine adds first, and subtracts again if the sum is over the
-	// limit.
+	// What all groups share, written by any goroutine. To reserve, a goroutine adds first, and
+	// subtracts again if the sum is over the limit.
 	bytes       atomic.Int64 // of waiting requests, within nodeCapacity
 	sends       atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
 	urgentUntil atomic.Int64 // the tick until which one of those slots is kept for urgent transfers
@@ -73,15 +78,15 @@ type Engine struct {
 	isReady atomic.Bool
 	ready   chan struct{}
 
-	// The state of the log, written by the log writer. halt sets halted, stores failure and closes failedCh, once and in that
-	// order.
+	// The state of the log, written by the log writer. halt sets halted, stores failure and closes
+	// failedCh, once and in that order.
 	full     atomic.Bool // the last commit found no space; this is temporary
 	halted   atomic.Bool
 	failure  atomic.Pointer[error]
 	failedCh chan struct{}
 
-	// Start and stop (shutdown.go). A stop sets closing, lets the workers drain, cancels ctx, closes done, and waits for looping
-	// and then for running.
+	// Start and stop (shutdown.go). A stop sets closing, lets the workers drain, cancels ctx,
+	// closes done, and waits for looping and then for running.
 	started atomic.Bool
 	closing atomic.Bool   // new work is refused
 	killed  chan struct{} // closed by Kill, to skip the draining
@@ -122,8 +127,9 @@ func New(cfg Config) (*Engine, error) {
 	return e, nil
 }
 
-// AddGroup starts a replica whose log is in the store, before or after Start. If its records or its state are damaged, the
-// replica is added in quarantine. That is no error: its status and an event report it.
+// AddGroup starts a replica whose log is in the store, before or after Start. If its records or its
+// state are damaged, the replica is added in quarantine. That is no error: its status and an event
+// report it.
 func (e *Engine) AddGroup(cfg GroupConfig) error {
 	if cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("add group %d: state machine is missing", cfg.ID)

@@ -41,8 +41,8 @@ func TestProposeAtEachNode(t *testing.T) {
 	})
 }
 
-// The number of goroutines does not depend on the number of groups. They are counted when idle, because a burst of work
-// adds appliers.
+// The number of goroutines does not depend on the number of groups. They are counted when idle,
+// because a burst of work adds appliers.
 func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 	count := func(groups int) (n int) {
 		var ids []wire.GroupID
@@ -63,7 +63,8 @@ func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 	}
 }
 
-// Ready once group 0 has applied an entry of the current leader's term here, for early and late observers alike.
+// Ready once group 0 has applied an entry of the current leader's term here, for early and late
+// observers alike.
 func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)

@@ -28,15 +28,16 @@ type MembershipChanged struct {
 	Membership wire.Membership
 }
 
-// ChangeRefused says that the change at Index was not legal when it was applied; it had no effect anywhere.
+// ChangeRefused says that the change at Index was not legal when it was applied; it had no effect
+// anywhere.
 type ChangeRefused struct {
 	Group wire.GroupID
 	Index wire.Index
 	Err   error
 }
 
-// GroupRefused says that Peer does not serve Group. It is emitted again when the reason changes, or when Peer
-// has served the group in between.
+// GroupRefused says that Peer does not serve Group. It is emitted again when the reason changes, or
+// when Peer has served the group in between.
 type GroupRefused struct {
 	Group  wire.GroupID
 	Peer   wire.NodeID
@@ -46,11 +47,12 @@ type GroupRefused struct {
 // NodeReady says that the channel of Engine.Ready was closed.
 type NodeReady struct{ Term wire.Term }
 
-// DiskStalled says that a log commit has been in progress for an election timeout: the groups that one worker
-// leads are handed away. DiskRecovered ends it.
+// DiskStalled says that a log commit has been in progress for an election timeout: the groups that
+// one worker leads are handed away. DiskRecovered ends it.
 type DiskStalled struct{ Led int }
 
-// DiskSlow says that one log commit after another is slow: groups are handed to nodes that are not. DiskRecovered ends it.
+// DiskSlow says that one log commit after another is slow: groups are handed to nodes that are not.
+// DiskRecovered ends it.
 type DiskSlow struct{}
 
 // DiskRecovered says that commits continue after DiskStalled, or are quick again after DiskSlow.
@@ -62,8 +64,8 @@ type DiskFull struct{ Err error }
 // DiskFreed says that the commit which had no space went through.
 type DiskFreed struct{}
 
-// ApplyWaits says that Group's machine had no space for committed entries, which it is given again with each tick.
-// ApplyGoesOn ends it.
+// ApplyWaits says that Group's machine had no space for committed entries, which it is given again
+// with each tick. ApplyGoesOn ends it.
 type ApplyWaits struct {
 	Group wire.GroupID
 	Err   error
@@ -72,7 +74,8 @@ type ApplyWaits struct {
 // ApplyGoesOn says that Group's machine has taken the entries it had no space for.
 type ApplyGoesOn struct{ Group wire.GroupID }
 
-// MachineStuck says that Method of Group's machine has made no progress for two election timeouts. MachineGoesOn ends it.
+// MachineStuck says that Method of Group's machine has made no progress for two election timeouts.
+// MachineGoesOn ends it.
 type MachineStuck struct {
 	Group  wire.GroupID
 	Method string
@@ -82,8 +85,8 @@ type MachineStuck struct {
 // MachineGoesOn says that no call of Group's machine is stuck any more.
 type MachineGoesOn struct{ Group wire.GroupID }
 
-// RequestPanicked says that Method, a query or Vet, panicked or called runtime.Goexit. Only that request failed.
-// Err holds the stack. It is emitted at most once per election timeout and group.
+// RequestPanicked says that Method, a query or Vet, panicked or called runtime.Goexit. Only that
+// request failed. Err holds the stack. It is emitted at most once per election timeout and group.
 type RequestPanicked struct {
 	Group  wire.GroupID
 	Method string
@@ -103,21 +106,23 @@ type SnapshotInstalled struct {
 	Snapshot wire.Snapshot
 }
 
-// SnapshotFailed says that a snapshot of Group could not be made or installed here; it is tried again.
+// SnapshotFailed says that a snapshot of Group could not be made or installed here; it is
+// tried again.
 type SnapshotFailed struct {
 	Group wire.GroupID
 	Err   error
 }
 
-// SnapshotDamaged says that a start could not trust the snapshot of Group at Index and looked for another one.
+// SnapshotDamaged says that a start could not trust the snapshot of Group at Index and looked for
+// another one.
 type SnapshotDamaged struct {
 	Group wire.GroupID
 	Index wire.Index
 	Err   error
 }
 
-// SnapshotSending says that the Courier was asked to send Peer a snapshot of Group. It is emitted for each offer, even a refused
-// one.
+// SnapshotSending says that the Courier was asked to send Peer a snapshot of Group. It is emitted
+// for each offer, even a refused one.
 type SnapshotSending struct {
 	Group wire.GroupID
 	Peer  wire.NodeID
@@ -132,8 +137,9 @@ type SnapshotSent struct {
 	Err   error
 }
 
-// LogFenced says that a commit failed with an unknown outcome. The log has halted: no group acts here any more until the next
-// start. Despite its name, the event has nothing to do with the epoch fence.
+// LogFenced says that a commit failed with an unknown outcome. The log has halted: no group acts
+// here any more until the next start. Despite its name, the event has nothing to do with the
+// epoch fence.
 type LogFenced struct{ Err error }
 
 // emit passes ev to Config.Events.

@@ -2,16 +2,18 @@ package multiraft
 
 import "sync"
 
-// A read of a machine's file can hang in a concurrent query, or in a call that the engine knows nothing of, such as that of a
-// watch. The duration of such a call says nothing, because its caller chose it. So the machine marks each single read, and
-// the engine watches those as it watches its own calls.
+// A read of a machine's file can hang in a concurrent query, or in a call that the engine knows
+// nothing of, such as that of a watch. The duration of such a call says nothing, because its caller
+// chose it. So the machine marks each single read, and the engine watches those as it watches its
+// own calls.
 
 // FileMachine is a state machine that reads a file of its own.
 type FileMachine interface {
 	StateMachine
-	// Attach is called when the replica starts, once the log was found to continue the machine's state. It must not block.
-	// From then on the machine calls beginRead before each system call that opens or reads its file, and end after it. Any
-	// goroutine may do so. While one such read has taken more than two election timeouts, the replica is Stuck.
+	// Attach is called when the replica starts, once the log was found to continue the machine's
+	// state. It must not block. From then on the machine calls beginRead before each system call
+	// that opens or reads its file, and end after it. Any goroutine may do so. While one such read
+	// has taken more than two election timeouts, the replica is Stuck.
 	Attach(beginRead func() (end func()))
 }
 

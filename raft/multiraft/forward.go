@@ -93,7 +93,8 @@ func readForwardRequest(b []byte) (forwardRequest, error) {
 	return req, r.Done()
 }
 
-// ForwardedTo returns the group of a forwarded request. For a malformed one the result means nothing.
+// ForwardedTo returns the group of a forwarded request. For a malformed one the result means
+// nothing.
 func ForwardedTo(request []byte) wire.GroupID {
 	req, _ := readForwardRequest(request)
 	return req.group
@@ -119,7 +120,8 @@ func readForwardReply(b []byte) (Result, error) {
 	return res, r.Done()
 }
 
-// ProposeAt is Propose at node to. If that node does not lead the group, it refuses and does not forward again.
+// ProposeAt is Propose at node to. If that node does not lead the group, it refuses and does not
+// forward again.
 func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID, data []byte) (Result, error) {
 	return e.forward(ctx, e.ctx, to, forwardRequest{group: id, op: opPropose, data: data})
 }
@@ -130,14 +132,16 @@ func (e *Engine) QueryAt(ctx context.Context, to wire.NodeID, id wire.GroupID, r
 	return res.Value, err
 }
 
-// QueryStaleAt is QueryStale with the machine of node to. That node refuses unless its replica has a state to show.
+// QueryStaleAt is QueryStale with the machine of node to. That node refuses unless its replica has
+// a state to show.
 func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
 	res, err := e.ReadAt(ctx, to, id, request, true)
 	return res.Value, err
 }
 
-// ReadAt is QueryAt, or with stale QueryStaleAt, and also reports how far that replica was: the result has its term, and an
-// index that it had applied. A stale answer has everything up to that index. Version 0.2 leaves both 0.
+// ReadAt is QueryAt, or with stale QueryStaleAt, and also reports how far that replica was: the
+// result has its term, and an index that it had applied. A stale answer has everything up to that
+// index. Version 0.2 leaves both 0.
 func (e *Engine) ReadAt(
 	ctx context.Context,
 	to wire.NodeID,
@@ -153,7 +157,8 @@ func (e *Engine) ReadAt(
 	return res, readOnly(err)
 }
 
-// LeadsAt returns nil if node at considers itself the leader of group id. If it knows another leader, the error names that one.
+// LeadsAt returns nil if node at considers itself the leader of group id. If it knows another
+// leader, the error names that one.
 func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
 	// A transfer to itself changes nothing at a leader, and any other node refuses it.
 	return readOnly(e.TransferLeaderAt(ctx, at, id, at))
@@ -169,8 +174,8 @@ func readOnly(err error) error {
 	return err
 }
 
-// forward sends req to another node and returns its answer. It gives up when ctx, the caller's context, or until ends. until
-// must end when the engine stops, if not before.
+// forward sends req to another node and returns its answer. It gives up when ctx, the caller's
+// context, or until ends. until must end when the engine stops, if not before.
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
 	encoded, err := e.beginForward(&req)
 	if err != nil {
@@ -181,7 +186,8 @@ func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forward
 	return e.endForward(req.group, reply, err)
 }
 
-// untilForwarder is a Transport whose Forward can watch a second context. That is much cheaper than merging the two.
+// untilForwarder is a Transport whose Forward can watch a second context. That is much cheaper than
+// merging the two.
 type untilForwarder interface {
 	ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error)
 }
@@ -200,7 +206,8 @@ func (e *Engine) sendForward(ctx, until context.Context, to wire.NodeID, request
 // cost is the number of bytes that the request reserves while it is in progress.
 func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhead) }
 
-// beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the forward has ended.
+// beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the
+// forward has ended.
 func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 	limit := LargestCommand // without a replica here, only the receiver knows the limit
 	if g := e.lookup(req.group); g != nil {
@@ -243,8 +250,9 @@ func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, e
 	return res, nil
 }
 
-// HandleForward serves a request that another node forwarded. It never forwards again: if the request needs the leader and that
-// is another node, it returns CodeNotLeader with the leader's id. The transport bounds how many calls run at once.
+// HandleForward serves a request that another node forwarded. It never forwards again: if the
+// request needs the leader and that is another node, it returns CodeNotLeader with the leader's id.
+// The transport bounds how many calls run at once.
 func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	r, err := e.decodeForwarded(from, request)
 	if err != nil {
@@ -320,18 +328,20 @@ func (g *group) toWireError(err error) *wire.Error {
 	return toWireError(g.id, err, wire.CodeInternal)
 }
 
-// forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine waits for it. The
-// goroutine that learns its outcome calls done.
+// forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine
+// waits for it. The goroutine that learns its outcome calls done.
 type forwardedProposal struct {
 	mu   sync.Mutex // orders its start, its answer and its caller's cancellation
 	r    request
 	done func(reply []byte, err error)
 }
 
-// StartForward is HandleForward for a proposal, without the wait. It keeps nothing of encoded. It calls done once, now or from
-// another goroutine; done must not block. cancel gives up as the end of a context does, and done has run when it returns.
+// StartForward is HandleForward for a proposal, without the wait. It keeps nothing of encoded. It
+// calls done once, now or from another goroutine; done must not block. cancel gives up as the end
+// of a context does, and done has run when it returns.
 //
-// If the request needs a goroutine, StartForward does nothing and returns nil. HandleForward serves it then.
+// If the request needs a goroutine, StartForward does nothing and returns nil. HandleForward serves
+// it then.
 func (e *Engine) StartForward(
 	_ wire.NodeID,
 	encoded []byte,
@@ -361,7 +371,8 @@ func (e *Engine) StartForward(
 	return s.cancel
 }
 
-// maxQuickValidateBytes is the largest command for which a validator (GroupConfig.Vet) counts as quick.
+// maxQuickValidateBytes is the largest command for which a validator (GroupConfig.Vet) counts
+// as quick.
 const maxQuickValidateBytes = 16 << 10
 
 // validateIsQuick reports whether command is checked without any wait.

@@ -27,7 +27,8 @@ func serveForward(ctx context.Context, e *Engine, from wire.NodeID, request []by
 	return reply, err
 }
 
-// A forwarded proposal is answered once, whenever its caller cancels, and the answer tells whether it may be applied.
+// A forwarded proposal is answered once, whenever its caller cancels, and the answer tells whether
+// it may be applied.
 func TestForwardedProposalIsAnsweredOnceWhenCancelled(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	h, n := newManualCluster(c), c.nodes[1]
@@ -60,7 +61,8 @@ func TestForwardedProposalIsAnsweredOnceWhenCancelled(t *testing.T) {
 	}
 }
 
-// The caller of StartForward reads a peer's requests and replies for all groups, so a validator (GroupConfig.Vet) that blocks must not stall it.
+// The caller of StartForward reads a peer's requests and replies for all groups, so a validator
+// (GroupConfig.Vet) that blocks must not stall it.
 func TestStartForwardCallsNoVet(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	c.config = func(cfg *Config) { cfg.NoGoexit = true }

@@ -8,18 +8,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// When the log has no space, the refused updates wait in the log writer. What could free space must not wait behind them, so
-// the store keeps a reserve, and these updates bypass the queue and use it:
+// When the log has no space, the refused updates wait in the log writer. What could free space must
+// not wait behind them, so the store keeps a reserve, and these updates bypass the queue and
+// use it:
 //
 //   - those of a group without waiting entries, such as votes, compactions and drops;
 //   - those of group 0, which decides on deletions;
-//   - those of a group whose waiting entries are all empty. A new leader answers no read before it has committed one;
-//   - those of a group that is being closed. Its last entry can commit only after the ones before it.
+//   - those of a group whose waiting entries are all empty. A new leader answers no read before it
+//     has committed one;
+//   - those of a group that is being closed. Its last entry can commit only after the ones
+//     before it.
 //
-// The updates of one group always stay in order. One that is written leaves the queue: writing it again later could lower a term,
-// and the store would refuse that and halt.
+// The updates of one group always stay in order. One that is written leaves the queue: writing it
+// again later could lower a term, and the store would refuse that and halt.
 
-// closingElections is for how many election timeouts after a call of CloseGroup the group may use the reserve.
+// closingElections is for how many election timeouts after a call of CloseGroup the group may use
+// the reserve.
 const closingElections = 4
 
 // markClosing lets group id use the reserve for a while.
@@ -41,8 +45,8 @@ func (g *group) logFull() bool {
 	return g.e.full.Load() && (g.id != wire.MetadataGroup || g.e.log.reserveExhausted.Load())
 }
 
-// commitFromReserve runs when the disk has no space for the batch. It commits what may use the reserve, from the batch and from the
-// queue behind it, and puts the rest back into the queue.
+// commitFromReserve runs when the disk has no space for the batch. It commits what may use the
+// reserve, from the batch and from the queue behind it, and puts the rest back into the queue.
 func (l *logWriter) commitFromReserve() error {
 	waiting := &l.writing
 	l.mu.Lock()
@@ -88,8 +92,9 @@ func (l *logWriter) commitFromReserve() error {
 	return err
 }
 
-// forgetDropped discards what the cores of removed replicas have left waiting, so that their drops need no space for it.
-// Such a core has stopped, and has not reported that these updates were durable.
+// forgetDropped discards what the cores of removed replicas have left waiting, so that their drops
+// need no space for it. Such a core has stopped, and has not reported that these updates were
+// durable.
 func (l *logWriter) forgetDropped() {
 	b, dropped := &l.writing, map[wire.GroupID]bool{}
 	for i := range b.updates {
@@ -126,8 +131,8 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 	return false, nil
 }
 
-// remove takes updates out of the batch by their position. Their turns still count, so workers go on seeing that the disk is
-// behind.
+// remove takes updates out of the batch by their position. Their turns still count, so workers go
+// on seeing that the disk is behind.
 func (l *logWriter) remove(gone func(i int) bool) {
 	b, from, to := &l.writing, 0, 0
 	for n := range b.turns {
@@ -152,7 +157,8 @@ func (l *logWriter) remove(gone func(i int) bool) {
 	b.mergeEmptyTurns()
 }
 
-// mergeEmptyTurns leaves at most one turn without updates for each worker. Otherwise turns would pile up while the log is full.
+// mergeEmptyTurns leaves at most one turn without updates for each worker. Otherwise turns would
+// pile up while the log is full.
 func (b *logBatch) mergeEmptyTurns() {
 	kept, emptyAt := b.turns[:0], map[*worker]int{}
 	for _, t := range b.turns {
@@ -168,8 +174,8 @@ func (b *logBatch) mergeEmptyTurns() {
 	b.turns = kept
 }
 
-// handleFullLog has the leaders of this worker tick when the log runs full. Those that sleep then see their condition, and hand
-// over if a follower is fit.
+// handleFullLog has the leaders of this worker tick when the log runs full. Those that sleep then
+// see their condition, and hand over if a follower is fit.
 func (w *worker) handleFullLog() {
 	saw := w.sawFull
 	w.sawFull = w.e.full.Load()

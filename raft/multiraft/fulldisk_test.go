@@ -122,8 +122,8 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 	})
 }
 
-// Updates that bypass the queue into the reserve leave nothing behind in the log writer's queue, and yet the worker is
-// notified of all its batches in the end.
+// Updates that bypass the queue into the reserve leave nothing behind in the log writer's queue,
+// and yet the worker is notified of all its batches in the end.
 func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0, 1)
@@ -154,7 +154,8 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 	})
 }
 
-// When one group's entry finds every log full, another group can still elect a leader and answer reads.
+// When one group's entry finds every log full, another group can still elect a leader and
+// answer reads.
 func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)

@@ -14,22 +14,25 @@ import (
 
 // group is one replica on this node.
 //
-// Three kinds of goroutine work on a replica at the same time: its worker runs the core, an applier runs the machine, and callers
-// bring requests and read the status. None may wait for another, or one slow machine would hold up all groups of a worker. So a
-// group has no lock. Each field either never changes, or belongs to one goroutine, or is atomic. Work passes from one owner to the
-// next through the worker's inbox and the apply pool.
+// Three kinds of goroutine work on a replica at the same time: its worker runs the core, an applier
+// runs the machine, and callers bring requests and read the status. None may wait for another, or
+// one slow machine would hold up all groups of a worker. So a group has no lock. Each field either
+// never changes, or belongs to one goroutine, or is atomic. Work passes from one owner to the next
+// through the worker's inbox and the apply pool.
 //
 // Invariants:
 //
-//   - A committed entry goes from the core to the apply pool to the machine, in order and once. So durableApplied <= applied <= commit,
-//     and none of the three falls.
-//   - A request is in one place at a time: the inbox, incoming, pending, reads, transfer, or with the apply pool. Its holder
-//     releases the bytes that the request has reserved, and answers it at most once.
-//   - fault is set once and never cleared. The worker then sets core to nil and fails the requests that it holds (evict), and the
-//     appliers refuse theirs. RestartGroup does not revive a group; it makes a new one.
+//   - A committed entry goes from the core to the apply pool to the machine, in order and once. So
+//     durableApplied <= applied <= commit, and none of the three falls.
+//   - A request is in one place at a time: the inbox, incoming, pending, reads, transfer, or with
+//     the apply pool. Its holder releases the bytes that the request has reserved, and answers it
+//     at most once.
+//   - fault is set once and never cleared. The worker then sets core to nil and fails the requests
+//     that it holds (evict), and the appliers refuse theirs. RestartGroup does not revive a group;
+//     it makes a new one.
 //
-// A sleeping replica costs little more than this struct and its core. The small fields stand next to each other so that there is
-// no padding, and TestReplicaStaysSmall bounds the size.
+// A sleeping replica costs little more than this struct and its core. The small fields stand next
+// to each other so that there is no padding, and TestReplicaStaysSmall bounds the size.
 type group struct {
 	// Set by newGroup and never changed, so anyone may read them.
 	id       wire.GroupID
@@ -76,11 +79,13 @@ type group struct {
 	required     requiredTracker // how far it should be
 	snaps        snapshots       // anyone may read snaps.machine, which never changes
 
-	// fault says why the replica is out of service, closed or removed, and is nil while it serves. Any goroutine may set it. Every
-	// request reads it, so it must not share a cache line with bytes, which every request writes.
+	// fault says why the replica is out of service, closed or removed, and is nil while it serves.
+	// Any goroutine may set it. Every request reads it, so it must not share a cache line with
+	// bytes, which every request writes.
 	fault atomic.Pointer[wire.Error]
 
-	// Written by the worker and read by anyone: this is what status and the routing of requests see of the core.
+	// Written by the worker and read by anyone: this is what status and the routing of requests see
+	// of the core.
 	view      atomic.Pointer[view]           // replaced through publish
 	unhealthy atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
 	// the last entry given to the apply pool; an install raises it from the applier
@@ -121,8 +126,8 @@ type view struct {
 	tenure  *tenure // set by publish; nil before the first leader
 }
 
-// publish replaces g's view and updates the node's totals. If g has slept, other members may still be asleep in reliance on the
-// old view, so they get a wake-up. Only g's worker calls it.
+// publish replaces g's view and updates the node's totals. If g has slept, other members may still
+// be asleep in reliance on the old view, so they get a wake-up. Only g's worker calls it.
 func (g *group) publish(v *view) {
 	if v.leader != g.view.Load().leader {
 		g.leaderSince.Store(g.e.ticks.Load())
@@ -165,7 +170,8 @@ func (g *group) publishUnhealthy(p unhealthyPeers) {
 type logReader struct {
 	store LogStore
 	id    wire.GroupID
-	// onReadError is added to the error of a read that the disk has failed. It decides what becomes of the replica.
+	// onReadError is added to the error of a read that the disk has failed. It decides what becomes
+	// of the replica.
 	onReadError error
 }
 
@@ -287,7 +293,8 @@ func (g *group) leaderElsewhere() wire.NodeID {
 	return wire.NoNode
 }
 
-// reserve reserves n bytes for a proposal, as reserveBytes does. It also fails while the log or the machine cannot write.
+// reserve reserves n bytes for a proposal, as reserveBytes does. It also fails while the log or the
+// machine cannot write.
 func (g *group) reserve(n int) error {
 	if g.e.halted.Load() || g.logFull() {
 		return g.errorf(wire.CodeStorage, "the log takes no writes: see the node's status")
@@ -298,7 +305,8 @@ func (g *group) reserve(n int) error {
 	return g.reserveBytes(n)
 }
 
-// reserveBytes reserves n bytes within GroupBytes and NodeBytes. It fails if they do not fit or the replica has a fault.
+// reserveBytes reserves n bytes within GroupBytes and NodeBytes. It fails if they do not fit or the
+// replica has a fault.
 func (g *group) reserveBytes(n int) error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
@@ -320,7 +328,8 @@ func (g *group) release(n int) {
 	g.e.bytes.Add(int64(-n))
 }
 
-// addBytes adds n to g.bytes and returns the sum. It keeps the count of groups with waiting requests.
+// addBytes adds n to g.bytes and returns the sum. It keeps the count of groups with waiting
+// requests.
 func (g *group) addBytes(n int) int64 {
 	sum := g.bytes.Add(int64(n))
 	if d := oneIf(sum > 0) - oneIf(sum > int64(n)); d != 0 {

@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// HandleMessages queues one frame of messages from a peer and does not block. It keeps their entries, but not the slice msgs.
-// Each message for a group that is not served here gets a refusal, all in one Send.
+// HandleMessages queues one frame of messages from a peer and does not block. It keeps their
+// entries, but not the slice msgs. Each message for a group that is not served here gets a refusal,
+// all in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	s, beacons := e.newRoutingBuffer(), 0
 	for i := range msgs {
@@ -57,7 +58,8 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	e.putBack(s)
 }
 
-// routingBuffer is the reusable memory in which one call of HandleMessages sorts the messages of a frame by worker.
+// routingBuffer is the reusable memory in which one call of HandleMessages sorts the messages of a
+// frame by worker.
 type routingBuffer struct {
 	inbound  [][]inboundMessage
 	refusals []wire.Message
@@ -85,7 +87,8 @@ func (e *Engine) putBack(s *routingBuffer) {
 	e.routingBuffers.Put(s)
 }
 
-// refusal answers m with the reason why its group is not served here. It is never the answer to a refusal.
+// refusal answers m with the reason why its group is not served here. It is never the answer to a
+// refusal.
 func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 	return wire.Message{
 		Type:    wire.MsgGroupRefused,
@@ -105,7 +108,8 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 	}
 
 	w.wakeIfReliesOn(g, m.From)
-	// The refusal of a first vote may arrive just after the election. It must not hold back the first append, which the peer keeps.
+	// The refusal of a first vote may arrive just after the election. It must not hold back the
+	// first append, which the peer keeps.
 	if m.Term != 1 || g.commit.Load() > 0 {
 		g.core.Unreachable(m.From)
 	}
@@ -132,8 +136,8 @@ func (g *group) publishRefusing() {
 	g.publishUnhealthy(peers)
 }
 
-// isVoteFromNonMember reports whether this node leads g and m is a vote request from a non-member. Such a node is told
-// that it was removed.
+// isVoteFromNonMember reports whether this node leads g and m is a vote request from a non-member.
+// Such a node is told that it was removed.
 func (w *worker) isVoteFromNonMember(g *group, m *wire.Message) bool {
 	if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {
 		return false
@@ -142,8 +146,8 @@ func (w *worker) isVoteFromNonMember(g *group, m *wire.Message) bool {
 	return v.role == raft.Leader && !v.members.Contains(m.From)
 }
 
-// HandlePeer tells the engine that a peer connected, was lost, said goodbye or died. After the last two, the groups that the peer
-// led hold elections without waiting for their timeouts.
+// HandlePeer tells the engine that a peer connected, was lost, said goodbye or died. After the last
+// two, the groups that the peer led hold elections without waiting for their timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	e.beacons.handlePeerEvent(id, event == wire.PeerUp)
 	if event == wire.PeerUp {
@@ -178,8 +182,9 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 	}
 }
 
-// handleDeaths notifies the cores of the peers that have died. It runs after the turn's messages, because the last messages
-// of a dead leader would make its followers follow it again. The view of an active group may not name that leader yet.
+// handleDeaths notifies the cores of the peers that have died. It runs after the turn's messages,
+// because the last messages of a dead leader would make its followers follow it again. The view of
+// an active group may not name that leader yet.
 func (w *worker) handleDeaths() {
 	for _, id := range w.died {
 		for _, g := range w.groups {
@@ -191,9 +196,9 @@ func (w *worker) handleDeaths() {
 	w.died = nil
 }
 
-// earlyMessages keeps the latest message of a group's first election that came before the replica here was made. Nodes make
-// the replicas of a new group within milliseconds of each other, and the sender would repeat the message only at a tick. To
-// Raft this is a delay in the network.
+// earlyMessages keeps the latest message of a group's first election that came before the replica
+// here was made. Nodes make the replicas of a new group within milliseconds of each other, and the
+// sender would repeat the message only at a tick. To Raft this is a delay in the network.
 type earlyMessages struct {
 	mu   sync.Mutex
 	kept map[wire.GroupID]earlyMessage
@@ -204,8 +209,8 @@ type earlyMessage struct {
 	tick int64
 }
 
-// keepEarly keeps m, whose group was not found, if it is a first request for a vote or a first append. If the group has been added
-// meanwhile, it returns that instead.
+// keepEarly keeps m, whose group was not found, if it is a first request for a vote or a first
+// append. If the group has been added meanwhile, it returns that instead.
 func (e *Engine) keepEarly(m wire.Message) *group {
 	if m.Term != 1 || m.Index != 0 || m.Type != wire.MsgPreVote && m.Type != wire.MsgVote && m.Type != wire.MsgAppend {
 		return nil
@@ -230,7 +235,8 @@ func (e *Engine) keepEarly(m wire.Message) *group {
 	return nil
 }
 
-// deliverEarly hands a new replica its kept message, unless the sender has had the time to repeat it.
+// deliverEarly hands a new replica its kept message, unless the sender has had the time to
+// repeat it.
 func (e *Engine) deliverEarly(g *group) {
 	e.early.mu.Lock()
 	l, found := e.early.kept[g.id]

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A message that names another sender than its connection's, or another receiver, reaches no core and is counted.
+// A message that names another sender than its connection's, or another receiver, reaches no core
+// and is counted.
 func TestMisaddressedMessagesReachNoCore(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	h := newManualCluster(c)
@@ -49,7 +50,8 @@ func TestFullInboxStillTakesHeartbeats(t *testing.T) {
 	}
 }
 
-// A refusal is never answered with a refusal, or two nodes without a group would refuse each other for ever.
+// A refusal is never answered with a refusal, or two nodes without a group would refuse each other
+// for ever.
 func TestRefusalsAreNotRefused(t *testing.T) {
 	var s routingBuffer
 	for kind, want := range map[wire.MessageType]int{wire.MsgGroupRefused: 0, wire.MsgHeartbeat: 1, wire.MsgAppend: 1} {

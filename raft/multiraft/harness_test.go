@@ -268,7 +268,8 @@ func eventsOf[E Event](l *eventLog) (found []E) {
 	return found
 }
 
-// newCluster makes nodes 1 to n, each a voter in each of groups. Those that run are killed when the test ends.
+// newCluster makes nodes 1 to n, each a voter in each of groups. Those that run are killed when the
+// test ends.
 func newCluster(t testing.TB, n int, groups ...wire.GroupID) *cluster {
 	c := &cluster{t: t, net: newNetwork(), nodes: map[wire.NodeID]*node{}, groups: groups}
 	var ids []wire.NodeID

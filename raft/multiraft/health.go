@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// The loop and the log writer count as dead after deadElections election timeouts without a response, and never before
-// minDead. A supervisor restarts a dead node, and one slow sync is no reason for that.
+// The loop and the log writer count as dead after deadElections election timeouts without a
+// response, and never before minDead. A supervisor restarts a dead node, and one slow sync is no
+// reason for that.
 const (
 	deadElections = 3
 	minDead       = 3 * time.Second
@@ -15,8 +16,8 @@ const (
 
 var errLogFull = errors.New("the disk has no space for the log")
 
-// sinceTick is the time that has passed since the given tick. Unlike the clock, ticks do not jump when the time is set or the
-// process is suspended.
+// sinceTick is the time that has passed since the given tick. Unlike the clock, ticks do not jump
+// when the time is set or the process is suspended.
 func (e *Engine) sinceTick(tick int64) time.Duration {
 	return time.Duration(e.ticks.Load()-tick) * e.cfg.Heartbeat
 }
@@ -32,8 +33,8 @@ func (l *logWriter) hangs(limit time.Duration) error {
 	return nil
 }
 
-// Alive returns nil while the workers and the log writer respond, and otherwise says which does not. Peers have no part in it,
-// and a full disk does respond.
+// Alive returns nil while the workers and the log writer respond, and otherwise says which does
+// not. Peers have no part in it, and a full disk does respond.
 func (e *Engine) Alive() error {
 	if err := e.Err(); err != nil {
 		return err
@@ -50,8 +51,9 @@ func (e *Engine) Alive() error {
 	return nil
 }
 
-// DiskErr returns why the disk holds replicas back, nil if it does not: a write to the log has taken more than an election timeout,
-// or the log or a state machine has no space. It clears when the disk works again.
+// DiskErr returns why the disk holds replicas back, nil if it does not: a write to the log has
+// taken more than an election timeout, or the log or a state machine has no space. It clears when
+// the disk works again.
 func (e *Engine) DiskErr() error {
 	for g := range e.outOfSpaceGroups.Range {
 		if err := g.(*group).diskErr(); err != nil {

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// withBadDisk runs f on a follower whose disk has just missed a write because it hangs or is full. Then it checks that the node
-// recovers.
+// withBadDisk runs f on a follower whose disk has just missed a write because it hangs or is full.
+// Then it checks that the node recovers.
 func withBadDisk(t *testing.T, f func(t *testing.T, leader, impaired *node, hung bool)) {
 	for name, hung := range map[string]bool{"hung": true, "full": false} {
 		t.Run(name, func(t *testing.T) {
@@ -43,7 +43,8 @@ func withBadDisk(t *testing.T, f func(t *testing.T, leader, impaired *node, hung
 func TestBadDiskReadsGoToTheLeader(t *testing.T) {
 	withBadDisk(t, func(t *testing.T, leader, impaired *node, _ bool) {
 		want, _ := leader.engine.Query(timeoutCtx(time.Second), 1, nil)
-		// The first read waits before the disk is known to hang. The second one does not wait at all.
+		// The first read waits before the disk is known to hang. The second one does not wait
+		// at all.
 		for _, limit := range []time.Duration{2 * time.Second, 50 * time.Millisecond} {
 			got, err := impaired.engine.Query(timeoutCtx(limit), 1, nil)
 			if err != nil || !bytes.Equal(got, want) {

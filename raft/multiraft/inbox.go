@@ -27,7 +27,8 @@ type inboundMessage struct {
 	m wire.Message
 }
 
-// durableNotice says that g's log is durable up to token. For an update from commitUpdates, the worker calls done instead.
+// durableNotice says that g's log is durable up to token. For an update from commitUpdates, the
+// worker calls done instead.
 type durableNotice struct {
 	w     *worker
 	g     *group
@@ -59,8 +60,8 @@ func (m *inboxItems) reset() {
 	}
 }
 
-// inbox collects a worker's pending items, which each turn swaps for an empty set. After close it accepts nothing, so every
-// request is either answered by the shutdown or refused at once.
+// inbox collects a worker's pending items, which each turn swaps for an empty set. After close it
+// accepts nothing, so every request is either answered by the shutdown or refused at once.
 type inbox struct {
 	wake chan struct{} // capacity 1
 	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives.
@@ -98,7 +99,8 @@ func (b *inbox) putNoWake(f func(in *inboxItems)) bool {
 	return open
 }
 
-// propose queues p; false after close. While proposals are held it does not wake the worker: the log writer will.
+// propose queues p; false after close. While proposals are held it does not wake the worker: the
+// log writer will.
 func (b *inbox) propose(p *proposal) bool {
 	b.mu.Lock()
 	open, proposalsHeld := !b.mu.closed, b.mu.proposalsHeld
@@ -119,8 +121,8 @@ func (b *inbox) requests() int {
 	return len(b.mu.in.proposals) + len(b.mu.in.reads)
 }
 
-// mayStartBurst reports whether one request waits, of another group than the last that came alone. A client that repeats its
-// requests to one group is thus never taken for the first of many.
+// mayStartBurst reports whether one request waits, of another group than the last that came alone.
+// A client that repeats its requests to one group is thus never taken for the first of many.
 func (b *inbox) mayStartBurst() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -145,8 +147,9 @@ func (b *inbox) enqueueTask(o task) bool {
 	return b.put(func(in *inboxItems) { in.tasks = append(in.tasks, o) })
 }
 
-// deliver queues messages and returns how many it dropped because the inbox is full. Control messages such as votes and
-// heartbeats may use twice the limit, so that appends cannot starve them.
+// deliver queues messages and returns how many it dropped because the inbox is full. Control
+// messages such as votes and heartbeats may use twice the limit, so that appends cannot
+// starve them.
 func (b *inbox) deliver(inbound []inboundMessage) (dropped int) {
 	b.put(func(in *inboxItems) {
 		for i := range inbound {
@@ -166,11 +169,12 @@ func (b *inbox) deliver(inbound []inboundMessage) (dropped int) {
 	return dropped
 }
 
-// tick records a tick. Ticks missed during a slow turn count as one, so that an overloaded node does not mistake its peers
-// for silent.
+// tick records a tick. Ticks missed during a slow turn count as one, so that an overloaded node
+// does not mistake its peers for silent.
 func (b *inbox) tick() { b.put(func(in *inboxItems) { in.ticks = 1 }) }
 
-// persisted tells the worker that the given number of its log batches are durable, and which updates were in them.
+// persisted tells the worker that the given number of its log batches are durable, and which
+// updates were in them.
 func (b *inbox) persisted(notices []durableNotice, turns int) {
 	b.put(func(in *inboxItems) {
 		in.durable = append(in.durable, notices...)
@@ -183,14 +187,15 @@ func (b *inbox) applied(notice appliedNotice) {
 	b.put(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }
 
-// appliedNoWake is applied, but leaves the notice for the worker's next turn. That comes within a tick, because a group is ticked
-// until its worker knows that all is applied.
+// appliedNoWake is applied, but leaves the notice for the worker's next turn. That comes within a
+// tick, because a group is ticked until its worker knows that all is applied.
 func (b *inbox) appliedNoWake(notice appliedNotice) {
 	b.putNoWake(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }
 
-// swap hands the pending items to the worker in exchange for empty, which is filled next. awaited is how many of the worker's
-// log batches must be durable before it takes more proposals. If the items report fewer, the proposals stay in the inbox.
+// swap hands the pending items to the worker in exchange for empty, which is filled next. awaited
+// is how many of the worker's log batches must be durable before it takes more proposals. If the
+// items report fewer, the proposals stay in the inbox.
 func (b *inbox) swap(empty *inboxItems, awaited int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

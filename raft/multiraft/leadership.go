@@ -43,8 +43,9 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	w.e.checkReady(g)
 }
 
-// campaignEarly has a replica with GroupConfig.Campaign stand for election without waiting for its timeout. It repeats that
-// every campaignInterval ticks, until an election is in progress or a leader is known.
+// campaignEarly has a replica with GroupConfig.Campaign stand for election without waiting for its
+// timeout. It repeats that every campaignInterval ticks, until an election is in progress or a
+// leader is known.
 func (g *group) campaignEarly(core *raft.Core) {
 	if g.campaignTicks == 0 {
 		return
@@ -55,8 +56,8 @@ func (g *group) campaignEarly(core *raft.Core) {
 	g.campaignTicks--
 }
 
-// bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership. It is called in the
-// turn in which the new leader's no-op leaves, and again if the core had no capacity for it.
+// bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership. It is called
+// in the turn in which the new leader's no-op leaves, and again if the core had no capacity for it.
 func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	if w.e.cfg.EpochBump == nil || g.bumpedTerm == term {
 		return
@@ -67,9 +68,9 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	}
 }
 
-// tickDeposed counts the ticks since leadership was lost with proposals pending. The new leader's first commit decides them. If
-// that does not arrive within two election timeouts, they fail with CodeUnknownOutcome. They fail at once if this replica could not
-// apply them anyway.
+// tickDeposed counts the ticks since leadership was lost with proposals pending. The new leader's
+// first commit decides them. If that does not arrive within two election timeouts, they fail with
+// CodeUnknownOutcome. They fail at once if this replica could not apply them anyway.
 func (g *group) tickDeposed() {
 	g.deposedTicks++
 	if int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
@@ -80,8 +81,8 @@ func (g *group) tickDeposed() {
 	}
 }
 
-// checkReady closes the channel of Ready once group 0 has applied an entry of the current leader's term. For any other group it
-// does nothing, so only one worker ever closes the channel.
+// checkReady closes the channel of Ready once group 0 has applied an entry of the current leader's
+// term. For any other group it does nothing, so only one worker ever closes the channel.
 func (e *Engine) checkReady(g *group) {
 	if g.id != wire.MetadataGroup || e.isReady.Load() {
 		return
@@ -93,16 +94,19 @@ func (e *Engine) checkReady(g *group) {
 	}
 }
 
-// Ready returns a channel that is closed once group 0 has applied here an entry of the current leader's term. It stays closed.
+// Ready returns a channel that is closed once group 0 has applied here an entry of the current
+// leader's term. It stays closed.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// tenure bounds how long a proposal waits for a leader that has been replaced. It stands for the leadership of one term, as one
-// replica sees it, and a proposal waits within the tenure of the leader that it went to.
+// tenure bounds how long a proposal waits for a leader that has been replaced. It stands for the
+// leadership of one term, as one replica sees it, and a proposal waits within the tenure of the
+// leader that it went to.
 //
-// A leader that was replaced usually still answers what it had accepted. One whose machine hangs never does, although its node
-// is alive. So a tenure expires when its leader is no longer the known one, and ends two election timeouts later; its
-// proposals then fail with an unknown outcome. That time does not run while this replica is still applying the entries of the
-// term, because the former leader may be doing the same.
+// A leader that was replaced usually still answers what it had accepted. One whose machine hangs
+// never does, although its node is alive. So a tenure expires when its leader is no longer the
+// known one, and ends two election timeouts later; its proposals then fail with an unknown outcome.
+// That time does not run while this replica is still applying the entries of the term, because the
+// former leader may be doing the same.
 type tenure struct {
 	g    *group
 	term wire.Term
@@ -126,7 +130,8 @@ func (t *tenure) context() context.Context {
 
 func (t *tenure) ended() bool { return t.age > 2*t.g.e.cfg.electionTicks() }
 
-// tenureAfter returns the tenure of view v, which replaces old. Without a leader it is that of the last one.
+// tenureAfter returns the tenure of view v, which replaces old. Without a leader it is that of the
+// last one.
 func (g *group) tenureAfter(old, v *view) *tenure {
 	t := old.tenure
 	if t != nil && !t.expired && (v.leader == wire.NoNode || v.term != t.term) {
@@ -160,7 +165,8 @@ func (w *worker) ageTenures() {
 	}
 }
 
-// tenureContext returns a context that ends with the tenure of node n. If n is not the known leader, it ends with the engine.
+// tenureContext returns a context that ends with the tenure of node n. If n is not the known
+// leader, it ends with the engine.
 func (g *group) tenureContext(n wire.NodeID) context.Context {
 	if v := g.view.Load(); v.leader == n && v.tenure != nil {
 		return v.tenure.context()

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// logBatch is one disk commit: updates from any groups and workers, in the order they were submitted.
+// logBatch is one disk commit: updates from any groups and workers, in the order they were
+// submitted.
 type logBatch struct {
 	updates []wire.LogUpdate
 	notices []durableNotice // one for each update
@@ -25,8 +26,9 @@ type logBatch struct {
 type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
-	// merged counts further turns of w that this one stands for. On a full disk, their updates have all bypassed the queue
-	// or were discarded, but w must still learn that the turns are done (mergeEmptyTurns).
+	// merged counts further turns of w that this one stands for. On a full disk, their updates have
+	// all bypassed the queue or were discarded, but w must still learn that the turns are done
+	// (mergeEmptyTurns).
 	merged int
 }
 
@@ -61,24 +63,27 @@ func (b *logBatch) reset() {
 
 // logWriter is the goroutine that writes the log of all groups.
 //
-// A sync costs about the same for one update as for a thousand, so the groups share it. When the writer is idle, it commits at
-// once. Whatever the workers submit during a commit goes into the next one together. It never waits to fill a batch, so a lone
-// write pays for one sync and no timer. An update goes this way:
+// A sync costs about the same for one update as for a thousand, so the groups share it. When the
+// writer is idle, it commits at once. Whatever the workers submit during a commit goes into the
+// next one together. It never waits to fill a batch, so a lone write pays for one sync and no
+// timer. An update goes this way:
 //
 //	worker.persist -> submit -> queue -> take -> writing -> LogStore.Commit -> deliver -> inbox -> Core.Persisted
 //
 // Invariants:
 //
-//   - The updates of one group are written in the order in which they were submitted. Only on a full disk do some groups overtake
-//     others (fulldisk.go).
-//   - A worker learns that an update is durable only after Commit has returned nil for it. The cores hold their votes
-//     and acknowledgements back until then.
-//   - After wire.ErrNoSpace nothing was written, so the updates stay and are retried. After any other error nobody knows what the
-//     disk holds, so the engine halts and nothing is written again.
+//   - The updates of one group are written in the order in which they were submitted. Only on a
+//     full disk do some groups overtake others (fulldisk.go).
+//   - A worker learns that an update is durable only after Commit has returned nil for it. The
+//     cores hold their votes and acknowledgements back until then.
+//   - After wire.ErrNoSpace nothing was written, so the updates stay and are retried. After any
+//     other error nobody knows what the disk holds, so the engine halts and nothing is
+//     written again.
 type logWriter struct {
 	e *Engine
 
-	// The way in: workers append to the queue and signal wake. The lock is never held during a write.
+	// The way in: workers append to the queue and signal wake. The lock is never held during
+	// a write.
 	mu struct {
 		sync.Mutex
 		queue logBatch
@@ -92,8 +97,8 @@ type logWriter struct {
 	more       bool       // it has left turns in the queue, because of maxCommitBytes
 	deliveries []delivery // what each worker is sent afterwards, by its number
 
-	// How long the store is taking, written by the writer and read by anyone. Busy needs the precision of the clock. A hang is
-	// judged in ticks, which do not jump when the clock is set.
+	// How long the store is taking, written by the writer and read by anyone. Busy needs the
+	// precision of the clock. A hang is judged in ticks, which do not jump when the clock is set.
 	// when the commit in progress began, in nanoseconds of Config.Now; 0 for none
 	since   atomic.Int64
 	inStore atomic.Bool  // a call of the store is in progress
@@ -150,8 +155,8 @@ func (l *logWriter) loop(done <-chan struct{}) {
 	}
 }
 
-// commit writes what is queued in one disk commit and notifies the workers. If the disk has no space, it keeps the batch
-// and retries when it is next woken, at the latest with the next tick.
+// commit writes what is queued in one disk commit and notifies the workers. If the disk has no
+// space, it keeps the batch and retries when it is next woken, at the latest with the next tick.
 func (l *logWriter) commit() {
 	if l.begin() {
 		l.finish()
@@ -196,12 +201,13 @@ func (l *logWriter) finish() {
 	}
 }
 
-// full reports whether so much waits for the disk that incoming appends must be dropped. Each leader bounds what it has in
-// flight, but with many groups and a hung or full disk the sum would exhaust memory.
+// full reports whether so much waits for the disk that incoming appends must be dropped. Each
+// leader bounds what it has in flight, but with many groups and a hung or full disk the sum would
+// exhaust memory.
 func (l *logWriter) full() bool { return l.bytes.Load() > int64(l.e.cfg.NodeBytes) }
 
-// take moves turns from the queue to the batch, up to maxCommitBytes but at least one, and reports whether some are
-// left.
+// take moves turns from the queue to the batch, up to maxCommitBytes but at least one, and reports
+// whether some are left.
 func (l *logWriter) take() (more bool) {
 	size := 0
 	for _, t := range l.writing.turns {
@@ -223,7 +229,8 @@ func (l *logWriter) take() (more bool) {
 	return more
 }
 
-// write calls the store. A panic there becomes an error, because its outcome is as unknown as that of a failed commit.
+// write calls the store. A panic there becomes an error, because its outcome is as unknown as that
+// of a failed commit.
 func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

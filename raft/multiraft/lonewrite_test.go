@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lightLoad returns a cluster whose network takes no time, and the leader of its one group, which is awake. A tick has just passed.
+// lightLoad returns a cluster whose network takes no time, and the leader of its one group, which
+// is awake. A tick has just passed.
 func lightLoad(t *testing.T) (*cluster, *Engine) {
 	c := newCluster(t, 3, 1)
 	c.net.delay = 0
@@ -22,8 +23,8 @@ func lightLoad(t *testing.T) (*cluster, *Engine) {
 	return c, leader
 }
 
-// A turn is a wake-up of a worker. The leader needs one for the proposal, its sync and each acknowledgement. A follower needs one for
-// the append, its sync and the commit notice.
+// A turn is a wake-up of a worker. The leader needs one for the proposal, its sync and each
+// acknowledgement. A follower needs one for the append, its sync and the commit notice.
 func TestCostOfALoneWrite(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader := lightLoad(t)

@@ -15,7 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A panic or an error of one group's machine on every node takes that group out of service; 99 others continue.
+// A panic or an error of one group's machine on every node takes that group out of service; 99
+// others continue.
 func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		var groups []wire.GroupID
@@ -66,8 +67,8 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 	})
 }
 
-// If a replica is quarantined on one node only, its peers get a refusal that says so. The group and the node's other groups go
-// on.
+// If a replica is quarantined on one node only, its peers get a refusal that says so. The group and
+// the node's other groups go on.
 func TestQuarantineOnOneNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
@@ -92,7 +93,8 @@ func TestQuarantineOnOneNode(t *testing.T) {
 	})
 }
 
-// A broken invariant in one group's core, provoked here by an illegal call, takes only that replica out of service.
+// A broken invariant in one group's core, provoked here by an illegal call, takes only that replica
+// out of service.
 func TestPanickingCoreQuarantinesOnlyItsReplica(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
@@ -142,8 +144,8 @@ func TestGroupMissingOnOneNode(t *testing.T) {
 	})
 }
 
-// Under load, leader changes and restarts, each machine gets only commands, in log order, and each exactly once per process. All
-// machines agree, and every acknowledged command is there once.
+// Under load, leader changes and restarts, each machine gets only commands, in log order, and each
+// exactly once per process. All machines agree, and every acknowledged command is there once.
 func TestMachinesUnderLoadAndLeaderChanges(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
@@ -158,8 +160,8 @@ func TestMachinesUnderLoadAndLeaderChanges(t *testing.T) {
 	})
 }
 
-// underLoad writes to group 1 at every node while leaders are cut off and nodes restarted, and returns what was
-// acknowledged.
+// underLoad writes to group 1 at every node while leaders are cut off and nodes restarted, and
+// returns what was acknowledged.
 func underLoad(t *testing.T, c *cluster) map[string]Result {
 	acked := map[string]Result{}
 	var mu sync.Mutex
@@ -279,8 +281,8 @@ func TestRestartsRepeatNoCommand(t *testing.T) {
 	})
 }
 
-// A batch that holds only changes and empty entries moves the applied index; a change takes effect before
-// the machine sees what follows it.
+// A batch that holds only changes and empty entries moves the applied index; a change takes effect
+// before the machine sees what follows it.
 func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newManualCluster(c)
@@ -319,8 +321,8 @@ func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 	}
 }
 
-// The applied index rises only after the machine has returned. A wait ends when its index is reached, its context ends or the
-// group is gone.
+// The applied index rises only after the machine has returned. A wait ends when its index is
+// reached, its context ends or the group is gone.
 func TestWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
@@ -404,8 +406,9 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 	})
 }
 
-// A peer that refuses a group causes one event, not one per heartbeat, or a node that lacks a thousand groups would flood the
-// logs of all others. If the peer has served the group in between, the next refusal is reported again.
+// A peer that refuses a group causes one event, not one per heartbeat, or a node that lacks a
+// thousand groups would flood the logs of all others. If the peer has served the group in between,
+// the next refusal is reported again.
 func TestRefusalIsReportedOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)

@@ -9,9 +9,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// machineCall is a call into the embedder's code, a state machine or a command validator (GroupConfig.Vet), that has not returned yet. Such
-// code may panic, call runtime.Goexit or block for ever, and none of that may harm the other groups. So every call is guarded, and listed
-// where the ticker can see how long it takes.
+// machineCall is a call into the embedder's code, a state machine or a command validator
+// (GroupConfig.Vet), that has not returned yet. Such code may panic, call runtime.Goexit or block
+// for ever, and none of that may harm the other groups. So every call is guarded, and listed where
+// the ticker can see how long it takes.
 type machineCall struct {
 	group    wire.GroupID
 	method   string
@@ -23,7 +24,8 @@ type machineCall struct {
 	inEngine atomic.Bool    // it has called back into the engine, to read or write a snapshot
 }
 
-// pause stops the call's clock until resume, because time spent in the snapshot store is not the machine's.
+// pause stops the call's clock until resume, because time spent in the snapshot store is not the
+// machine's.
 func (c *machineCall) pause() { c.inEngine.Store(true) }
 
 // resume starts the call's clock from zero.
@@ -32,12 +34,13 @@ func (c *machineCall) resume() {
 	c.inEngine.Store(false)
 }
 
-// Progressor is a state machine that shows that a long call is still at work. Without that, a call that takes two election timeouts
-// counts as stuck.
+// Progressor is a state machine that shows that a long call is still at work. Without that, a call
+// that takes two election timeouts counts as stuck.
 type Progressor interface {
 	StateMachine
-	// Progress returns a counter that the machine raises whenever it has done a part of its work, and never while it only waits.
-	// Concurrent queries must leave it alone, or they would hide an Apply that hangs. Progress is called once.
+	// Progress returns a counter that the machine raises whenever it has done a part of its work,
+	// and never while it only waits. Concurrent queries must leave it alone, or they would hide an
+	// Apply that hangs. Progress is called once.
 	Progress() *atomic.Uint64
 }
 
@@ -63,8 +66,9 @@ func calledBySaver(method string) bool {
 	return method == methodWriteTo || method == methodCloseFrozen
 }
 
-// blocksApplier reports whether a call of method that hangs stops the group's applier, at once or soon. The empty name stands for no
-// call. A read of the file does, because the next command may need the same page. So does a flush, because changes pile up behind it.
+// blocksApplier reports whether a call of method that hangs stops the group's applier, at once or
+// soon. The empty name stands for no call. A read of the file does, because the next command may
+// need the same page. So does a flush, because changes pile up behind it.
 func blocksApplier(method string) bool {
 	return method != "" && method != methodValidate && method != methodQueryConcurrent && !calledBySaver(method)
 }
@@ -82,9 +86,10 @@ type callList struct {
 	calls []*machineCall
 }
 
-// callInline runs f, which calls method of group id's machine, in this goroutine. Then it passes f's error, or a *guard.Abort,
-// to ended. After a runtime.Goexit in f, ended still runs, but callInline does not return. c is memory that the caller may reuse
-// afterwards. Every call into a machine or a Vet goes through here, so that the ticker finds those that are stuck.
+// callInline runs f, which calls method of group id's machine, in this goroutine. Then it passes
+// f's error, or a *guard.Abort, to ended. After a runtime.Goexit in f, ended still runs, but
+// callInline does not return. c is memory that the caller may reuse afterwards. Every call into a
+// machine or a Vet goes through here, so that the ticker finds those that are stuck.
 func (e *Engine) callInline(c *machineCall, id wire.GroupID, method string, f func() error, ended func(error)) {
 	*c = machineCall{group: id, method: method}
 	list := &e.calls.lists[id%callShards]
@@ -97,8 +102,8 @@ func (e *Engine) callInline(c *machineCall, id wire.GroupID, method string, f fu
 	guard.Run(f, &err)
 }
 
-// callIsolated is callInline for a goroutine that must survive a runtime.Goexit in f. It runs f in another goroutine and waits
-// for it, unless the engine is stepped or Config.NoGoexit is set.
+// callIsolated is callInline for a goroutine that must survive a runtime.Goexit in f. It runs f in
+// another goroutine and waits for it, unless the engine is stepped or Config.NoGoexit is set.
 func (e *Engine) callIsolated(id wire.GroupID, method string, f func(*machineCall) error) error {
 	var c struct {
 		machineCall
@@ -138,7 +143,8 @@ func (l *callList) remove(c *machineCall) {
 	l.calls = l.calls[:n]
 }
 
-// continueAsFlush turns c into a call of methodFlush. It gets its own counter, because commands raise the machine's even if c hangs.
+// continueAsFlush turns c into a call of methodFlush. It gets its own counter, because commands
+// raise the machine's even if c hangs.
 func (w *callWatch) continueAsFlush(c *machineCall, progress *atomic.Uint64) {
 	l := &w.lists[c.group%callShards]
 	l.mu.Lock()
@@ -146,7 +152,8 @@ func (w *callWatch) continueAsFlush(c *machineCall, progress *atomic.Uint64) {
 	c.method, c.progress = methodFlush, progress
 }
 
-// progressed returns the counter that shows that c is still at work, or 0 if there is none. g is its group.
+// progressed returns the counter that shows that c is still at work, or 0 if there is none. g is
+// its group.
 func (c *machineCall) progressed(g *group) uint64 {
 	switch {
 	case c.method == methodFlush:
@@ -177,9 +184,10 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 	return nil
 }
 
-// tick ages the calls. It returns one stuck call of each group, and how many savers of data groups are in a machine's code.
-// That call is the one that blocks the applier, or else the oldest. A concurrent query is never stuck: it holds up only its caller,
-// who also chose how long it takes. The single reads of a FileMachine are watched instead.
+// tick ages the calls. It returns one stuck call of each group, and how many savers of data groups
+// are in a machine's code. That call is the one that blocks the applier, or else the oldest. A
+// concurrent query is never stuck: it holds up only its caller, who also chose how long it takes.
+// The single reads of a FileMachine are watched instead.
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
 	w.each(func(c *machineCall) {
@@ -210,7 +218,8 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 	return stuck, savers
 }
 
-// watchMachines reports the machines that are stuck and keeps them from delaying others. The ticker calls it.
+// watchMachines reports the machines that are stuck and keeps them from delaying others. The ticker
+// calls it.
 func (e *Engine) watchMachines() {
 	before := e.calls.stuckNow()
 	stuck, savers := e.calls.tick(e)
@@ -236,20 +245,21 @@ func (e *Engine) watchMachines() {
 	e.addSaverIfBlocked(savers)
 }
 
-// nodeCapacity is how many bytes may wait in the node. Bytes that wait for stuck machines do not count, or a
-// few such groups would leave no capacity for the others. GroupBytes still bounds each of them.
+// nodeCapacity is how many bytes may wait in the node. Bytes that wait for stuck machines do not
+// count, or a few such groups would leave no capacity for the others. GroupBytes still bounds each
+// of them.
 func (e *Engine) nodeCapacity() int64 { return int64(e.cfg.NodeBytes) + e.calls.stuckBytes.Load() }
 
-// isBackedUp reports whether requests pile up behind a stuck machine. Forwarded requests for g are then refused, because all
-// groups share the transport's capacity for them.
+// isBackedUp reports whether requests pile up behind a stuck machine. Forwarded requests for g are
+// then refused, because all groups share the transport's capacity for them.
 func (g *group) isBackedUp() bool {
 	call, stuck := g.e.calls.stuckNow()[g.id]
 	return stuck && !calledBySaver(call.Method) && g.bytes.Load() > maxStuckBytes
 }
 
-// requestAborted returns the error for a request whose query or Vet panicked or called runtime.Goexit. Those change nothing, so
-// the replica stays in service. The event is emitted once per election timeout and group, because callers decide how often this
-// happens.
+// requestAborted returns the error for a request whose query or Vet panicked or called
+// runtime.Goexit. Those change nothing, so the replica stays in service. The event is emitted once
+// per election timeout and group, because callers decide how often this happens.
 func (g *group) requestAborted(code wire.Code, method string, abort *guard.Abort) *wire.Error {
 	now, next := g.e.ticks.Load(), g.nextAbort.Load()
 	if now >= next && g.nextAbort.CompareAndSwap(next, now+int64(g.e.cfg.electionTicks())) {

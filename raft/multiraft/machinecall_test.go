@@ -15,7 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hookedMachine is a machine that calls hook with the name of each method. It answers with its one buffer.
+// hookedMachine is a machine that calls hook with the name of each method. It answers with its
+// one buffer.
 type hookedMachine struct {
 	hook   func(method string)
 	buffer []byte
@@ -361,7 +362,8 @@ func TestQueryBesideAFailedApplyIsRefused(t *testing.T) {
 	})
 }
 
-// A Goexit ends the only applier in the middle of its jobs. Another one takes over, and each request gets its own answer.
+// A Goexit ends the only applier in the middle of its jobs. Another one takes over, and each
+// request gets its own answer.
 func TestGoexitLosesNoQueuedRequest(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)

@@ -56,8 +56,9 @@ func TestLearnersArePromoted(t *testing.T) {
 	})
 }
 
-// A node that does not lead asks to exchange two voters in one step, and the loop leaves the joint configuration by itself. The
-// same request again is refused, with its error code intact across the network, because the membership has changed.
+// A node that does not lead asks to exchange two voters in one step, and the loop leaves the joint
+// configuration by itself. The same request again is refused, with its error code intact across the
+// network, because the membership has changed.
 func TestVotersAreExchanged(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 5, 1)
@@ -93,7 +94,8 @@ func TestVotersAreExchanged(t *testing.T) {
 	})
 }
 
-// A node that was removed while it was away gets a refusal that says so when it comes back and asks for votes.
+// A node that was removed while it was away gets a refusal that says so when it comes back and asks
+// for votes.
 func TestRemovedNodeIsNotified(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 4, 1)
@@ -115,8 +117,8 @@ func TestRemovedNodeIsNotified(t *testing.T) {
 	})
 }
 
-// A machine on disk may have applied membership changes that the log store has never recorded. They count in the status, and
-// when a leader decides whether a candidate is a member.
+// A machine on disk may have applied membership changes that the log store has never recorded. They
+// count in the status, and when a leader decides whether a candidate is a member.
 func TestMembershipAheadOfTheStore(t *testing.T) {
 	c := newCluster(t, 1)
 	log := c.nodes[1].log

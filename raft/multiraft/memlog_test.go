@@ -101,7 +101,8 @@ func (l *memLog) Commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// check refuses, as every store does, a term that goes back and a vote that changes. The caller holds the lock.
+// check refuses, as every store does, a term that goes back and a vote that changes. The caller
+// holds the lock.
 func (l *memLog) check(batch []wire.LogUpdate) error {
 	now := map[wire.GroupID]wire.HardState{}
 	for i := range batch {

@@ -7,14 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outbox collects one turn's messages of all groups by peer and lane, so that each peer costs one Send a lane.
+// outbox collects one turn's messages of all groups by peer and lane, so that each peer costs one
+// Send a lane.
 type outbox struct {
 	peers   map[wire.NodeID]*peerBuffer
 	touched []*peerBuffer // those with messages, in the order of their first one
 	clock   lingerClock
 }
 
-// peerBuffer holds what goes to one peer. It is kept once made, which is cheap because a cluster has at most 64 nodes.
+// peerBuffer holds what goes to one peer. It is kept once made, which is cheap because a cluster
+// has at most 64 nodes.
 type peerBuffer struct {
 	id        wire.NodeID
 	lanes     [wire.LaneAppend + 1][]wire.Message
@@ -25,7 +27,8 @@ type peerBuffer struct {
 // add queues m until flush.
 func (o *outbox) add(m wire.Message) { o.put(&m, false) }
 
-// put queues m. An empty append or a redundant heartbeat may wait beyond the next flush: see lingerTime.
+// put queues m. An empty append or a redundant heartbeat may wait beyond the next flush: see
+// lingerTime.
 func (o *outbox) put(m *wire.Message, redundant bool) {
 	b := o.peers[m.To]
 	if b == nil {
@@ -49,7 +52,8 @@ func (o *outbox) queue(b *peerBuffer, m *wire.Message) {
 	b.lanes[lane] = append(b.lanes[lane], *m)
 }
 
-// flush sends the control messages for all peers, then the appends. An unreachable peer counts as one failure.
+// flush sends the control messages for all peers, then the appends. An unreachable peer counts as
+// one failure.
 func (o *outbox) flush(w *worker) {
 	o.endLingering(w)
 	for _, lane := range [...]wire.Lane{wire.LaneControl, wire.LaneAppend} {
@@ -86,12 +90,14 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	b.lanes[lane] = msgs[:0]
 }
 
-// After a commit, a leader sends each follower an empty append with the new commit index. In a busy group
-// these are a third of all messages, although the next append says the same. So a busy worker lets empty appends linger in its outbox.
-// The same goes for the heartbeats of read rounds that the quicker followers confirm alone (raft.Core.Spare).
-// To the cores that is a network that delays or loses a message.
+// After a commit, a leader sends each follower an empty append with the new commit index. In a busy
+// group these are a third of all messages, although the next append says the same. So a busy worker
+// lets empty appends linger in its outbox. The same goes for the heartbeats of read rounds that the
+// quicker followers confirm alone (raft.Core.Spare). To the cores that is a network that delays or
+// loses a message.
 const (
-	// lingerTime is how much later a follower may learn of a commit, and how long a read waits for a quick follower that stalls.
+	// lingerTime is how much later a follower may learn of a commit, and how long a read waits for
+	// a quick follower that stalls.
 	lingerTime = time.Millisecond
 	// promptPerTick is how many empty appends a worker sends in a tick before it counts as busy.
 	promptPerTick = 8
@@ -103,7 +109,8 @@ type lingering struct {
 	at   map[wire.GroupID]int // in msgs
 }
 
-// lingerClock decides when messages linger. With the zero value none does, as in an engine without goroutines.
+// lingerClock decides when messages linger. With the zero value none does, as in an engine without
+// goroutines.
 type lingerClock struct {
 	timer          *time.Timer // sets due
 	armed, due     bool
@@ -119,7 +126,8 @@ func (c *lingerClock) start(w *worker) {
 	c.armed, c.timer = true, time.AfterFunc(lingerTime, func() { w.inbox.enqueueTask(expire) })
 }
 
-// shouldLinger reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
+// shouldLinger reports whether m is to linger, and then arms the timer. Group 0 is exempt, because
+// every node acts on its own catalog.
 func (c *lingerClock) shouldLinger(m *wire.Message, redundant bool) bool {
 	lingers := false
 	switch {
@@ -146,8 +154,9 @@ func (l *lingering) add(m *wire.Message) {
 	l.msgs = append(l.msgs, *m)
 }
 
-// releaseLingering ends the wait of the lingering message of next's group, if there is one. It is dropped if next says all that it says.
-// Otherwise it leaves now, so that a read or a handover does not wait for the commit index.
+// releaseLingering ends the wait of the lingering message of next's group, if there is one. It is
+// dropped if next says all that it says. Otherwise it leaves now, so that a read or a handover does
+// not wait for the commit index.
 func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 	at, lingers := b.lingering.at[next.Group]
 	if !lingers {
@@ -161,7 +170,8 @@ func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 	delete(b.lingering.at, next.Group)
 }
 
-// supersedes reports whether next says all that m says. The answer to a later heartbeat confirms the earlier read rounds too.
+// supersedes reports whether next says all that m says. The answer to a later heartbeat confirms
+// the earlier read rounds too.
 func supersedes(next, m *wire.Message) bool {
 	if next.IsCommitNotice() && !m.IsCommitNotice() {
 		return false // m asks for an answer, and next would get none
@@ -171,7 +181,8 @@ func supersedes(next, m *wire.Message) bool {
 		(m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
 }
 
-// endLingering queues all that lingers if its time is up or the worker stops. A halted worker is silent.
+// endLingering queues all that lingers if its time is up or the worker stops. A halted worker
+// is silent.
 func (o *outbox) endLingering(w *worker) {
 	c := &o.clock
 	if now := w.e.ticks.Load(); now != c.tick {

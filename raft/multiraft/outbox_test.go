@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// In a busy group a write costs one append per follower. The last commit still reaches them: at once for a read, else by the timer.
+// In a busy group a write costs one append per follower. The last commit still reaches them: at
+// once for a read, else by the timer.
 func TestEmptyAppendsLinger(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -52,7 +53,8 @@ func TestEmptyAppendsLinger(t *testing.T) {
 	})
 }
 
-// Under many reads, a round asks only the quicker follower. If that one stops responding, the other takes its place.
+// Under many reads, a round asks only the quicker follower. If that one stops responding, the other
+// takes its place.
 func TestRedundantHeartbeatsLinger(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -96,7 +98,8 @@ func TestRedundantHeartbeatsLinger(t *testing.T) {
 	})
 }
 
-// Proposals that were held back leave in the turn that learns of the commit, because nothing else wakes the worker for them.
+// Proposals that were held back leave in the turn that learns of the commit, because nothing else
+// wakes the worker for them.
 func TestHeldProposalsFollowTheCommit(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	h, n := newManualCluster(c), c.nodes[1]

@@ -7,12 +7,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// If thousands of groups wake on a node that lacks the processor for their heartbeats, answers come too late, leaders step down,
-// and the elections keep the groups awake. So an overloaded worker lets its groups' time pass more slowly until they sleep.
+// If thousands of groups wake on a node that lacks the processor for their heartbeats, answers come
+// too late, leaders step down, and the elections keep the groups awake. So an overloaded worker
+// lets its groups' time pass more slowly until they sleep.
 const (
-	// minOverloadGroups is how many groups a worker must be ticking before their ticks can be what overloads it.
+	// minOverloadGroups is how many groups a worker must be ticking before their ticks can be what
+	// overloads it.
 	minOverloadGroups = 256
-	// overloadElections is for how many election timeouts one slow turn marks a worker as overloaded.
+	// overloadElections is for how many election timeouts one slow turn marks a worker as
+	// overloaded.
 	overloadElections = 3
 	// maxSlowdown bounds the factor by which an overloaded worker's timeouts grow.
 	maxSlowdown = 3
@@ -31,8 +34,8 @@ func (o *overload) recordTurn(cfg *Config, d time.Duration) {
 	}
 }
 
-// skips reports whether to withhold this tick. A follower whose time is not slowed still gets three heartbeats per election
-// timeout.
+// skips reports whether to withhold this tick. A follower whose time is not slowed still gets three
+// heartbeats per election timeout.
 func (o *overload) skips(cfg *Config, ticking int) bool {
 	o.left = max(o.left-1, 0)
 	if o.left == 0 || ticking < minOverloadGroups || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
@@ -43,8 +46,8 @@ func (o *overload) skips(cfg *Config, ticking int) bool {
 	return true
 }
 
-// tickLeaderlessMetadata gives group 0 a withheld tick if it has no leader to lose, because readiness waits for its election.
-// A candidate keeps the longer time for its votes.
+// tickLeaderlessMetadata gives group 0 a withheld tick if it has no leader to lose, because
+// readiness waits for its election. A candidate keeps the longer time for its votes.
 func (w *worker) tickLeaderlessMetadata() {
 	g := w.e.lookup(wire.MetadataGroup)
 	if g == nil || g.w != w || g.core == nil || !g.sleep.ticking {

@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An entry of kind EntryData holds one to maxPackedCommands commands: [version, command...] with each
-// command as binary. Results are addressed by the entry's index and the command's position.
+// An entry of kind EntryData holds one to maxPackedCommands commands: [version, command...] with
+// each command as binary. Results are addressed by the entry's index and the command's position.
 const packVersion = 1
 
 // maxUnpackedCommands bounds what is read; more than is ever written, so that the limit may rise
@@ -17,8 +17,8 @@ const maxUnpackedCommands = 1 << 16
 // packOverhead bounds what packing adds to one command.
 const packOverhead = 5
 
-// batchOf returns how many of props go into the next entry, at least one. Commands are packed up to the limits. A membership
-// change or a barrier gets an entry of its own.
+// batchOf returns how many of props go into the next entry, at least one. Commands are packed up to
+// the limits. A membership change or a barrier gets an entry of its own.
 func batchOf(props []*proposal) int {
 	size := 0
 	for n, p := range props {
@@ -60,8 +60,8 @@ func appendCommand(dst, data []byte) []byte {
 	return wire.AppendBytes(dst, data)
 }
 
-// AppendCommands appends the commands that a state machine gets from e to dst. Only data entries have any.
-// The commands share their memory with e.
+// AppendCommands appends the commands that a state machine gets from e to dst. Only data entries
+// have any. The commands share their memory with e.
 func AppendCommands(dst []Command, e *wire.Entry) ([]Command, error) {
 	if e.Kind != wire.EntryData || isClosing(e) {
 		return dst, nil
@@ -69,8 +69,8 @@ func AppendCommands(dst []Command, e *wire.Entry) ([]Command, error) {
 	return unpack(dst, e)
 }
 
-// unpack appends the commands of e to dst. Their data alias the entry. An entry that cannot be understood is an
-// error for the whole replica, never skipped.
+// unpack appends the commands of e to dst. Their data alias the entry. An entry that cannot be
+// understood is an error for the whole replica, never skipped.
 func unpack(dst []Command, e *wire.Entry) ([]Command, error) {
 	var r wire.Reader
 	r.Reset(e.Data)

@@ -22,17 +22,19 @@ type proposal struct {
 	validateCall machineCall
 }
 
-// Propose has group id's machine apply data and returns the result. data is copied. If another node leads the group, the request
-// is forwarded to it. During a planned hand-over it waits for the new leader. If no leader is known otherwise, it fails at once
-// with CodeNoLeader.
-// Errors are *wire.Error, and the code says whether the command may have been applied. If ctx ends before the loop has taken the
-// command, it is dropped: CodeTimeout. If ctx ends later, the command goes on and may be applied: CodeUnknownOutcome.
+// Propose has group id's machine apply data and returns the result. data is copied. If another node
+// leads the group, the request is forwarded to it. During a planned hand-over it waits for the new
+// leader. If no leader is known otherwise, it fails at once with CodeNoLeader. Errors are
+// *wire.Error, and the code says whether the command may have been applied. If ctx ends before the
+// loop has taken the command, it is dropped: CodeTimeout. If ctx ends later, the command goes on
+// and may be applied: CodeUnknownOutcome.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
 	return e.do(ctx, &request{group: id, op: opPropose, data: data})
 }
 
-// Submit is Propose in two halves. It copies data and returns without waiting; wait, called once, does the rest.
-// While this node leads the group, commands enter the log in the order of the calls of Submit.
+// Submit is Propose in two halves. It copies data and returns without waiting; wait, called once,
+// does the rest. While this node leads the group, commands enter the log in the order of the calls
+// of Submit.
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
 	r := &request{group: id, op: opPropose, data: data}
 	r.begin(e, context.Cause(ctx))
@@ -51,8 +53,9 @@ func (e *Engine) SubmitHere(ctx context.Context, id wire.GroupID, data []byte) (
 	return func() (Result, error) { return r.wait(ctx) }
 }
 
-// Barrier commits an empty entry in a group that this node leads, waits until it is applied here, and returns its index.
-// A majority has then recorded on disk that all earlier entries are committed. On other nodes it fails with CodeNotLeader.
+// Barrier commits an empty entry in a group that this node leads, waits until it is applied here,
+// and returns its index. A majority has then recorded on disk that all earlier entries are
+// committed. On other nodes it fails with CodeNotLeader.
 func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, error) {
 	result, err := e.do(ctx, &request{group: id, op: opBarrier})
 	return result.Index, err
@@ -61,8 +64,8 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 // maxStampBytes is the most that Config.Stamp adds to a command.
 const maxStampBytes = 16
 
-// beginProposal puts a proposal into the inbox of the group's worker, whatever the role of the replica.
-// The proposal holds copies, because the caller may cancel while the worker reads it.
+// beginProposal puts a proposal into the inbox of the group's worker, whatever the role of the
+// replica. The proposal holds copies, because the caller may cancel while the worker reads it.
 func (r *request) beginProposal() error {
 	g := r.g
 	if len(r.data) > int(g.maxCommand) {
@@ -94,7 +97,8 @@ func (r *request) beginProposal() error {
 	return nil
 }
 
-// NotYet is an error of the validator, GroupConfig.Vet, that says why the group takes no commands for now. The caller gets CodeNotApplied.
+// NotYet is an error of the validator, GroupConfig.Vet, that says why the group takes no commands
+// for now. The caller gets CodeNotApplied.
 type NotYet string
 
 // Error returns the reason.
@@ -178,8 +182,8 @@ type pendingEntry struct {
 	props []*proposal
 }
 
-// pendingQueue holds a group's uncommitted proposals in the order they were proposed. Terms never fall in it, and within a
-// term indexes rise. Owner: the worker.
+// pendingQueue holds a group's uncommitted proposals in the order they were proposed. Terms never
+// fall in it, and within a term indexes rise. Owner: the worker.
 type pendingQueue struct {
 	entries []pendingEntry
 	head    int // entries before it are finished
@@ -202,9 +206,9 @@ func (b *pendingQueue) add(p pendingEntry) {
 	b.entries = append(b.entries, p)
 }
 
-// commit records that the entry at index is committed with term, and returns the proposals in it. It fails the proposals that can
-// no longer commit. For example, once index 7 has committed in term 3, a proposal at index 9 of term 2 is lost, because terms
-// never fall along a log.
+// commit records that the entry at index is committed with term, and returns the proposals in it.
+// It fails the proposals that can no longer commit. For example, once index 7 has committed in term
+// 3, a proposal at index 9 of term 2 is lost, because terms never fall along a log.
 func (b *pendingQueue) commit(g *group, index wire.Index, term wire.Term) []*proposal {
 	for b.len() > 0 {
 		p := b.entries[b.head]

@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A command that a deposed leader had in its log is answered by the new leader's first commit: not applied.
+// A command that a deposed leader had in its log is answered by the new leader's first commit: not
+// applied.
 func TestOutcomeNotApplied(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -39,7 +40,8 @@ func TestOutcomeNotApplied(t *testing.T) {
 	})
 }
 
-// The outcome is unknown if the caller cancels while the command is in progress, or if no leader ever reveals what became of it.
+// The outcome is unknown if the caller cancels while the command is in progress, or if no leader
+// ever reveals what became of it.
 func TestOutcomeUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -140,7 +142,8 @@ func TestCommitFailsTheProposalsThatItSupersedes(t *testing.T) {
 	}
 }
 
-// Under steady load the pending queue never runs empty. It must not keep a slot for every entry that has passed through it.
+// Under steady load the pending queue never runs empty. It must not keep a slot for every entry
+// that has passed through it.
 func TestBusyPendingQueueStaysSmall(t *testing.T) {
 	const inFlight = 3
 	var queue pendingQueue
@@ -169,7 +172,8 @@ func TestNoLeaderAtOnce(t *testing.T) {
 	})
 }
 
-// A forwarded request is never forwarded again, also where two nodes take each other for the leader.
+// A forwarded request is never forwarded again, also where two nodes take each other for
+// the leader.
 func TestForwardOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -225,8 +229,8 @@ func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
 	})
 }
 
-// The bytes of waiting requests are bounded per group and per node. Beyond that a request gets CodeOverloaded, until
-// capacity is free again.
+// The bytes of waiting requests are bounded per group and per node. Beyond that a request gets
+// CodeOverloaded, until capacity is free again.
 func TestWaitingRequestsAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)

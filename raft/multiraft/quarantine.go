@@ -2,8 +2,9 @@ package multiraft
 
 import "flotilla/raft/wire"
 
-// quarantine takes the replica out of service until RestartGroup or the next start. Callers get CodeQuarantined, peers get a
-// refusal, and core and machine are not called again. Any goroutine may call it; the first cause is kept. Other groups continue.
+// quarantine takes the replica out of service until RestartGroup or the next start. Callers get
+// CodeQuarantined, peers get a refusal, and core and machine are not called again. Any goroutine
+// may call it; the first cause is kept. Other groups continue.
 func (g *group) quarantine(cause error) {
 	fault := &wire.Error{
 		Code: wire.CodeQuarantined, Group: g.id, Cause: cause,
@@ -20,8 +21,8 @@ func (g *group) quarantine(cause error) {
 	g.e.appliers.put(g, nil)
 }
 
-// Quarantine takes this node's replica of group id out of service, for damage found outside the engine. It reports whether the
-// replica exists.
+// Quarantine takes this node's replica of group id out of service, for damage found outside the
+// engine. It reports whether the replica exists.
 func (e *Engine) Quarantine(id wire.GroupID, cause error) bool {
 	g := e.lookup(id)
 	if g == nil {

@@ -21,8 +21,8 @@ func (a *applier) serveReads(g *group) {
 	}
 }
 
-// serve answers and removes the first n parked reads. They share one machine call until a query fails, because such a call
-// costs more than a typical query.
+// serve answers and removes the first n parked reads. They share one machine call until a query
+// fails, because such a call costs more than a typical query.
 func (a *applier) serve(g *group, n int) {
 	served, inQuery := 0, false
 	// also after a Goexit
@@ -61,7 +61,8 @@ func (a *applier) serve(g *group, n int) {
 	}
 }
 
-// queryError returns what the caller of a query gets for err. A panic is not retryable: every replica would panic alike.
+// queryError returns what the caller of a query gets for err. A panic is not retryable: every
+// replica would panic alike.
 func (g *group) queryError(method string, err error) error {
 	if abort, ok := err.(*guard.Abort); ok {
 		return g.requestAborted(wire.CodeInternal, method, abort)
@@ -72,12 +73,14 @@ func (g *group) queryError(method string, err error) error {
 // ContextQuerier is a ConcurrentQuerier whose queries may wait, or build large answers.
 type ContextQuerier interface {
 	ConcurrentQuerier
-	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx is the caller's, or that of a forwarded request.
-	// The answer is not copied, so the machine must keep no part of it.
+	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx is the caller's,
+	// or that of a forwarded request. The answer is not copied, so the machine must keep no part
+	// of it.
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 
-// callConcurrentQuery calls a ConcurrentQuerier, which answers concurrently with the applier. The caller owns the answer.
+// callConcurrentQuery calls a ConcurrentQuerier, which answers concurrently with the applier. The
+// caller owns the answer.
 func callConcurrentQuery(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
 	if q, ok := m.(ContextQuerier); ok {
 		return q.QueryContext(ctx, request)
@@ -86,8 +89,9 @@ func callConcurrentQuery(ctx context.Context, m StateMachine, request []byte) ([
 	return bytes.Clone(answer), err
 }
 
-// queryConcurrently has a ConcurrentQuerier answer r, whose index is applied. The query runs in a goroutine of its own,
-// concurrently with the applier, so that neither waits for the other. The results are those of caller.wait.
+// queryConcurrently has a ConcurrentQuerier answer r, whose index is applied. The query runs in a
+// goroutine of its own, concurrently with the applier, so that neither waits for the other. The
+// results are those of caller.wait.
 func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, cancelErr *wire.Error) {
 	if err := g.reserveBytes(r.cost); err != nil {
 		return outcome{err: err}, nil
@@ -129,7 +133,8 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 	return r.wait(ctx, g.id)
 }
 
-// excludeReaders waits for the concurrent queries in progress. No other one begins before release is called. Owner: the applier.
+// excludeReaders waits for the concurrent queries in progress. No other one begins before release
+// is called. Owner: the applier.
 func (g *group) excludeReaders() (release func()) {
 	for range cap(g.readers) {
 		g.readers <- struct{}{}

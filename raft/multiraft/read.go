@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// read is a query or a Watcher.Wait that waits until the machine has applied index. A linearizable read belongs to the worker
-// until it has its read index; then, like the others, to the applier.
+// read is a query or a Watcher.Wait that waits until the machine has applied index. A linearizable
+// read belongs to the worker until it has its read index; then, like the others, to the applier.
 type read struct {
 	caller
 	g       *group
@@ -23,7 +23,8 @@ type read struct {
 	request []byte
 	index   wire.Index
 	cost    int
-	// for a ConcurrentQuerier: finish only says that the index is applied, and queryConcurrently then asks
+	// for a ConcurrentQuerier: finish only says that the index is applied, and queryConcurrently
+	// then asks
 	concurrent bool
 }
 
@@ -33,15 +34,17 @@ func (r *read) finish(value []byte, err error) {
 	r.respond(outcome{result: Result{Value: value}, err: err})
 }
 
-// release returns r's reserved bytes. A read that is skipped because its caller cancelled gets only this, and no answer:
-// caller.wait looks for an answer once more after cancelling, and would take an empty one for the machine's.
+// release returns r's reserved bytes. A read that is skipped because its caller cancelled gets only
+// this, and no answer: caller.wait looks for an answer once more after cancelling, and would take
+// an empty one for the machine's.
 func (r *read) release() {
 	if r.cost > 0 {
 		r.g.release(r.cost)
 	}
 }
 
-// recycle returns an answered read to the pool. If its caller cancelled, the engine may still hold it, so it is not reused.
+// recycle returns an answered read to the pool. If its caller cancelled, the engine may still hold
+// it, so it is not reused.
 func (r *read) recycle() {
 	e := r.g.e
 	if !r.cancelled() {
@@ -50,9 +53,10 @@ func (r *read) recycle() {
 	}
 }
 
-// Query is a linearizable read of group id's local machine: the answer includes every write acknowledged before the call. It gets
-// a read index from the leader and waits until the machine has applied that. If leadership moves, it tries again until ctx ends
-// or no leader has been known for two election timeouts. While the local disk hangs or is full, the leader's machine answers
+// Query is a linearizable read of group id's local machine: the answer includes every write
+// acknowledged before the call. It gets a read index from the leader and waits until the machine
+// has applied that. If leadership moves, it tries again until ctx ends or no leader has been known
+// for two election timeouts. While the local disk hangs or is full, the leader's machine answers
 // instead. Errors are *wire.Error, or what StateMachine.Query returned.
 func (e *Engine) Query(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
 	return e.queryWithFallback(ctx, id, request)
@@ -81,7 +85,8 @@ func (r *request) beginRead() error {
 	return r.queueRead(cost)
 }
 
-// queueRead hands a linearizable read to the worker, which gets it a read index. Other reads go straight to the machine.
+// queueRead hands a linearizable read to the worker, which gets it a read index. Other reads go
+// straight to the machine.
 func (r *request) queueRead(cost int) error {
 	g := r.g
 	rd, ok := g.e.reads.Get().(*read)
@@ -118,12 +123,13 @@ type readRound struct {
 
 // readTracker keeps one group's reads until they have an index. Owner: the worker.
 type readTracker struct {
-	// next numbers the rounds. A number must never repeat, or a late answer could confirm a newer read. So each start begins at a
-	// value drawn from Config.Seed.
+	// next numbers the rounds. A number must never repeat, or a late answer could confirm a newer
+	// read. So each start begins at a value drawn from Config.Seed.
 	next    uint64
 	waiting []*read
 	rounds  []readRound
-	// refused is set when the core refused the last round. The next one waits for a tick or a leader.
+	// refused is set when the core refused the last round. The next one waits for a tick or
+	// a leader.
 	refused bool
 	// leaderless counts the ticks for which no leader has been known.
 	leaderless int32
@@ -155,7 +161,8 @@ func dropAbandoned(reads []*read) []*read {
 	})
 }
 
-// handleReadIndex hands the reads of a confirmed round to the machine; those of a refused one wait for the next.
+// handleReadIndex hands the reads of a confirmed round to the machine; those of a refused one wait
+// for the next.
 func (b *readTracker) handleReadIndex(g *group, a raft.Read) {
 	for i, round := range b.rounds {
 		if round.context != a.Context {
@@ -182,9 +189,10 @@ func (b *readTracker) handleReadIndex(g *group, a raft.Read) {
 	}
 }
 
-// tick ages the rounds and reports whether reads wait for a new one. A round that has no answer after limit ticks is repeated
-// under a new number, because a message may be lost. If no leader is known for limit ticks, all reads fail: that is longer than
-// an election, so the majority is probably lost.
+// tick ages the rounds and reports whether reads wait for a new one. A round that has no answer
+// after limit ticks is repeated under a new number, because a message may be lost. If no leader is
+// known for limit ticks, all reads fail: that is longer than an election, so the majority is
+// probably lost.
 func (b *readTracker) tick(g *group, limit int) bool {
 	b.leaderless = min(b.leaderless, math.MaxInt32-1) + 1
 	if g.view.Load().leader != wire.NoNode {
@@ -220,14 +228,15 @@ func (b *readTracker) drop(err error) {
 	b.rounds, b.waiting = nil, nil
 }
 
-// A replica applies only what is durable on its own disk. If that disk hangs or is full, or if the machine is stuck, a
-// linearizable read would wait without end. Such a read falls back to the leader, whose machine answers it.
+// A replica applies only what is durable on its own disk. If that disk hangs or is full, or if the
+// machine is stuck, a linearizable read would wait without end. Such a read falls back to the
+// leader, whose machine answers it.
 
 // errReadAtLeader is the cause of a refusal that sends a read to the leader.
 var errReadAtLeader = errors.New("the leader has to answer")
 
-// leaderFallback returns a refusal that names the leader if reads have to go there, else nil. Reads of group 0 never do: their
-// purpose is to prove that the catalog on this node is up to date.
+// leaderFallback returns a refusal that names the leader if reads have to go there, else nil. Reads
+// of group 0 never do: their purpose is to prove that the catalog on this node is up to date.
 func (g *group) leaderFallback() *wire.Error {
 	leader := g.leaderElsewhere()
 	if leader == wire.NoNode || g.id == wire.MetadataGroup {
@@ -244,11 +253,12 @@ func (g *group) leaderFallback() *wire.Error {
 	}
 }
 
-// waitOrFallBack is caller.wait, except that a linearizable read is refused within a heartbeat once it has to fall back to the
-// leader. If another node forwarded the read, that node gets the refusal and asks the leader itself.
+// waitOrFallBack is caller.wait, except that a linearizable read is refused within a heartbeat once
+// it has to fall back to the leader. If another node forwarded the read, that node gets the refusal
+// and asks the leader itself.
 //
-// A read of group 0 has no fallback. It fails once the disk has held it up for two election timeouts, because operations
-// without a deadline begin with one.
+// A read of group 0 has no fallback. It fails once the disk has held it up for two election
+// timeouts, because operations without a deadline begin with one.
 func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire.Error) {
 	for stalled := 0; ; {
 		select {
@@ -272,9 +282,9 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 	}
 }
 
-// queryWithFallback answers a linearizable read here or at the leader. If the leader cannot be asked, the local replica is
-// tried too: it can still answer if the group has had no writes. If neither answers for two election timeouts, the error is
-// CodeStorage.
+// queryWithFallback answers a linearizable read here or at the leader. If the leader cannot be
+// asked, the local replica is tried too: it can still answer if the group has had no writes. If
+// neither answers for two election timeouts, the error is CodeStorage.
 func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
 	g, err := e.group(id)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Reads at every node see what was acknowledged before them; many of one turn share one read index round.
+// Reads at every node see what was acknowledged before them; many of one turn share one read
+// index round.
 func TestReadsAreLinearizableAndBatched(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -49,8 +50,8 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 	})
 }
 
-// If the request for a read index or its answer is lost, or the leader goes away, the read is retried until it is answered or
-// its context ends. It holds up no other read.
+// If the request for a read index or its answer is lost, or the leader goes away, the read is
+// retried until it is answered or its context ends. It holds up no other read.
 func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -112,7 +113,8 @@ func TestNoReadFromADeposedLeader(t *testing.T) {
 	})
 }
 
-// An error of the machine's Query reaches only the caller of that query, and each read ends with its own context.
+// An error of the machine's Query reaches only the caller of that query, and each read ends with
+// its own context.
 func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
@@ -173,7 +175,8 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	}
 }
 
-// The engine may skip a read between its caller's cancellation and that caller's last check for an answer. That is no success.
+// The engine may skip a read between its caller's cancellation and that caller's last check for an
+// answer. That is no success.
 func TestSkippedReadIsNotAnswered(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newManualCluster(c)

@@ -10,14 +10,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateGroup durably creates and starts this node's replica of a group whose first membership is origin. An existing replica is
-// left alone. If only its log exists, as after a crash or a call of LayGroup, the replica starts from that. If ctx ends, the work goes on,
-// and further calls for the group get CodeOverloaded until it is done.
+// CreateGroup durably creates and starts this node's replica of a group whose first membership is
+// origin. An existing replica is left alone. If only its log exists, as after a crash or a call of
+// LayGroup, the replica starts from that. If ctx ends, the work goes on, and further calls for the
+// group get CodeOverloaded until it is done.
 func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.Membership) error {
 	return e.await(ctx, cfg.ID, func(onDone func(error)) { e.createGroup(cfg, origin, onDone) })
 }
 
-// HasGroup reports whether a group has a replica here. While one is being created or removed, the error is CodeOverloaded.
+// HasGroup reports whether a group has a replica here. While one is being created or removed, the
+// error is CodeOverloaded.
 func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
 	if _, locked := e.lockedGroups.Load(id); locked {
 		return false, busyError(id)
@@ -58,8 +60,9 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 	})
 }
 
-// LayGroup durably creates a log that begins after snapshot s, with s.Membership in effect. s must be in the store. CreateGroup
-// then starts the replica. Errors are those of CreateGroup, and CodeConflict if a log exists.
+// LayGroup durably creates a log that begins after snapshot s, with s.Membership in effect. s must
+// be in the store. CreateGroup then starts the replica. Errors are those of CreateGroup, and
+// CodeConflict if a log exists.
 func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	return e.await(ctx, id, func(onDone func(error)) { e.createLog(id, s, onDone) })
 }
@@ -82,8 +85,9 @@ func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, onDone func(error))
 	e.enqueueTask(id, done, func(w *worker) { w.commitUpdates(func() { done(nil) }, made, reset) })
 }
 
-// lockGroup reserves group id for one creation or removal. If another is in progress, it calls onDone and returns false. Otherwise the
-// operation must end with done, which frees the group and calls onDone, even if its caller has cancelled.
+// lockGroup reserves group id for one creation or removal. If another is in progress, it calls
+// onDone and returns false. Otherwise the operation must end with done, which frees the group and
+// calls onDone, even if its caller has cancelled.
 func (e *Engine) lockGroup(id wire.GroupID, onDone func(error)) (done func(error), ok bool) {
 	if _, exists := e.lockedGroups.LoadOrStore(id, true); exists {
 		onDone(busyError(id))
@@ -95,7 +99,8 @@ func (e *Engine) lockGroup(id wire.GroupID, onDone func(error)) (done func(error
 	}, true
 }
 
-// enqueueTask has the worker of group id run do. If the engine has stopped, it calls refused instead.
+// enqueueTask has the worker of group id run do. If the engine has stopped, it calls refused
+// instead.
 func (e *Engine) enqueueTask(id wire.GroupID, refused func(error), do task) {
 	if !e.workerOf(id).inbox.enqueueTask(do) {
 		refused(&wire.Error{Code: wire.CodeStopped, Group: id})
@@ -110,10 +115,11 @@ func busyError(id wire.GroupID) *wire.Error {
 	}
 }
 
-// RemoveGroup removes this node's replica of a group. It closes the machine, durably drops the log, then drops the snapshots. It
-// also drops a log or snapshots that have no replica. nil means that no replica exists or is being created.
-// Waiting commands that are in the log get CodeUnknownOutcome, other requests CodeUnknownGroup. Peers are told that the group is
-// unknown. If ctx ends, the work goes on, and further calls for the group get CodeOverloaded until it is done.
+// RemoveGroup removes this node's replica of a group. It closes the machine, durably drops the log,
+// then drops the snapshots. It also drops a log or snapshots that have no replica. nil means that
+// no replica exists or is being created. Waiting commands that are in the log get
+// CodeUnknownOutcome, other requests CodeUnknownGroup. Peers are told that the group is unknown. If
+// ctx ends, the work goes on, and further calls for the group get CodeOverloaded until it is done.
 func (e *Engine) RemoveGroup(ctx context.Context, id wire.GroupID) error {
 	return e.await(ctx, id, func(onDone func(error)) { e.removeGroup(id, onDone) })
 }
@@ -145,8 +151,8 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 		w.removeGroup(g)
 		e.dropLog(w, g.id, func(err error) { done(errors.Join(closed, err)) })
 	}
-	// Close the machine first, because it may still read entries. Then the worker drops the log, behind the group's earlier
-	// writes.
+	// Close the machine first, because it may still read entries. Then the worker drops the log,
+	// behind the group's earlier writes.
 	queued := e.appliers.submitLast(g, func() {
 		closed = g.closeMachine()
 		e.enqueueTask(id, onDone, remove)
@@ -156,7 +162,8 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	}
 }
 
-// removeLeftovers drops what a locked group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
+// removeLeftovers drops what a locked group has without a replica: a log from LayGroup, or
+// snapshots that a crash left behind.
 func (e *Engine) removeLeftovers(id wire.GroupID, onDone func(error)) {
 	if _, exists := e.cfg.Log.State(id); !exists {
 		e.dropSnapshots(id, onDone)
@@ -165,8 +172,8 @@ func (e *Engine) removeLeftovers(id wire.GroupID, onDone func(error)) {
 	e.enqueueTask(id, onDone, func(w *worker) { e.dropLog(w, id, onDone) })
 }
 
-// dropLog drops the log of a locked group, then its snapshots. In the other order, a crash between the two would look like
-// damage.
+// dropLog drops the log of a locked group, then its snapshots. In the other order, a crash between
+// the two would look like damage.
 func (e *Engine) dropLog(w *worker, id wire.GroupID, onDone func(error)) {
 	w.commitUpdates(func() { e.dropSnapshots(id, onDone) }, wire.LogUpdate{Group: id, Drop: true})
 }
@@ -198,8 +205,8 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(onDone f
 	}
 }
 
-// commitUpdates submits updates that come from no core, behind this worker's earlier ones. The worker calls done when they are
-// durable.
+// commitUpdates submits updates that come from no core, behind this worker's earlier ones. The
+// worker calls done when they are durable.
 func (w *worker) commitUpdates(done func(), updates ...wire.LogUpdate) {
 	b := logBatch{updates: updates}
 	for range updates[1:] {

@@ -28,8 +28,9 @@ func (m *closable) Close() error {
 	return nil
 }
 
-// A replica is removed under load. Every waiting caller is answered, the machine is closed and the log is dropped. Its peers go
-// on, and learn that the group is unknown here. The same group can be created again at once, repeatedly.
+// A replica is removed under load. Every waiting caller is answered, the machine is closed and the
+// log is dropped. Its peers go on, and learn that the group is unknown here. The same group can be
+// created again at once, repeatedly.
 func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
@@ -138,7 +139,8 @@ func (c *cluster) others(id wire.NodeID) (ids []wire.NodeID) {
 	return ids
 }
 
-// A crash in the middle of a removal can leave the snapshots behind. Another RemoveGroup drops them.
+// A crash in the middle of a removal can leave the snapshots behind. Another RemoveGroup
+// drops them.
 func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
@@ -205,8 +207,8 @@ func TestMachinePanicsInClose(t *testing.T) {
 	})
 }
 
-// On a full disk, a removal finishes once there is space. Its caller may cancel, and the group cannot be created again before
-// that.
+// On a full disk, a removal finishes once there is space. Its caller may cancel, and the group
+// cannot be created again before that.
 func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
@@ -245,7 +247,8 @@ func mustProposeSoon(t *testing.T, e *Engine, g wire.GroupID) Result {
 	}
 }
 
-// The empty entry of a barrier is committed like any other and reaches no machine. Only the leader accepts a barrier.
+// The empty entry of a barrier is committed like any other and reaches no machine. Only the leader
+// accepts a barrier.
 func TestBarrier(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
@@ -265,7 +268,8 @@ func TestBarrier(t *testing.T) {
 	})
 }
 
-// While a replica is being created, no call reports that there is none, even if the caller of CreateGroup has left.
+// While a replica is being created, no call reports that there is none, even if the caller of
+// CreateGroup has left.
 func TestCreationGoesOnAfterItsCallerHasLeft(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)

@@ -9,16 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// request is one proposal, query, membership change, leader transfer, barrier or wait, from its start to its outcome.
-// The Engine blocks on it in wait. The Stepper drives it with callbacks (stepper.go).
+// request is one proposal, query, membership change, leader transfer, barrier or wait, from its
+// start to its outcome. The Engine blocks on it in wait. The Stepper drives it with callbacks
+// (stepper.go).
 //
 //	begin --> waits here (local) -- reply or cancel -> done (out)
 //	  |            | answered "not the leader"           ^
 //	  |            v                                     |
 //	  +-----> goes to the leader (forwardTo) -- reply ---+
 //
-// A proposal that the other node refuses because the leadership has moved goes round again (redirected).
-// A request that is refused, or has nothing to wait for, is done when begin returns.
+// A proposal that the other node refuses because the leadership has moved goes round again
+// (redirected). A request that is refused, or has nothing to wait for, is done when begin returns.
 type request struct {
 	group    wire.GroupID
 	op       operation
@@ -47,7 +48,8 @@ func (e *Engine) do(ctx context.Context, r *request) (Result, error) {
 	return r.wait(ctx)
 }
 
-// begin starts r and does not wait for the group. If the caller's context has ended already, expired is its cause.
+// begin starts r and does not wait for the group. If the caller's context has ended already,
+// expired is its cause.
 func (r *request) begin(e *Engine, expired error) {
 	if r.g == nil {
 		r.g, r.out.err = e.group(r.group)
@@ -72,13 +74,14 @@ func (r *request) begin(e *Engine, expired error) {
 	}
 }
 
-// mayForward reports whether r may be forwarded to the leader. The node that gets it never passes it on, because two
-// nodes can each take the other for the leader.
+// mayForward reports whether r may be forwarded to the leader. The node that gets it never passes
+// it on, because two nodes can each take the other for the leader.
 func (r *request) mayForward() bool {
 	return !r.fromPeer && !r.onlyHere && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
 }
 
-// fail makes err the outcome and counts it in Stats, unless it is nil. A failed wait is not counted.
+// fail makes err the outcome and counts it in Stats, unless it is nil. A failed wait is not
+// counted.
 func (r *request) fail(err error) {
 	if err == nil {
 		return
@@ -89,7 +92,8 @@ func (r *request) fail(err error) {
 	}
 }
 
-// handleResponse takes the local answer. Afterwards r is done, or goes to the leader that the answer names.
+// handleResponse takes the local answer. Afterwards r is done, or goes to the leader that the
+// answer names.
 func (r *request) handleResponse(out outcome) {
 	e := r.g.e
 	r.local, r.out = nil, out
@@ -151,8 +155,9 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 	}
 }
 
-// redirected decides what follows when a forwarded request has failed with err. If it is a proposal that certainly had no
-// effect, and the leadership has moved meanwhile, r is retried at the new leader and the result is true.
+// redirected decides what follows when a forwarded request has failed with err. If it is a proposal
+// that certainly had no effect, and the leadership has moved meanwhile, r is retried at the new
+// leader and the result is true.
 func (r *request) redirected(err error) bool {
 	refusal, ok := errors.AsType[*wire.Error](err)
 	if !ok ||
@@ -179,7 +184,8 @@ func (r *request) redirected(err error) bool {
 	return true
 }
 
-// awaitSuccessor waits, for an election timeout at most, until a leader that is stopping has handed over.
+// awaitSuccessor waits, for an election timeout at most, until a leader that is stopping has
+// handed over.
 func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	for n := 0; n < g.e.cfg.electionTicks() && g.view.Load().leader == leader && !g.e.closing.Load(); n++ {
 		select {
@@ -191,9 +197,10 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	}
 }
 
-// waitHere waits for the local answer, as caller.wait does. It adds three things that need a goroutine, so a Stepper lacks them:
-// a read may be sent on to the leader (waitOrFallBack), a proposal gives up on a leader that was replaced (waitInTenure), and a
-// ConcurrentQuerier is asked concurrently with the applier (queryConcurrently).
+// waitHere waits for the local answer, as caller.wait does. It adds three things that need a
+// goroutine, so a Stepper lacks them: a read may be sent on to the leader (waitOrFallBack), a
+// proposal gives up on a leader that was replaced (waitInTenure), and a ConcurrentQuerier is asked
+// concurrently with the applier (queryConcurrently).
 func (r *request) waitHere(ctx context.Context) (out outcome, cancelErr *wire.Error) {
 	switch {
 	case r.op == opQuery:

@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Rescue calls raft.Core.Rescue at this node's replica of group id, and has the same conditions. If the replica wins, command is the
-// first that its term commits; it does not pass GroupConfig.Vet. Rescue does not block, and GroupStatus shows the result.
+// Rescue calls raft.Core.Rescue at this node's replica of group id, and has the same conditions. If
+// the replica wins, command is the first that its term commits; it does not pass GroupConfig.Vet.
+// Rescue does not block, and GroupStatus shows the result.
 func (e *Engine) Rescue(id wire.GroupID, survivors []wire.NodeID, command []byte) error {
 	g, err := e.group(id)
 	if err != nil {

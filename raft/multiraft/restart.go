@@ -12,20 +12,23 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// ErrReopen, among the causes of a quarantine, says that a new machine may work where this one has failed.
+// ErrReopen, among the causes of a quarantine, says that a new machine may work where this one
+// has failed.
 var ErrReopen = errors.New("the state machine is to be opened again")
 
-// ErrNoState, among the causes of a quarantine, says that the log is intact, but that neither the machine nor a snapshot here reaches its
-// beginning. RestartGroup succeeds once the store has such a snapshot from any peer. Only a GroupConfig.Referable group has it.
+// ErrNoState, among the causes of a quarantine, says that the log is intact, but that neither the
+// machine nor a snapshot here reaches its beginning. RestartGroup succeeds once the store has such
+// a snapshot from any peer. Only a GroupConfig.Referable group has it.
 var ErrNoState = errors.New("the replica waits for the state of a peer")
 
-// ErrLogUnread, among the causes of a quarantine, says that the disk failed a read of the log, and that the replica cannot simply start
-// again with a new machine.
+// ErrLogUnread, among the causes of a quarantine, says that the disk failed a read of the log, and
+// that the replica cannot simply start again with a new machine.
 var ErrLogUnread = errors.New("the disk failed a read of the log")
 
-// afterFailedRead returns the fault of a replica whose core has stopped because the disk failed a read. That error may be
-// transient, so the replica starts again. But the earlier machine is not closed then, and one that has a Close may hold what its
-// successor needs. A FileMachine expects to be replaced in this way.
+// afterFailedRead returns the fault of a replica whose core has stopped because the disk failed a
+// read. That error may be transient, so the replica starts again. But the earlier machine is not
+// closed then, and one that has a Close may hold what its successor needs. A FileMachine expects to
+// be replaced in this way.
 func afterFailedRead(m StateMachine) error {
 	_, hasClose := m.(io.Closer)
 	if _, expects := m.(FileMachine); hasClose && !expects {
@@ -44,8 +47,9 @@ type startError struct {
 func (e *startError) Error() string { return e.cause.Error() }
 func (e *startError) Unwrap() error { return e.cause }
 
-// Passing reports whether err is a transient fault, so that RestartGroup may bring back the replica that it took out of service.
-// Either the machine has asked for that by ErrReopen, or the replica's start has met an obstacle that left the machine intact.
+// Passing reports whether err is a transient fault, so that RestartGroup may bring back the replica
+// that it took out of service. Either the machine has asked for that by ErrReopen, or the replica's
+// start has met an obstacle that left the machine intact.
 func Passing(err error) bool {
 	if errors.Is(err, ErrReopen) || errors.Is(err, ErrNoState) {
 		return true
@@ -55,8 +59,8 @@ func Passing(err error) bool {
 		(Obstacle(err) || errors.Is(err, errLogNotReset) || errors.Is(err, snapshotstream.ErrNotHeld))
 }
 
-// Obstacle reports whether err is a failure of the environment that says nothing about the data: disk space, descriptors or memory were
-// short, or the disk did not answer.
+// Obstacle reports whether err is a failure of the environment that says nothing about the data:
+// disk space, descriptors or memory were short, or the disk did not answer.
 func Obstacle(err error) bool {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	return errors.Is(err, wire.ErrNoSpace) || fileutil.IsDiskFull(err) ||
@@ -65,16 +69,19 @@ func Obstacle(err error) bool {
 
 // Restart says how RestartGroup makes the new replica.
 type Restart struct {
-	// Config returns its configuration. It is called once nothing uses the earlier machine, which is not closed. If that
-	// machine can serve again, intact is the configuration with it. Otherwise intact is nil.
+	// Config returns its configuration. It is called once nothing uses the earlier machine, which
+	// is not closed. If that machine can serve again, intact is the configuration with it.
+	// Otherwise intact is nil.
 	Config func(intact *GroupConfig) GroupConfig
-	// Pace is called with the size of each chunk that is read from a snapshot. It may wait, and its error ends the attempt.
+	// Pace is called with the size of each chunk that is read from a snapshot. It may wait, and its
+	// error ends the attempt.
 	Pace func(bytes int) error
 }
 
-// RestartGroup does for one replica that is out of service what a restart of the node would do. The replica keeps its log and so
-// its votes, and needs no peer. It stays out of service until the new one is restored, which takes as long as a snapshot takes to
-// load. nil means that the new replica has taken over; its status says whether it serves. The engine must be started.
+// RestartGroup does for one replica that is out of service what a restart of the node would do. The
+// replica keeps its log and so its votes, and needs no peer. It stays out of service until the new
+// one is restored, which takes as long as a snapshot takes to load. nil means that the new replica
+// has taken over; its status says whether it serves. The engine must be started.
 func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) error {
 	done, ok := e.lockGroup(id, func(error) {})
 	if !ok {
@@ -127,8 +134,9 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	})
 }
 
-// quiesce calls onDone once the machine of g, which has a fault, is no longer called and its core's last updates are in the log.
-// Without that wait, the next core could start from a log that changes under it.
+// quiesce calls onDone once the machine of g, which has a fault, is no longer called and its core's
+// last updates are in the log. Without that wait, the next core could start from a log that changes
+// under it.
 func (g *group) quiesce(onDone func(error)) {
 	e := g.e
 	flushLog := func(w *worker) {
@@ -142,7 +150,8 @@ func (g *group) quiesce(onDone func(error)) {
 	queued := e.appliers.submitLast(g, func() {
 		// waits for the concurrent queries in progress; later ones see the fault
 		g.excludeReaders()()
-		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next task.
+		// The worker evicts g first. Updates that it has collected in this turn are submitted
+		// before it takes the next task.
 		e.enqueueTask(g.id, onDone, flushLog)
 	})
 	if !queued {
@@ -156,7 +165,8 @@ func (w *worker) replace(old, g *group) {
 	w.e.stats.quarantined.Add(^uint64(0))
 	w.e.groups.Store(g.id, g)
 	w.e.awake.Store(g, nil)
-	// Damage that was found while g was restored has been reported to old, which keeps its first fault. Later reports reach g.
+	// Damage that was found while g was restored has been reported to old, which keeps its first
+	// fault. Later reports reach g.
 	if state, _ := w.e.cfg.Log.State(g.id); state.Err != nil {
 		g.quarantine(state.Err)
 		w.evict(g)

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reopen takes the replica of group 1 out of service and restarts it with an empty machine. pace may be nil.
+// reopen takes the replica of group 1 out of service and restarts it with an empty machine. pace
+// may be nil.
 func (n *node) reopen(t *testing.T, pace func(int) error) {
 	t.Helper()
 	n.engine.Quarantine(1, ErrReopen)
@@ -85,8 +86,8 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 	})
 }
 
-// Damage that is found while the new replica is being restored is reported to the earlier one, which is out of service already.
-// It must still keep the new one from serving.
+// Damage that is found while the new replica is being restored is reported to the earlier one,
+// which is out of service already. It must still keep the new one from serving.
 func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)

@@ -12,19 +12,22 @@ import (
 // Comparable is a state machine whose replicas can be compared with each other.
 type Comparable interface {
 	StateMachine
-	// FreezeToCompare returns a view of the current state that later calls do not change, and the name of the format in which it is
-	// written. It must be cheap and change nothing. An error or a panic, also of the Frozen, fails only this Sample.
+	// FreezeToCompare returns a view of the current state that later calls do not change, and the
+	// name of the format in which it is written. It must be cheap and change nothing. An error or a
+	// panic, also of the Frozen, fails only this Sample.
 	FreezeToCompare() (state Frozen, format string, err error)
 }
 
 // Sample is one replica's state at one index, on its way to a writer.
 //
-// Replicas apply the log in batches of their own, so they rarely stop at the same index. They do all pass the same entries. So a
-// sample waits for the first entry without commands after a given index, and the applier ends its batch there and freezes the
-// machine. Barrier appends such an entry, which every version knows. Samples that were begun in time on several nodes are therefore
+// Replicas apply the log in batches of their own, so they rarely stop at the same index. They do
+// all pass the same entries. So a sample waits for the first entry without commands after a given
+// index, and the applier ends its batch there and freezes the machine. Barrier appends such an
+// entry, which every version knows. Samples that were begun in time on several nodes are therefore
 // of the same index, and one that was begun late says so by another index.
 //
-// An engine has one waiting sample at most, in Engine.sampling. Whoever takes it from there calls finish.
+// An engine has one waiting sample at most, in Engine.sampling. Whoever takes it from there
+// calls finish.
 type Sample struct {
 	g     *group
 	after wire.Index
@@ -37,8 +40,9 @@ type Sample struct {
 	err    error
 }
 
-// LastCommand returns the index from which the state of group id's machine has stayed the same: that of its last command, or of the
-// snapshot that it has restored since. ok is false if there is no replica, or its machine is not Comparable. It wakes no group.
+// LastCommand returns the index from which the state of group id's machine has stayed the same:
+// that of its last command, or of the snapshot that it has restored since. ok is false if there is
+// no replica, or its machine is not Comparable. It wakes no group.
 func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
 	g := e.lookup(id)
 	if g == nil {
@@ -48,8 +52,9 @@ func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
 	return wire.Index(g.apply.lastCommand.Load()), ok
 }
 
-// Sample has the state of group id at its first entry without commands after the index after written to w, by another goroutine and
-// while the machine continues. ctx ends the wait for that entry, and an error of w ends the writing. It wakes no group.
+// Sample has the state of group id at its first entry without commands after the index after
+// written to w, by another goroutine and while the machine continues. ctx ends the wait for that
+// entry, and an error of w ends the writing. It wakes no group.
 func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, w io.Writer) (*Sample, error) {
 	g, err := e.servingGroup(id)
 	if err != nil {
@@ -75,15 +80,18 @@ func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, 
 // Done is closed when the sample has ended, and its writer is no longer used.
 func (s *Sample) Done() <-chan struct{} { return s.done }
 
-// Result returns the index and format of the state that was written. After an error, what was written means nothing. Call it after Done.
+// Result returns the index and format of the state that was written. After an error, what was
+// written means nothing. Call it after Done.
 func (s *Sample) Result() (index wire.Index, format string, err error) {
 	return s.index, s.format, s.err
 }
 
-// InService reports whether the very replica that was sampled still serves. One that has taken its place does not count.
+// InService reports whether the very replica that was sampled still serves. One that has taken its
+// place does not count.
 func (s *Sample) InService() bool { return s.g.fault.Load() == nil }
 
-// Quarantine takes the replica that was sampled out of service, and never one that has taken its place.
+// Quarantine takes the replica that was sampled out of service, and never one that has taken
+// its place.
 func (s *Sample) Quarantine(cause error) { s.g.quarantine(cause) }
 
 func (s *Sample) finish(err error) {
@@ -91,8 +99,8 @@ func (s *Sample) finish(err error) {
 	close(s.done)
 }
 
-// sampleAt takes the waiting sample, if it is due at the entry at index. That entry has no commands and is the last of the batch.
-// The error is that of applying the batch.
+// sampleAt takes the waiting sample, if it is due at the entry at index. That entry has no commands
+// and is the last of the batch. The error is that of applying the batch.
 func (a *applier) sampleAt(g *group, index wire.Index) error {
 	s := a.e.sampling.Load()
 	if s == nil || s.g != g || index <= s.after {

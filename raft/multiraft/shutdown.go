@@ -10,12 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinGrace is how long Close waits, after ctx has ended, for goroutines that are inside the disk or a machine.
+// joinGrace is how long Close waits, after ctx has ended, for goroutines that are inside the disk
+// or a machine.
 const joinGrace = 5 * time.Second
 
-// Close refuses new work, hands leaderships over and lets requests finish, until ctx ends or two election timeouts have passed.
-// Then it fails the remaining requests with CodeStopped or CodeUnknownOutcome and waits for every goroutine. It may be called
-// repeatedly; each call returns when the engine has stopped. An error means that a goroutine is stuck in the disk or in a
+// Close refuses new work, hands leaderships over and lets requests finish, until ctx ends or two
+// election timeouts have passed. Then it fails the remaining requests with CodeStopped or
+// CodeUnknownOutcome and waits for every goroutine. It may be called repeatedly; each call returns
+// when the engine has stopped. An error means that a goroutine is stuck in the disk or in a
 // machine.
 func (e *Engine) Close(ctx context.Context) error { return e.stop(ctx) }
 
@@ -63,7 +65,8 @@ func (e *Engine) drain(ctx context.Context) {
 	}
 }
 
-// beginDrain has the workers hand over their leaderships. Each closes its channel drained when it has nothing left to wait for.
+// beginDrain has the workers hand over their leaderships. Each closes its channel drained when it
+// has nothing left to wait for.
 func (e *Engine) beginDrain() {
 	for _, w := range e.workers {
 		w.inbox.enqueueTask(func(w *worker) {
@@ -73,7 +76,8 @@ func (e *Engine) beginDrain() {
 	}
 }
 
-// checkDrained closes w.drained if no leadership is left to hand over and no entry is left to wait for.
+// checkDrained closes w.drained if no leadership is left to hand over and no entry is left to
+// wait for.
 func (w *worker) checkDrained() {
 	for _, g := range w.ticking {
 		if g.core == nil || w.halted {
@@ -89,8 +93,8 @@ func (w *worker) checkDrained() {
 	close(w.drained)
 }
 
-// shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue accepts nothing, so none is
-// missed.
+// shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue
+// accepts nothing, so none is missed.
 func (e *Engine) shutDown(ctx context.Context) error {
 	e.cancel(errStopped)
 	remaining := make([]inboxItems, len(e.workers))

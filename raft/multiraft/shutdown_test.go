@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Every call that comes before, during or after Close returns, with an error code that is true to its outcome.
+// Every call that comes before, during or after Close returns, with an error code that is true to
+// its outcome.
 func TestCloseMissesNobody(t *testing.T) {
 	for _, how := range []string{"close", "kill"} {
 		t.Run(how, func(t *testing.T) {
@@ -98,8 +99,8 @@ func wantNilOrCode(t *testing.T, err error, codes ...wire.Code) {
 	t.Errorf("call ended with %v", err)
 }
 
-// Close hands the leaderships over and lets requests finish. Under a steady load nobody sees an unknown outcome, and the other
-// nodes have a leader at once.
+// Close hands the leaderships over and lets requests finish. Under a steady load nobody sees an
+// unknown outcome, and the other nodes have a leader at once.
 func TestCloseHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
@@ -140,7 +141,8 @@ func TestCloseHandsOver(t *testing.T) {
 	})
 }
 
-// A caller that found the engine open, and reaches a queue only after Close has closed it, is refused and not left waiting.
+// A caller that found the engine open, and reaches a queue only after Close has closed it, is
+// refused and not left waiting.
 func TestRequestThatRacesWithCloseIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
@@ -223,8 +225,8 @@ func TestCloseWithHungDisk(t *testing.T) {
 	})
 }
 
-// Two hundred restarts in one process leave no goroutine behind. The test runs in real time, because it counts the goroutines of
-// the whole process.
+// Two hundred restarts in one process leave no goroutine behind. The test runs in real time,
+// because it counts the goroutines of the whole process.
 func TestRestartsLeaveNoGoroutine(t *testing.T) {
 	c := newCluster(t, 1, 0, 1, 2)
 	c.config = func(cfg *Config) { cfg.Heartbeat, cfg.ElectionTimeout = time.Millisecond, 3*time.Millisecond }
@@ -258,8 +260,8 @@ func (c *cluster) leaderOf(g wire.GroupID, among ...wire.NodeID) *node {
 	return nil
 }
 
-// After a node says goodbye, the groups that it led hold elections without waiting for their timeouts. Other groups keep their
-// leaders.
+// After a node says goodbye, the groups that it led hold elections without waiting for their
+// timeouts. Other groups keep their leaders.
 func TestGoodbyeOfALeaderStartsElectionsAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)

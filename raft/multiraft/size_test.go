@@ -7,7 +7,8 @@ import (
 	"flotilla/raft"
 )
 
-// Every replica holds these two, also when it sleeps. The bounds are size classes of the allocator, which adds a header of 8 bytes.
+// Every replica holds these two, also when it sleeps. The bounds are size classes of the allocator,
+// which adds a header of 8 bytes.
 func TestReplicaStaysSmall(t *testing.T) {
 	for typ, class := range map[reflect.Type]uintptr{
 		reflect.TypeFor[group]():     768,

@@ -7,65 +7,82 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node may hold thousands of groups, most of them idle, and ticking them all would cost processor time and heartbeats for
-// nothing. So an idle group sleeps: its replicas send nothing, and most are not ticked. In their place, each node sends each other node
-// one beacon per tick (beacon.go). Sleep is never needed for safety, because a woken leader still needs a majority for every
-// read and write. The rules of a single core are in raft/sleep.go, and the reasons in docs/internals/adr/0010-sleep.md.
+// A node may hold thousands of groups, most of them idle, and ticking them all would cost processor
+// time and heartbeats for nothing. So an idle group sleeps: its replicas send nothing, and most are
+// not ticked. In their place, each node sends each other node one beacon per tick (beacon.go).
+// Sleep is never needed for safety, because a woken leader still needs a majority for every read
+// and write. The rules of a single core are in raft/sleep.go, and the reasons in
+// docs/internals/adr/0010-sleep.md.
 //
 // # When a group sleeps
 //
 // The leader decides, in tickSleep, at each tick. All of this must hold:
 //
 //   - It is not group 0, and Config.NoSleep is not set (maySleep).
-//   - The leader has had no proposal and no linearizable read for two election timeouts (keepAwake).
+//   - The leader has had no proposal and no linearizable read for two election timeouts
+//     (keepAwake).
 //   - No request waits, and the machine has applied all that it was given (hasNoWork).
-//   - The node is not closing, its disk does not hang, the machine is not stuck, and no learner in reach awaits its promotion.
-//   - The whole log is committed and durable, no change or transfer is in progress, and every follower has all of it
-//     (Core.SleepAmong). A follower whose node is gone is left out, as long as a majority remains (presence).
+//   - The node is not closing, its disk does not hang, the machine is not stuck, and no learner in
+//     reach awaits its promotion.
+//   - The whole log is committed and durable, no change or transfer is in progress, and every
+//     follower has all of it (Core.SleepAmong). A follower whose node is gone is left out, as long
+//     as a majority remains (presence).
 //
-// The leader's core then sends MsgSleep instead of a heartbeat, and sleeps. A follower that has the same commit index and nothing
-// pending sleeps too, without an answer; any other wakes the leader again. So does one that cannot rely on the beacons of the
-// leader's node (checkSleep). On each node, finishSleep then shows the replica as asleep and has it taken off worker.ticking.
+// The leader's core then sends MsgSleep instead of a heartbeat, and sleeps. A follower that has the
+// same commit index and nothing pending sleeps too, without an answer; any other wakes the leader
+// again. So does one that cannot rely on the beacons of the leader's node (checkSleep). On each
+// node, finishSleep then shows the replica as asleep and has it taken off worker.ticking.
 //
 // # What wakes it
 //
-//   - A request. A proposal, a linearizable read, a membership change or a transfer wakes the core that it is given to, and the
-//     messages that it causes wake the others. A stale read goes straight to the machine and wakes nobody.
-//   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep (isStaleHeartbeatReply).
-//   - The loss of a node: its beacons have failed for an election timeout, or come from a new process (beacons.setAlive,
-//     peerLost). The followers of that node elect a new leader at once. A leader wakes only if it has no majority left. If the
-//     node said goodbye or is known to have died, its followers do not wait for that (worker.peerLeft, handleDeaths).
-//   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or members change, group.publish has
-//     the next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.handleBeacon, wakeIfReliesOn).
-//   - The return of a node, or a gap in its count of wake-ups. Every group that one of the two nodes leads and the other follows
-//     wakes for a round of heartbeats (wakeIfReliesOn).
-//   - A problem on this node, so that a leader can hand over: a machine gets stuck (wakeGroup), the log runs full (handleFullLog), a
-//     write to the log hangs or the node closes (handOver). A follower that is fit again also wakes its group (handleCondition).
+//   - A request. A proposal, a linearizable read, a membership change or a transfer wakes the core
+//     that it is given to, and the messages that it causes wake the others. A stale read goes
+//     straight to the machine and wakes nobody.
+//   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep
+//     (isStaleHeartbeatReply).
+//   - The loss of a node: its beacons have failed for an election timeout, or come from a new
+//     process (beacons.setAlive, peerLost). The followers of that node elect a new leader at once.
+//     A leader wakes only if it has no majority left. If the node said goodbye or is known to have
+//     died, its followers do not wait for that (worker.peerLeft, handleDeaths).
+//   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or
+//     members change, group.publish has the next beacons name the group (beacons.wakeMembers). The
+//     other nodes then wake it (beacons.handleBeacon, wakeIfReliesOn).
+//   - The return of a node, or a gap in its count of wake-ups. Every group that one of the two
+//     nodes leads and the other follows wakes for a round of heartbeats (wakeIfReliesOn).
+//   - A problem on this node, so that a leader can hand over: a machine gets stuck (wakeGroup), the
+//     log runs full (handleFullLog), a write to the log hangs or the node closes (handOver). A
+//     follower that is fit again also wakes its group (handleCondition).
 //
-// Any call of a core through worker.withCore or worker.activate puts the group back on worker.ticking, and publishWake shows it as
-// awake if the core has woken. Core.Wake wakes one replica, which is enough on a leader. Core.Rouse works from any replica,
-// because a follower then wakes its leader too.
+// Any call of a core through worker.withCore or worker.activate puts the group back on
+// worker.ticking, and publishWake shows it as awake if the core has woken. Core.Wake wakes one
+// replica, which is enough on a leader. Core.Rouse works from any replica, because a follower then
+// wakes its leader too.
 
 // sleepState is what the worker keeps about the sleep of one group.
 type sleepState struct {
 	ticking bool // the group is in worker.ticking
-	// it has slept since its view last changed, so other replicas may still sleep in reliance on that view
+	// it has slept since its view last changed, so other replicas may still sleep in reliance on
+	// that view
 	slept          bool
 	commitUnstored bool // a command was written to the log since storeCommit last ran
-	// what the core was last set to; an unfit replica is still ticked, so that its leader learns when it is fit
+	// what the core was last set to; an unfit replica is still ticked, so that its leader learns
+	// when it is fit
 	unfit bool
 
 	requiredTicks int32 // since requiredTracker.index last moved by time
 	awakeFor      int32 // ticks for which it stays awake after a request
-	// ticks since it woke or the state of a member became uncertain; a follower must have answered within them
+	// ticks since it woke or the state of a member became uncertain; a follower must have answered
+	// within them
 	observedTicks int32
 	members       []wire.NodeID // the other members, as the beacons count them
 }
 
-// maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend on it.
+// maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend
+// on it.
 func (g *group) maySleep() bool { return g.id != wire.MetadataGroup && !g.e.cfg.NoSleep }
 
-// keepAwake records a request. g then stays awake for awakeElections election timeouts, because another one is likely to follow.
+// keepAwake records a request. g then stays awake for awakeElections election timeouts, because
+// another one is likely to follow.
 func (g *group) keepAwake() { g.sleep.awakeFor = int32(awakeElections * g.e.cfg.electionTicks()) }
 
 // startTicking has g ticked until finishSleep says that it needs no more ticks.
@@ -76,13 +93,15 @@ func (w *worker) startTicking(g *group) {
 	}
 }
 
-// tickSleep puts an idle leader to sleep. It runs before the core's tick, so that MsgSleep takes the place of a heartbeat.
+// tickSleep puts an idle leader to sleep. It runs before the core's tick, so that MsgSleep takes
+// the place of a heartbeat.
 func (w *worker) tickSleep(g *group) {
 	r, v := &g.sleep, g.view.Load()
 	switch {
 	case !g.maySleep():
 	case v.role != raft.Leader:
-		// If beacons arrive and heartbeats do not, MsgSleep was probably lost. Asking is cheaper than an election.
+		// If beacons arrive and heartbeats do not, MsgSleep was probably lost. Asking is cheaper
+		// than an election.
 		if g.core.MissesLeader() {
 			if p := w.e.beacons.peerState(v.leader); p.alive && p.silentTicks <= freshBeaconTicks {
 				g.core.Rouse() // wakes the leader too
@@ -102,9 +121,9 @@ func (w *worker) tickSleep(g *group) {
 	}
 }
 
-// storeCommit has a replica that falls asleep write its commit index to the log, if a command may lie beyond the index stored so
-// far. After a crash, the replica then knows that everything it has shown to clients is committed, and can serve it again
-// without a leader. See lastCommand.
+// storeCommit has a replica that falls asleep write its commit index to the log, if a command may
+// lie beyond the index stored so far. After a crash, the replica then knows that everything it has
+// shown to clients is committed, and can serve it again without a leader. See lastCommand.
 func (g *group) storeCommit() {
 	if g.sleep.commitUnstored {
 		g.sleep.commitUnstored = false
@@ -118,9 +137,10 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 	return (g.e.cfg.Promote == nil || g.e.cfg.Promote(g.id, n)) && g.e.beacons.peerState(n).alive
 }
 
-// presence tells the leader's core how to count follower n, which it last heard quiet ticks ago. Present: beacons pass both
-// ways, and the replica there has answered since it was last uncertain. Absent: its node is gone, and the group will be
-// woken when it is back. Anything else is Doubtful and keeps the group awake.
+// presence tells the leader's core how to count follower n, which it last heard quiet ticks ago.
+// Present: beacons pass both ways, and the replica there has answered since it was last uncertain.
+// Absent: its node is gone, and the group will be woken when it is back. Anything else is Doubtful
+// and keeps the group awake.
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.peerState(n); {
@@ -132,16 +152,17 @@ func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	return raft.Doubtful
 }
 
-// hasNoWork reports whether no request waits for the worker and the machine has applied all that it was given. That is a
-// condition for sleep, and says nothing about whether the core sleeps.
+// hasNoWork reports whether no request waits for the worker and the machine has applied all that it
+// was given. That is a condition for sleep, and says nothing about whether the core sleeps.
 func (g *group) hasNoWork() bool {
 	requests := len(g.incoming) + g.pending.len() + len(g.transfer) + len(g.reads.waiting) + len(g.reads.rounds)
 	return requests == 0 && g.snaps.applied >= g.handedOut
 }
 
-// finishSleep is the loop's half of falling asleep, and runs at the end of each tick. If g's core sleeps and the loop has no
-// work for g either, it shows the replica as asleep. It reports whether the worker can stop ticking g. Some replicas sleep and
-// are still ticked, though they send nothing: one with snapshot work, an unfit one, and a leader with learners.
+// finishSleep is the loop's half of falling asleep, and runs at the end of each tick. If g's core
+// sleeps and the loop has no work for g either, it shows the replica as asleep. It reports whether
+// the worker can stop ticking g. Some replicas sleep and are still ticked, though they send
+// nothing: one with snapshot work, an unfit one, and a leader with learners.
 func (g *group) finishSleep() (stopTicking bool) {
 	if g.core == nil {
 		return true
@@ -152,7 +173,8 @@ func (g *group) finishSleep() (stopTicking bool) {
 	g.setAsleep(true)
 	g.required.index = max(g.required.index, g.snaps.applied) // no tick will make it required
 	g.storeCommit()
-	// Config.Promote can change its answer without notice, so a leader with learners goes on asking.
+	// Config.Promote can change its answer without notice, so a leader with learners goes
+	// on asking.
 	v := g.view.Load()
 	return g.snaps.needsNoTicks() && !g.sleep.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
 }
@@ -184,8 +206,8 @@ func (g *group) setAsleep(asleep bool) {
 	g.changed()
 }
 
-// freeBuffers frees the buffers that grew while many groups were awake, as after a start. It runs between turns, when they are
-// empty.
+// freeBuffers frees the buffers that grew while many groups were awake, as after a start. It runs
+// between turns, when they are empty.
 func (w *worker) freeBuffers() {
 	w.peakTicking = max(w.peakTicking, len(w.ticking))
 	if w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
@@ -213,14 +235,16 @@ func (p *applyPool) freeQueue(g *group) {
 	}
 }
 
-// attachBeaconState writes into a MsgSleep which process sends it and how many wake-ups that has raised so far. The follower's
-// checkSleep can then tell a MsgSleep that was overtaken by a restart or a wake-up.
+// attachBeaconState writes into a MsgSleep which process sends it and how many wake-ups that has
+// raised so far. The follower's checkSleep can then tell a MsgSleep that was overtaken by a restart
+// or a wake-up.
 func (w *worker) attachBeaconState(m *wire.Message) {
 	m.Context, m.Hint = w.e.beacons.bootID, wire.Index(w.e.beacons.peerState(m.To).wakeUpsOut)
 }
 
-// checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the beacons to tell it when its
-// leader is gone. If that notification may have come before m, it will not come again, so the group is woken at once.
+// checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the
+// beacons to tell it when its leader is gone. If that notification may have come before m, it will
+// not come again, so the group is woken at once.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.sleep.slept = true
 	if p := w.e.beacons.peerState(m.From); !p.alive || m.Context != p.bootID || uint64(m.Hint) < p.wakeUpsIn {
@@ -228,8 +252,8 @@ func (w *worker) checkSleep(g *group, m *wire.Message) {
 	}
 }
 
-// isStaleHeartbeatReply reports whether m merely answers a heartbeat from before g fell asleep. If such replies woke the leader, a group
-// whose round trip is longer than a tick would never sleep.
+// isStaleHeartbeatReply reports whether m merely answers a heartbeat from before g fell asleep. If
+// such replies woke the leader, a group whose round trip is longer than a tick would never sleep.
 func (g *group) isStaleHeartbeatReply(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeatReply && m.Hint == 0 && g.core.Asleep() && m.Term == g.view.Load().term
 }
@@ -240,7 +264,8 @@ func (g *group) reliesOn(n wire.NodeID) bool {
 	return g.core != nil && (v.leader == n || v.role == raft.Leader && slices.Contains(g.sleep.members, n))
 }
 
-// wakeIfReliesOn wakes g if it relies on node n. If all is well, the group sleeps again after one round of heartbeats.
+// wakeIfReliesOn wakes g if it relies on node n. If all is well, the group sleeps again after one
+// round of heartbeats.
 func (w *worker) wakeIfReliesOn(g *group, n wire.NodeID) {
 	if !g.reliesOn(n) {
 		return
@@ -251,7 +276,8 @@ func (w *worker) wakeIfReliesOn(g *group, n wire.NodeID) {
 	}
 }
 
-// wakeGroup wakes group id because the condition of its replica has changed, which handleCondition notices only during a tick.
+// wakeGroup wakes group id because the condition of its replica has changed, which handleCondition
+// notices only during a tick.
 func (e *Engine) wakeGroup(id wire.GroupID) {
 	if g := e.lookup(id); g != nil && g.asleep.Load() {
 		g.w.inbox.enqueueTask(func(w *worker) { w.withActiveCore(g, (*raft.Core).Rouse) })

@@ -139,7 +139,8 @@ func TestCostFollowsTheGroupsAwake(t *testing.T) {
 	d.asleepWithin(12, 1, 2, 3)
 }
 
-// The figure includes the log in memory, the machines, the recorded events and the buffers of the workers.
+// The figure includes the log in memory, the machines, the recorded events and the buffers of the
+// workers.
 func TestMemoryOfASleepingReplica(t *testing.T) {
 	heap := func() int {
 		var m runtime.MemStats
@@ -298,7 +299,8 @@ func TestSleepingLeaderLearnsOfAQuarantine(t *testing.T) {
 	}
 }
 
-// Placement hands no group to a follower that is considered unfit, so the group would never get its preferred leader.
+// Placement hands no group to a follower that is considered unfit, so the group would never get its
+// preferred leader.
 func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
 	wantUnfit := func(t *testing.T, d sleepCluster, want ...wire.NodeID) {
 		t.Helper()
@@ -328,7 +330,8 @@ func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
 	})
 }
 
-// withhold takes the next two messages of a type off the network, and returns a function that delivers them.
+// withhold takes the next two messages of a type off the network, and returns a function that
+// delivers them.
 func (d sleepCluster) withhold(kind wire.MessageType) (deliver func()) {
 	var held []wire.Message
 	d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
@@ -403,7 +406,8 @@ func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
 	d.wantTerm(1)
 }
 
-// The beacons of its earlier process are still fresh, but the new one would not notice the loss of a sleeping leader.
+// The beacons of its earlier process are still fresh, but the new one would not notice the loss of
+// a sleeping leader.
 func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
 	d := newSleepingCluster(t, 1)
 	d.write(1)
@@ -424,7 +428,8 @@ func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
 	}
 }
 
-// A new replica starts from the group's first membership, which need not include the present leader.
+// A new replica starts from the group's first membership, which need not include the
+// present leader.
 func TestLateLearnerThatDoesNotKnowItsLeader(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	c.nodes[3].log = newMemLog()

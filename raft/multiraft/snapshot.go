@@ -11,18 +11,23 @@ import (
 
 // snapshots is the state of a group's snapshots and log compaction. The worker owns it.
 //
-// The log must not grow for ever, so the machine's state is saved from time to time and the log before it is dropped. Saving,
-// sending and installing a state can each take minutes, and the worker must not wait. So it only starts them and records here
-// what is in progress; an applier, a saver or the courier does the work and reports back through the inbox. What cannot start now
-// is recorded too, and tick tries it again. DESIGN.md has a state diagram of the flags.
+// The log must not grow for ever, so the machine's state is saved from time to time and the log
+// before it is dropped. Saving, sending and installing a state can each take minutes, and the
+// worker must not wait. So it only starts them and records here what is in progress; an applier, a
+// saver or the courier does the work and reports back through the inbox. What cannot start now is
+// recorded too, and tick tries it again. DESIGN.md has a state diagram of the flags.
 //
 // Invariants:
 //
-//   - A snapshot is begun only when the group is free: none is being made or installed, and no backoff follows a failure.
-//   - The log is never compacted beyond newest or applied, so snapshot and log together give the whole state. If the snapshot is
-//     a reference, that is true only while the machine has its file (snapshotrefer.go).
-//   - Each caller in requests, and the caller of an install, is answered once, at the latest by drop when the replica stops.
-//   - While tick has something to do or to wait for, the group is ticked even in its sleep (needsNoTicks).
+//   - A snapshot is begun only when the group is free: none is being made or installed, and no
+//     backoff follows a failure.
+//   - The log is never compacted beyond newest or applied, so snapshot and log together give the
+//     whole state. If the snapshot is a reference, that is true only while the machine has its file
+//     (snapshotrefer.go).
+//   - Each caller in requests, and the caller of an install, is answered once, at the latest by
+//     drop when the replica stops.
+//   - While tick has something to do or to wait for, the group is ticked even in its sleep
+//     (needsNoTicks).
 type snapshots struct {
 	machine Snapshotter // nil if the group makes no snapshots; it never changes
 
@@ -39,7 +44,8 @@ type snapshots struct {
 	backoff     int32             // ticks until the next try after a failure
 	saving      bool              // a state is being frozen or written
 	wanted      bool              // one is to be made as soon as the group is free
-	// one came due while the group was not free; after a quiet election timeout, this becomes wanted
+	// one came due while the group was not free; after a quiet election timeout, this
+	// becomes wanted
 	missed      bool
 	referable   bool // GroupConfig.Referable
 	isReference bool // the newest snapshot is a reference
@@ -61,7 +67,8 @@ type snapshots struct {
 
 // logAge is what dueByAge goes by.
 type logAge struct {
-	// A snapshot last came due after the entry at index. logSizes.total and the engine's tick are of that moment.
+	// A snapshot last came due after the entry at index. logSizes.total and the engine's tick are
+	// of that moment.
 	index       wire.Index
 	total, tick int64
 	// The entries up to agedOut are too old to be kept as the tail.
@@ -75,12 +82,14 @@ type snapshotRequest struct {
 	onDone func(wire.Snapshot, error)
 }
 
-// snapshotDue counts an entry on its way to the machine, and reports whether to take a snapshot right after it. The decision
-// uses sizes and no clock, so that replicas take the same snapshots and a new leader can resume the old one's transfer. Only a
-// small state gets further ones (dueByAge).
+// snapshotDue counts an entry on its way to the machine, and reports whether to take a snapshot
+// right after it. The decision uses sizes and no clock, so that replicas take the same snapshots
+// and a new leader can resume the old one's transfer. Only a small state gets further ones
+// (dueByAge).
 //
-// With many groups the threshold shrinks, to bound the sum of their logs. For a large state it grows. It grows by doubling,
-// because replicas learn a state's size at different times and should still agree.
+// With many groups the threshold shrinks, to bound the sum of their logs. For a large state it
+// grows. It grows by doubling, because replicas learn a state's size at different times and should
+// still agree.
 func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s, size := &g.snaps, int64(e.Size())
 	if s.machine == nil {
@@ -106,17 +115,19 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	}
 
 	s.bytesSinceLast, s.age = 0, &logAge{index: e.Index, total: s.log.total, tick: w.e.ticks.Load()}
-	// If the group is not free, skip this snapshot: a delayed one would match no other replica's. tick makes up for it once the
-	// group is quiet.
+	// If the group is not free, skip this snapshot: a delayed one would match no other replica's.
+	// tick makes up for it once the group is quiet.
 	s.missed = !s.canStart()
 	return !s.missed
 }
 
-// dueByAge reports whether a log that grows slowly has outgrown its state, so that a snapshot is due after the entry at index. A light
-// tenant's log would otherwise grow for days, to hundreds of times its state. The tail then reaches back to the snapshot before.
+// dueByAge reports whether a log that grows slowly has outgrown its state, so that a snapshot is
+// due after the entry at index. A light tenant's log would otherwise grow for days, to hundreds of
+// times its state. The tail then reaches back to the snapshot before.
 //
-// Replicas differ in these snapshots, which costs little with so small a state. bytesSinceLast goes on counting, so they still agree
-// on the others. A configuration that asks for more log than the default gets it, because its program may read old commands.
+// Replicas differ in these snapshots, which costs little with so small a state. bytesSinceLast goes
+// on counting, so they still agree on the others. A configuration that asks for more log than the
+// default gets it, because its program may read old commands.
 func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
 	if cfg := &w.e.cfg; cfg.SnapshotBytes > defaultSnapshotBytes || cfg.TailBytes > defaultTailBytes {
 		return false
@@ -139,8 +150,8 @@ func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
 	return true
 }
 
-// takeSnapshot queues a freeze behind the entries already handed to the machine. If that is not possible now, wanted stays set,
-// and tick or finishSave tries again.
+// takeSnapshot queues a freeze behind the entries already handed to the machine. If that is not
+// possible now, wanted stays set, and tick or finishSave tries again.
 func (w *worker) takeSnapshot(g *group) {
 	s := &g.snaps
 	s.wanted = true
@@ -195,7 +206,8 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 	}
 }
 
-// refresh asks the store for g's newest snapshot, and shows it in g's status. A reference counts even if it has lapsed.
+// refresh asks the store for g's newest snapshot, and shows it in g's status. A reference counts
+// even if it has lapsed.
 func (s *snapshots) refresh(e *Engine, g *group) {
 	if e.cfg.Snapshots == nil {
 		return
@@ -227,7 +239,8 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	})
 }
 
-// completeRequests answers the callers of MakeSnapshot for which state will do. isFile says that it is known to have a file.
+// completeRequests answers the callers of MakeSnapshot for which state will do. isFile says that it
+// is known to have a file.
 func (s *snapshots) completeRequests(state wire.Snapshot, isFile bool) {
 	s.requests = slices.DeleteFunc(s.requests, func(a snapshotRequest) bool {
 		served := state.Index >= a.from && (isFile || !a.file)
@@ -286,13 +299,15 @@ func (s *snapshots) drop(why *wire.Error) {
 	}
 }
 
-// MakeSnapshot returns a local snapshot of group id that includes everything applied here so far, and makes one if necessary.
-// Errors are *wire.Error: CodeStorage if it could not be written, CodeBadRequest if the machine is no Snapshotter.
+// MakeSnapshot returns a local snapshot of group id that includes everything applied here so far,
+// and makes one if necessary. Errors are *wire.Error: CodeStorage if it could not be written,
+// CodeBadRequest if the machine is no Snapshotter.
 func (e *Engine) MakeSnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
 	return e.awaitSnapshot(ctx, id, true)
 }
 
-// MakeAnySnapshot is MakeSnapshot for a caller that needs no file: the snapshot may be a reference (Config.MayRefer).
+// MakeAnySnapshot is MakeSnapshot for a caller that needs no file: the snapshot may be a reference
+// (Config.MayRefer).
 func (e *Engine) MakeAnySnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
 	return e.awaitSnapshot(ctx, id, false)
 }

@@ -12,8 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A follower's Restore takes longer than the leader waits for progress of a transfer. The follower then continues from the log
-// and gets no second snapshot, whether or not the leader has a free slot for one meanwhile.
+// A follower's Restore takes longer than the leader waits for progress of a transfer. The follower
+// then continues from the log and gets no second snapshot, whether or not the leader has a free
+// slot for one meanwhile.
 func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
 	for name, usedSlots := range map[string]int64{"places free": 0, "all places taken": defaultSnapshotSends} {
 		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { installSlowly(t, usedSlots, true) }) })
@@ -64,7 +65,8 @@ func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 	c.wantSameCommands(1)
 }
 
-// A caller of MakeSnapshot is answered with a snapshot that came from a peer, if that is recent enough.
+// A caller of MakeSnapshot is answered with a snapshot that came from a peer, if that is
+// recent enough.
 func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
@@ -116,7 +118,8 @@ func (f customFrozen) WriteTo(w io.Writer) (int64, error) { return f.write(w) }
 
 func (f customFrozen) Close() error { return f.close() }
 
-// If Frozen.Close panics or Freeze returns no state, that replica is quarantined and nothing else is affected.
+// If Frozen.Close panics or Freeze returns no state, that replica is quarantined and nothing else
+// is affected.
 func TestFrozenThatPanics(t *testing.T) {
 	for name, frozen := range map[string]Frozen{
 		"close": customFrozen{
@@ -267,7 +270,8 @@ func TestFailedStartOfATransferFreesItsSlot(t *testing.T) {
 	}
 }
 
-// A snapshot that was set aside as damaged no longer allows a compaction, because only the log has those entries now.
+// A snapshot that was set aside as damaged no longer allows a compaction, because only the log has
+// those entries now.
 func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 8000)
@@ -312,7 +316,8 @@ func (m *memSnaps) setAside(g wire.GroupID) {
 	m.mu.stored[g] = slices.Delete(m.mu.stored[g], 0, 1)
 }
 
-// A machine that panics in Restore is quarantined, even if the cause is a damaged snapshot that ends early.
+// A machine that panics in Restore is quarantined, even if the cause is a damaged snapshot that
+// ends early.
 func TestPanicOnADamagedSnapshotQuarantines(t *testing.T) {
 	snaps := newMemSnaps()
 	snaps.receive(1, memSnap{s: wire.Snapshot{Index: 9, Term: 1}, state: make([]byte, 100), bad: true})
@@ -383,8 +388,8 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 	})
 }
 
-// The worker may learn of entries that the machine applied before an install only after that install. The applied index and
-// term must not fall then.
+// The worker may learn of entries that the machine applied before an install only after that
+// install. The applied index and term must not fall then.
 func TestLateAppliedNoticeDoesNotUndoAnInstall(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
@@ -396,7 +401,8 @@ func TestLateAppliedNoticeDoesNotUndoAnInstall(t *testing.T) {
 	}
 }
 
-// Replicas are created and removed while a large state of another group is written, and no snapshot of a removed one reappears.
+// Replicas are created and removed while a large state of another group is written, and no snapshot
+// of a removed one reappears.
 func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1, 2), 1<<20)

@@ -159,7 +159,8 @@ func (m *memSnaps) saved() []wire.Index {
 	return all
 }
 
-// fakeCourier is a Courier that takes a while. It reports progress halfway, and delivers the snapshot at the end.
+// fakeCourier is a Courier that takes a while. It reports progress halfway, and delivers the
+// snapshot at the end.
 type fakeCourier struct {
 	c            *cluster
 	from         wire.NodeID
@@ -298,7 +299,8 @@ func (f *frozenLog) WriteTo(w io.Writer) (int64, error) {
 
 func (f *frozenLog) Close() error { return nil }
 
-// withSnapshots gives every node of c a store and a courier; a snapshot is due after each interval of bytes of log.
+// withSnapshots gives every node of c a store and a courier; a snapshot is due after each interval
+// of bytes of log.
 func withSnapshots(c *cluster, interval int64) *cluster {
 	for id, n := range c.nodes {
 		n.snaps = newMemSnaps()
@@ -327,7 +329,8 @@ func newLagging(t testing.TB) (c *cluster, leader, behind *node) {
 	return c, leader, behind
 }
 
-// leaveBehind cuts a node off while count commands are applied and the leader's log drops all but the last hundred or fewer.
+// leaveBehind cuts a node off while count commands are applied and the leader's log drops all but
+// the last hundred or fewer.
 func (c *cluster) leaveBehind(t testing.TB, count int) (leader, behind *node) {
 	t.Helper()
 	leader = c.leader(1)
@@ -365,7 +368,8 @@ func (n *node) firstIndex(g wire.GroupID) wire.Index {
 	return firstIndex
 }
 
-// wantSameCommands fails unless all machines of group g hold the same commands, each once and in order.
+// wantSameCommands fails unless all machines of group g hold the same commands, each once and
+// in order.
 func (c *cluster) wantSameCommands(g wire.GroupID) {
 	c.t.Helper()
 	want := c.nodes[1].machines[g].commands()

@@ -11,7 +11,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// All replicas make their snapshots at the same indexes, and drop the log up to there except for its tail.
+// All replicas make their snapshots at the same indexes, and drop the log up to there except for
+// its tail.
 func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
@@ -45,8 +46,8 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	})
 }
 
-// Under load, a follower that is behind the start of the leader's log is sent one snapshot. Its applied index jumps once the
-// data is restored, and it continues from the log.
+// Under load, a follower that is behind the start of the leader's log is sent one snapshot. Its
+// applied index jumps once the data is restored, and it continues from the log.
 func TestSnapshotToALaggingFollower(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
@@ -111,7 +112,8 @@ func TestSnapshotToANewLearner(t *testing.T) {
 	})
 }
 
-// A receiver that dies between the arrival of a snapshot and its install has the new state after its start, whole.
+// A receiver that dies between the arrival of a snapshot and its install has the new state after
+// its start, whole.
 func TestInstallIsFinishedAtTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
@@ -152,7 +154,8 @@ func (c *cluster) killOnArrival(behind *node) {
 	<-died
 }
 
-// If a start has no space to finish an install, the replica starts from its earlier state, and the snapshot is offered again.
+// If a start has no space to finish an install, the replica starts from its earlier state, and the
+// snapshot is offered again.
 func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
@@ -176,8 +179,8 @@ func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 	})
 }
 
-// If the newest snapshot is damaged, the one before it serves as long as the log reaches back to it. Without a usable one, the
-// replica is out of service and does not start from a wrong state.
+// If the newest snapshot is damaged, the one before it serves as long as the log reaches back to
+// it. Without a usable one, the replica is out of service and does not start from a wrong state.
 func TestDamagedSnapshotAtTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -219,9 +222,9 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 	})
 }
 
-// A machine on disk knows only the index of its last command, so the log is kept from the last command before a snapshot.
-// Otherwise each start would have to restore a state that the machine has already, and would fail on a disk without space for
-// that.
+// A machine on disk knows only the index of its last command, so the log is kept from the last
+// command before a snapshot. Otherwise each start would have to restore a state that the machine
+// has already, and would fail on a disk without space for that.
 func TestLogStaysFromTheLastCommand(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
@@ -252,7 +255,8 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 	})
 }
 
-// If the store cannot set a damaged snapshot aside, it returns the same one again and again. The start must not try it for ever.
+// If the store cannot set a damaged snapshot aside, it returns the same one again and again. The
+// start must not try it for ever.
 func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
@@ -269,8 +273,8 @@ func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 	})
 }
 
-// A machine that fails to restore an intact snapshot is quarantined. One that lacks the space keeps its state and is offered
-// the snapshot again.
+// A machine that fails to restore an intact snapshot is quarantined. One that lacks the space keeps
+// its state and is offered the snapshot again.
 func TestMachineThatDoesNotRestore(t *testing.T) {
 	for name, broken := range map[string]error{"broken": errors.New("cannot"), "no space": wire.ErrNoSpace} {
 		t.Run(name, func(t *testing.T) {
@@ -303,7 +307,8 @@ func TestMachineThatDoesNotRestore(t *testing.T) {
 	}
 }
 
-// A snapshot that is damaged here, or has come damaged twice, is not sent again: another one is made.
+// A snapshot that is damaged here, or has come damaged twice, is not sent again: another one
+// is made.
 func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
@@ -321,8 +326,8 @@ func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 	})
 }
 
-// A new snapshot of an idle group needs an empty entry. While the group cannot commit without the follower that refuses the
-// snapshots, the retries must not make its log grow.
+// A new snapshot of an idle group needs an empty entry. While the group cannot commit without the
+// follower that refuses the snapshots, the retries must not make its log grow.
 func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
@@ -339,8 +344,8 @@ func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 	})
 }
 
-// Snapshot transfers are cancelled when the leadership is lost, the group is removed or the engine stops, and leave nothing
-// behind.
+// Snapshot transfers are cancelled when the leadership is lost, the group is removed or the engine
+// stops, and leave nothing behind.
 func TestSnapshotTransfersAreCancelled(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -367,7 +372,8 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 	})
 }
 
-// MakeSnapshot returns a snapshot with all that was applied before the call. If nothing is new, it makes no second one.
+// MakeSnapshot returns a snapshot with all that was applied before the call. If nothing is new, it
+// makes no second one.
 func TestMakeSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
@@ -425,8 +431,8 @@ func TestSnapshotIsTriedAgain(t *testing.T) {
 	})
 }
 
-// Snapshots that came due while a slow one was being made are made up for once the group is quiet, so that its log is compacted
-// after all.
+// Snapshots that came due while a slow one was being made are made up for once the group is quiet,
+// so that its log is compacted after all.
 func TestMissedSnapshotIsMadeUpFor(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)

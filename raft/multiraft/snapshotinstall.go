@@ -10,15 +10,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// installation is the install of a received and stored snapshot into this replica. snapshotstream/DESIGN.md has the steps.
-// Immutable.
+// installation is the install of a received and stored snapshot into this replica.
+// snapshotstream/DESIGN.md has the steps. Immutable.
 type installation struct {
 	state  wire.Snapshot
 	onDone func(error)
 }
 
-// OfferSnapshot asks whether to receive the snapshot that a peer announces with the MsgSnapshot m. It returns nil to accept. It
-// returns a *wire.Error if the replica does not need the snapshot, is installing another one, or is out of service.
+// OfferSnapshot asks whether to receive the snapshot that a peer announces with the MsgSnapshot m.
+// It returns nil to accept. It returns a *wire.Error if the replica does not need the snapshot, is
+// installing another one, or is out of service.
 func (e *Engine) OfferSnapshot(ctx context.Context, m wire.Message) error {
 	return e.await(ctx, m.Group, func(onDone func(error)) { e.offerSnapshot(m, onDone) })
 }
@@ -97,9 +98,10 @@ func (g *group) outOfService() *wire.Error {
 	return g.haltedError()
 }
 
-// InstallSnapshot installs snapshot s of group id, which must be complete and durable in the store. It returns nil when the
-// machine has restored it and the log is about to move, or if it is no longer needed. Errors are *wire.Error. A failed install
-// leaves the replica unchanged or quarantined. If ctx ends, the install goes on.
+// InstallSnapshot installs snapshot s of group id, which must be complete and durable in the store.
+// It returns nil when the machine has restored it and the log is about to move, or if it is no
+// longer needed. Errors are *wire.Error. A failed install leaves the replica unchanged or
+// quarantined. If ctx ends, the install goes on.
 func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	return e.await(ctx, id, func(onDone func(error)) { e.installSnapshot(id, s, onDone) })
 }
@@ -119,8 +121,8 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, onDone func(e
 	})
 }
 
-// beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
-// (I18).
+// beginInstall queues the restore behind the entries already handed to the machine. The core hands
+// out no more until it ends (I18).
 func (w *worker) beginInstall(g *group, t *installation) {
 	if w.halted || g.core == nil {
 		t.onDone(g.outOfService())
@@ -139,8 +141,8 @@ func (w *worker) beginInstall(g *group, t *installation) {
 	}
 }
 
-// install is the applier's part. It restores the data before it advances the applied index, so a watcher is never ahead of the
-// data.
+// install is the applier's part. It restores the data before it advances the applied index, so a
+// watcher is never ahead of the data.
 func (a *applier) install(g *group, t *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
 	g.apply.awaitFreeze()
@@ -177,7 +179,8 @@ func (a *applier) install(g *group, t *installation) error {
 	return nil
 }
 
-// finishInstall is the worker's part after the restore. If err is not nil, the machine is unchanged.
+// finishInstall is the worker's part after the restore. If err is not nil, the machine is
+// unchanged.
 func (w *worker) finishInstall(g *group, t *installation, err error) {
 	if g.snaps.installing != t || g.core == nil {
 		return // the replica stopped meanwhile, and drop has answered
@@ -230,8 +233,9 @@ func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.refresh(e, g)
 	s.applied = applied
-	// The size of the entries that a machine on disk applied before this start is unknown, so estimate it. References end with the
-	// process, and then only the beginning of the log shows about where the last one was.
+	// The size of the entries that a machine on disk applied before this start is unknown, so
+	// estimate it. References end with the process, and then only the beginning of the log shows
+	// about where the last one was.
 	first, _ := e.cfg.Log.Bounds(g.id)
 	base := min(applied, max(s.newest, first-1))
 	uncounted := int64(applied-base) * uncountedEntryBytes
@@ -239,8 +243,9 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.bytesSinceLast, s.age = uncounted, nil
 }
 
-// advanceToSnapshot fails the proposals that an installed snapshot overtakes. Up to its index the outcome is unknown, because
-// the snapshot does not say which entries it includes. Later proposals of an earlier term can never commit.
+// advanceToSnapshot fails the proposals that an installed snapshot overtakes. Up to its index the
+// outcome is unknown, because the snapshot does not say which entries it includes. Later proposals
+// of an earlier term can never commit.
 func (b *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.Term) {
 	for b.len() > 0 {
 		p := b.entries[b.head]

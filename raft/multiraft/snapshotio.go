@@ -12,12 +12,13 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// This file has the calls that move a state into a machine or out of it. A mistake there loses data without an error, so the
-// engine checks all that it can see of them.
+// This file has the calls that move a state into a machine or out of it. A mistake there loses data
+// without an error, so the engine checks all that it can see of them.
 
-// RestoreNote is a node's durable record of the last Restore of a machine on disk. Such a machine stores only the index, and a
-// crash can come between its Restore and the move of the log. If the snapshot is then lost, nothing else shows that the log's
-// entries up to that index may be others than those in the state.
+// RestoreNote is a node's durable record of the last Restore of a machine on disk. Such a machine
+// stores only the index, and a crash can come between its Restore and the move of the log. If the
+// snapshot is then lost, nothing else shows that the log's entries up to that index may be others
+// than those in the state.
 type RestoreNote struct {
 	Index wire.Index
 	Term  wire.Term
@@ -47,9 +48,10 @@ func (e *restoreError) Error() string {
 // Unwrap returns the cause.
 func (e *restoreError) Unwrap() error { return e.cause }
 
-// load restores m from the stored snapshot s. onChunk is called with the size of each chunk that was read, and its error ends the
-// reading. After a *restoreError the machine's state is undefined. Other errors leave it unchanged: those of the store and of
-// onChunk, wire.ErrNoSpace, and a stop of the engine.
+// load restores m from the stored snapshot s. onChunk is called with the size of each chunk that
+// was read, and its error ends the reading. After a *restoreError the machine's state is undefined.
+// Other errors leave it unchanged: those of the store and of onChunk, wire.ErrNoSpace, and a stop
+// of the engine.
 func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk func(bytes int) error) error {
 	var broken error
 	undefined := false // even if a damaged snapshot was the cause
@@ -88,8 +90,9 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 
 var errReturned = errors.New("the state machine uses a snapshot after its Restore or WriteTo has returned")
 
-// restoreReader is the reader that Restore gets. It fails when the engine stops, and remembers how far it was read and why it
-// ended early. That is how load finds a Restore that claims success without having read the whole state.
+// restoreReader is the reader that Restore gets. It fails when the engine stops, and remembers how
+// far it was read and why it ended early. That is how load finds a Restore that claims success
+// without having read the whole state.
 type restoreReader struct {
 	from    io.Reader
 	e       *Engine
@@ -139,7 +142,8 @@ func (w *restoreReader) close() {
 	w.closed = true
 }
 
-// checkEnd returns an error unless a Restore that has returned nil has had the whole state, verified.
+// checkEnd returns an error unless a Restore that has returned nil has had the whole state,
+// verified.
 func (w *restoreReader) checkEnd() error {
 	if w.eof {
 		return nil
@@ -154,8 +158,9 @@ func (w *restoreReader) checkEnd() error {
 	return nil
 }
 
-// CheckConsumed returns an error if a Restore that has returned nil has left some of state unread. A decoder that knows where its
-// value ends need not have asked for io.EOF, and that of JSON may leave the encoder's line feed.
+// CheckConsumed returns an error if a Restore that has returned nil has left some of state unread.
+// A decoder that knows where its value ends need not have asked for io.EOF, and that of JSON may
+// leave the encoder's line feed.
 func CheckConsumed(state io.Reader) error {
 	rest, err := io.ReadAll(io.LimitReader(state, 2))
 	if err == nil && len(rest) > 0 && string(rest) != "\n" {
@@ -166,7 +171,8 @@ func CheckConsumed(state io.Reader) error {
 
 var errNotFrozen = errors.New("the state machine's Freeze returned neither a state nor an error")
 
-// snapshotWriter is the writer that Frozen.WriteTo gets. It fails when the engine stops or the group ends, and from then on.
+// snapshotWriter is the writer that Frozen.WriteTo gets. It fails when the engine stops or the
+// group ends, and from then on.
 type snapshotWriter struct {
 	to   io.Writer
 	g    *group
@@ -177,7 +183,8 @@ type snapshotWriter struct {
 	err   error
 }
 
-// Write implements io.Writer. It splits p, because one large write at the store's pace could delay a stop for long.
+// Write implements io.Writer. It splits p, because one large write at the store's pace could delay
+// a stop for long.
 func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -198,7 +205,8 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 // bufioBytes is the size of the chunks in which a bufio.Writer passes small writes on.
 const bufioBytes = 4096
 
-// finish ends the machine's access, and returns the outcome of a WriteTo that has returned counted and err.
+// finish ends the machine's access, and returns the outcome of a WriteTo that has returned counted
+// and err.
 func (w *snapshotWriter) finish(counted int64, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -211,7 +219,8 @@ func (w *snapshotWriter) finish(counted int64, err error) error {
 		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w",
 			failed)
 	case counted > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || counted-w.bytes <= bufioBytes):
-		// Any other wrong count is tolerated: a machine that compresses often counts what went into the compressor.
+		// Any other wrong count is tolerated: a machine that compresses often counts what went into
+		// the compressor.
 		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns",
 			counted, w.bytes)
 	}

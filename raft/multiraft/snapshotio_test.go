@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// shortReader is a machine whose Restore reads the given number of bytes, and returns nil whatever happens.
+// shortReader is a machine whose Restore reads the given number of bytes, and returns nil whatever
+// happens.
 type shortReader struct {
 	Snapshotter
 	bytes int
@@ -60,7 +61,8 @@ func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 	}
 }
 
-// carelessMachine is a machine whose state is written by writeTo. If that is nil, Freeze returns nothing at all.
+// carelessMachine is a machine whose state is written by writeTo. If that is nil, Freeze returns
+// nothing at all.
 type carelessMachine struct {
 	nopMachine
 	writeTo func(io.Writer) (int64, error)

@@ -8,20 +8,23 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// A machine on disk has made its state durable when Freeze returns, so the log can be compacted without a copy of that state. For a
-// large state, the engine then stores only a reference to it, from which transfers and exports read. docs/internals/adr/0028 has the reasons.
+// A machine on disk has made its state durable when Freeze returns, so the log can be compacted
+// without a copy of that state. For a large state, the engine then stores only a reference to it,
+// from which transfers and exports read. docs/internals/adr/0028 has the reasons.
 //
-// A reference is no second copy, so it cannot rebuild a damaged machine. That takes the state of a peer (ErrNoState), and a group
-// with one voter always gets a file. A reference also lapses when the machine replaces its file. The log may still be compacted up
-// to a lapsed reference, because the new file has that state too. A transfer or an export then asks for a new one, which is cheap.
+// A reference is no second copy, so it cannot rebuild a damaged machine. That takes the state of a
+// peer (ErrNoState), and a group with one voter always gets a file. A reference also lapses when
+// the machine replaces its file. The log may still be compacted up to a lapsed reference, because
+// the new file has that state too. A transfer or an export then asks for a new one, which is cheap.
 
 // referable is a Frozen whose state stays readable after Close, for as long as its machine likes.
 type referable interface {
 	Source() snapshotstream.Source
 }
 
-// referenceStore is a SnapshotStore that also keeps references, as the file-based one (snapshotstream.Shelf) does. Its Newest knows only of
-// files, and its Referred only of a reference that is newer than those.
+// referenceStore is a SnapshotStore that also keeps references, as the file-based one
+// (snapshotstream.Shelf) does. Its Newest knows only of files, and its Referred only of a reference
+// that is newer than those.
 type referenceStore interface {
 	Refer(g wire.GroupID, s wire.Snapshot, source snapshotstream.Source)
 	Referred(g wire.GroupID) (wire.Snapshot, snapshotstream.Source)
@@ -33,7 +36,8 @@ func (g *group) mayRefer(members *wire.Membership) bool {
 	return keeps && g.snaps.referable && len(members.Voters) > 1 && g.e.cfg.MayRefer != nil && g.e.cfg.MayRefer(g.id)
 }
 
-// newestReference returns the newest snapshot of group id if that is a reference. Otherwise the Source is nil.
+// newestReference returns the newest snapshot of group id if that is a reference. Otherwise the
+// Source is nil.
 func (e *Engine) newestReference(id wire.GroupID) (wire.Snapshot, snapshotstream.Source) {
 	if store, ok := e.cfg.Snapshots.(referenceStore); ok {
 		return store.Referred(id)
@@ -41,8 +45,8 @@ func (e *Engine) newestReference(id wire.GroupID) (wire.Snapshot, snapshotstream
 	return wire.Snapshot{}, nil
 }
 
-// newestReadable returns the newest snapshot of group id that can be read. Its index is 0 if there is none. With fileOnly, references do
-// not count.
+// newestReadable returns the newest snapshot of group id that can be read. Its index is 0 if there
+// is none. With fileOnly, references do not count.
 func (e *Engine) newestReadable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	file, _, ok := e.cfg.Snapshots.Newest(id)
 	if !ok {
@@ -54,20 +58,22 @@ func (e *Engine) newestReadable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	return file
 }
 
-// isSmallState reports whether a state of size bytes is always copied. That costs little beside the log that led to it, and lets the
-// replica repair itself.
+// isSmallState reports whether a state of size bytes is always copied. That costs little beside the
+// log that led to it, and lets the replica repair itself.
 func (e *Engine) isSmallState(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
 
-// WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take no disk space, if its state has size
-// bytes.
+// WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take
+// no disk space, if its state has size bytes.
 func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
 	g := e.lookup(id)
 	return g != nil && !e.isSmallState(size) && g.mayRefer(&g.view.Load().members)
 }
 
-// saveReference has a reference to frozen stored if the state is large, and reports whether it will be.
+// saveReference has a reference to frozen stored if the state is large, and reports whether it
+// will be.
 //
-// The only work for the disk is to remove older files, so the remover does it, and no copy of another group is waited for.
+// The only work for the disk is to remove older files, so the remover does it, and no copy of
+// another group is waited for.
 func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) bool {
 	r, ok := frozen.(referable)
 	if !ok {
@@ -103,7 +109,8 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 	return true
 }
 
-// lacksOwnCopy reports whether g must have a file to rebuild its machine from, and has none because references took their place.
+// lacksOwnCopy reports whether g must have a file to rebuild its machine from, and has none because
+// references took their place.
 func (g *group) lacksOwnCopy(members *wire.Membership) bool {
 	if !g.snaps.referable || g.mayRefer(members) {
 		return false

@@ -12,8 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// saver is a goroutine that runs slow disk work, one job at a time, so that snapshots leave disk time for the log. Removing
-// snapshots has a saver of its own, so that it does not wait for a large state to be written.
+// saver is a goroutine that runs slow disk work, one job at a time, so that snapshots leave disk
+// time for the log. Removing snapshots has a saver of its own, so that it does not wait for a large
+// state to be written.
 type saver struct {
 	wake    chan struct{} // capacity 1
 	helpers atomic.Int64  // further goroutines, started by addSaverIfBlocked
@@ -99,10 +100,12 @@ type freezeRequest struct {
 	lastCommand uint64 // group.run.lastCommand when the applier reached the request
 }
 
-// concurrentFreezer is a Snapshotter that can make a frozen state durable while it applies further commands, as a keyspace does.
+// concurrentFreezer is a Snapshotter that can make a frozen state durable while it applies further
+// commands, as a keyspace does.
 type concurrentFreezer interface {
-	// FreezeBeside is Freeze, but may call resume once before it returns, when the state is fixed. The group then goes on.
-	// It passes a counter like that of a Progressor, which only its work on the disk raises.
+	// FreezeBeside is Freeze, but may call resume once before it returns, when the state is fixed.
+	// The group then goes on. It passes a counter like that of a Progressor, which only its work on
+	// the disk raises.
 	FreezeBeside(resume func(progress *atomic.Uint64)) (Frozen, error)
 }
 
@@ -136,14 +139,16 @@ func (a *applier) freeze(g *group, req *freezeRequest) error {
 	return <-resumed
 }
 
-// awaitFreeze waits until no FreezeBeside is in progress. The applier does so before the machine is restored, closed or replaced.
+// awaitFreeze waits until no FreezeBeside is in progress. The applier does so before the machine is
+// restored, closed or replaced.
 func (s *applyState) awaitFreeze() {
 	if s.frozen != nil {
 		<-s.frozen
 	}
 }
 
-// freezeAndSave calls freeze and has the state saved. It returns only errors that must take the replica out of service.
+// freezeAndSave calls freeze and has the state saved. It returns only errors that must take the
+// replica out of service.
 func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machineCall) (Frozen, error)) error {
 	var frozen Frozen
 	err := e.callIsolated(g.id, "Freeze", func(c *machineCall) (err error) {
@@ -207,7 +212,8 @@ func (e *Engine) stopReason(g *group) error {
 	return nil
 }
 
-// dropSnapshots has the remover drop the snapshots of a group and call onDone, so that no worker waits for the disk.
+// dropSnapshots has the remover drop the snapshots of a group and call onDone, so that no worker
+// waits for the disk.
 func (e *Engine) dropSnapshots(id wire.GroupID, onDone func(error)) {
 	if e.cfg.Snapshots == nil {
 		onDone(nil)
@@ -242,8 +248,9 @@ func (e *Engine) saverOf(g *group) *saver {
 	return e.saver
 }
 
-// addSaverIfBlocked starts another goroutine for the snapshots that wait, if all present ones are in a machine's
-// code. While one is in the store, the disk or its pace is the limit, and another one would not help.
+// addSaverIfBlocked starts another goroutine for the snapshots that wait, if all present ones are
+// in a machine's code. While one is in the store, the disk or its pace is the limit, and another
+// one would not help.
 func (e *Engine) addSaverIfBlocked(inMachines int) {
 	s := e.saver
 	if n := 1 + int(s.helpers.Load()); inMachines < n || n >= e.cfg.MaxApplyWorkers || !s.waiting() {

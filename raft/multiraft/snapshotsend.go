@@ -10,15 +10,15 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// errNotAwaited cancels a transfer whose follower has caught up, has left the group or has another leader.
+// errNotAwaited cancels a transfer whose follower has caught up, has left the group or has
+// another leader.
 var errNotAwaited = errors.New("the snapshot is not awaited any more")
 
 // errStalled cancels a transfer that made no progress for too long; a new one replaces it.
 var errStalled = errors.New("it made no progress for too long: another transfer takes its place")
 
-// snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until
-// then.
-// Owner: the worker.
+// snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again,
+// and holds back compaction until then. Owner: the worker.
 type snapshotSend struct {
 	to       wire.NodeID
 	term     wire.Term  // in which the transfer began
@@ -28,8 +28,9 @@ type snapshotSend struct {
 	urgentFrom int64
 }
 
-// startTransfers starts transfers to the followers that the core named in this turn. If all SnapshotSends slots are taken,
-// the follower is skipped, and the core names it again within an election timeout.
+// startTransfers starts transfers to the followers that the core named in this turn. If all
+// SnapshotSends slots are taken, the follower is skipped, and the core names it again within an
+// election timeout.
 func (w *worker) startTransfers(g *group) {
 	needs := g.snaps.needs
 	g.snaps.needs = needs[:0]
@@ -70,8 +71,8 @@ func (w *worker) startTransfers(g *group) {
 	}
 }
 
-// postpone keeps need until the snapshot that is being made is there. If the core had to name the follower again, the file of a
-// busy machine could be replaced each time before it does.
+// postpone keeps need until the snapshot that is being made is there. If the core had to name the
+// follower again, the file of a busy machine could be replaced each time before it does.
 func (s *snapshots) postpone(need raft.SnapshotNeed) {
 	if s.saving && s.referable {
 		s.needs = append(s.needs, need)
@@ -108,7 +109,8 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	})
 }
 
-// report tells the core about x's progress. If x was dropped, it does not: the core would credit the transfer that replaced x.
+// report tells the core about x's progress. If x was dropped, it does not: the core would credit
+// the transfer that replaced x.
 func (w *worker) report(g *group, x *snapshotSend, r raft.SnapshotReport) {
 	if slices.Contains(g.snaps.sends, x) {
 		g.snaps.followerCatchingUp = r != raft.SnapshotFailed
@@ -116,7 +118,8 @@ func (w *worker) report(g *group, x *snapshotSend, r raft.SnapshotReport) {
 	}
 }
 
-// finishSend handles the end of a transfer. The follower counts as caught up only when it acknowledges that its log has moved.
+// finishSend handles the end of a transfer. The follower counts as caught up only when it
+// acknowledges that its log has moved.
 func (w *worker) finishSend(g *group, x *snapshotSend, index wire.Index, err error) {
 	x.cancel(nil)
 	w.e.emit(SnapshotSent{Group: g.id, Peer: x.to, Index: index, Err: err})
@@ -140,15 +143,16 @@ func (w *worker) finishSend(g *group, x *snapshotSend, index wire.Index, err err
 	}
 }
 
-// stillInstalling reports whether err says that the receiver is still installing an earlier snapshot. That counts as progress.
-// Otherwise the leader would compact its log during a long install, and a follower under load would need one snapshot after
-// another.
+// stillInstalling reports whether err says that the receiver is still installing an earlier
+// snapshot. That counts as progress. Otherwise the leader would compact its log during a long
+// install, and a follower under load would need one snapshot after another.
 func (g *group) stillInstalling(err error) bool {
 	refusal, ok := errors.AsType[*wire.Error](err)
 	return ok && refusal.Code == wire.CodeOverloaded && refusal.Group == g.id
 }
 
-// cancelUnawaited cancels the transfers that the core no longer waits for, and allows the compaction that they held back.
+// cancelUnawaited cancels the transfers that the core no longer waits for, and allows the
+// compaction that they held back.
 func (s *snapshots) cancelUnawaited(core *raft.Core) {
 	n := len(s.sends)
 	s.sends = slices.DeleteFunc(s.sends, func(x *snapshotSend) bool {
@@ -161,7 +165,8 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 	s.compact = s.compact || len(s.sends) < n
 }
 
-// requestNewerSnapshot asks for a snapshot at a later index than any stored one. An idle group needs an empty entry for that.
+// requestNewerSnapshot asks for a snapshot at a later index than any stored one. An idle group
+// needs an empty entry for that.
 func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	g.snaps.refresh(w.e, g)
 	g.snaps.wantedAfter = g.snaps.newest
@@ -172,7 +177,8 @@ func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	w.takeSnapshot(g)
 }
 
-// isSnapshotUnusable reports whether sending this snapshot again is pointless: it is damaged here, or has arrived damaged twice.
+// isSnapshotUnusable reports whether sending this snapshot again is pointless: it is damaged here,
+// or has arrived damaged twice.
 func isSnapshotUnusable(err error) bool {
 	refused, ok := errors.AsType[*snapshotstream.RefusedError](err)
 	return errors.Is(err, snapshotstream.ErrCorrupt) || ok && refused.Reason == snapshotstream.ReasonQuarantined
@@ -180,8 +186,9 @@ func isSnapshotUnusable(err error) bool {
 
 // beginSend takes one of the node's SnapshotSends slots. It returns false if all are taken.
 //
-// A transfer is urgent if it goes to a voter or is of group 0. While one waits, the others leave a slot free, unless there is
-// only one. Otherwise it would compete with the learners of hundreds of moving groups.
+// A transfer is urgent if it goes to a voter or is of group 0. While one waits, the others leave a
+// slot free, unless there is only one. Otherwise it would compete with the learners of hundreds of
+// moving groups.
 func (e *Engine) beginSend(urgent bool) bool {
 	slots, now := int64(e.cfg.SnapshotSends), e.ticks.Load()
 	if !urgent && now < e.urgentUntil.Load() {

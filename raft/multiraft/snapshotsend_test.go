@@ -7,7 +7,8 @@ import (
 	"flotilla/raft"
 )
 
-// While groups move in bulk, learners ask for every slot that becomes free. A voter that is behind must not wait for them all.
+// While groups move in bulk, learners ask for every slot that becomes free. A voter that is behind
+// must not wait for them all.
 func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
@@ -35,7 +36,8 @@ func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
 	})
 }
 
-// References end with the process, so after a restart a leader has a shortened log and no snapshot at all.
+// References end with the process, so after a restart a leader has a shortened log and no snapshot
+// at all.
 func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
@@ -56,7 +58,8 @@ func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 	})
 }
 
-// A postponed need may meet a new one for the same follower, or outlast its term. Neither may break the transfer.
+// A postponed need may meet a new one for the same follower, or outlast its term. Neither may break
+// the transfer.
 func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 	for name, outdate := range map[string]func(raft.SnapshotNeed) []raft.SnapshotNeed{
 		"named again": func(n raft.SnapshotNeed) []raft.SnapshotNeed { return []raft.SnapshotNeed{n, n} },

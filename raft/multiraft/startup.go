@@ -9,11 +9,12 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the replica thrown away as damaged.
+// errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the
+// replica thrown away as damaged.
 var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
 
-// errLogNotReset says that the log has yet to be moved to a restored snapshot, which AddGroup cannot do in a running engine. Its
-// text completes that of resetLog's error.
+// errLogNotReset says that the log has yet to be moved to a restored snapshot, which AddGroup
+// cannot do in a running engine. Its text completes that of resetLog's error.
 var errLogNotReset = errors.New("a restart of the replica finishes it")
 
 // restored is the state from which a replica starts.
@@ -25,7 +26,8 @@ type restored struct {
 	damaged error     // what was wrong with the last snapshot that was found damaged
 }
 
-// restore reconciles a replica's machine, snapshots and log when it starts. Its error is a *startError.
+// restore reconciles a replica's machine, snapshots and log when it starts. Its error is a
+// *startError.
 func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, error) {
 	r := restored{state: state, applied: cfg.Applied}
 	if cfg.Restored.Index != 0 && cfg.Restored.Index == cfg.Applied {
@@ -49,10 +51,10 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 	return r, failed
 }
 
-// useSnapshot restores the newest snapshot if the machine needs it.
-// A stored snapshot is complete and holds only committed entries. If the log lacks its last entry, a crash interrupted the
-// install, and useSnapshot finishes it. If the snapshot is damaged, the store sets it aside, and the previous one serves if the log
-// reaches back to it.
+// useSnapshot restores the newest snapshot if the machine needs it. A stored snapshot is complete
+// and holds only committed entries. If the log lacks its last entry, a crash interrupted the
+// install, and useSnapshot finishes it. If the snapshot is damaged, the store sets it aside, and
+// the previous one serves if the log reaches back to it.
 func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 	machine, _ := cfg.Machine.(Snapshotter)
 	for machine != nil && e.cfg.Snapshots != nil {
@@ -66,7 +68,8 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 			return err
 		}
 
-		// A machine on disk replays the log if that reaches back far enough, which is cheaper than a restore.
+		// A machine on disk replays the log if that reaches back far enough, which is cheaper than
+		// a restore.
 		usable := !r.partial && r.applied+1 >= r.state.First
 		if r.applied == 0 || !usable || logLacks && r.applied < s.Index {
 			switch err := e.loadAtStart(cfg, r, &s, logLacks); {
@@ -99,7 +102,8 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 	return nil
 }
 
-// loadAtStart restores s into a machine that is not in use yet. logLacks says that the log does not hold the entry that s ends with.
+// loadAtStart restores s into a machine that is not in use yet. logLacks says that the log does not
+// hold the entry that s ends with.
 func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, logLacks bool) error {
 	machine := cfg.Machine.(Snapshotter)
 	record := RestoreNote{Index: s.Index, Term: s.Term}

@@ -44,32 +44,38 @@ type counters struct {
 
 // Stats is a copy of the engine's counters since its start, and a few present figures.
 type Stats struct {
-	// Turns counts passes of the workers; TurnTime is their sum, TurnMax the longest. TurnTimes[i] counts those
-	// up to TurnBounds[i], its last element the rest.
+	// Turns counts passes of the workers; TurnTime is their sum, TurnMax the longest. TurnTimes[i]
+	// counts those up to TurnBounds[i], its last element the rest.
 	Turns             uint64
 	TurnTime, TurnMax time.Duration
 	TurnTimes         []uint64
 	TurnBounds        []time.Duration
-	// Visits counts the groups that turns ticked, plus those that they worked on. Sleeps and Wakes count the replicas that fell
-	// asleep and woke. Beacons counts the frames sent in place of their heartbeats.
+	// Visits counts the groups that turns ticked, plus those that they worked on. Sleeps and Wakes
+	// count the replicas that fell asleep and woke. Beacons counts the frames sent in place of
+	// their heartbeats.
 	Visits, Sleeps, Wakes, Beacons uint64
-	// Sends counts other calls of Transport.Send, MessagesOut what they carried, SendFailures peers out of reach,
-	// once per turn. MessagesIn counts messages received, Dropped those that found the inbox or the queue of the disk
-	// full, Foreign those whose sender or receiver is not the connection's.
+	// Sends counts other calls of Transport.Send, MessagesOut what they carried, SendFailures peers
+	// out of reach, once per turn. MessagesIn counts messages received, Dropped those that found
+	// the inbox or the queue of the disk full, Foreign those whose sender or receiver is not the
+	// connection's.
 	Sends, MessagesOut, SendFailures uint64
 	MessagesIn, Dropped, Foreign     uint64
-	// RefusedHere counts messages for groups not served here, RefusedByPeers the refusals that came back.
+	// RefusedHere counts messages for groups not served here, RefusedByPeers the refusals that
+	// came back.
 	RefusedHere, RefusedByPeers uint64
-	// Commits counts disk commits, CommitTurns the turns they made durable, CommitEntries the log entries.
+	// Commits counts disk commits, CommitTurns the turns they made durable, CommitEntries the log
+	// entries.
 	Commits, CommitTurns, CommitEntries uint64
 	CommitTime                          time.Duration
 	CommitTimes                         latency.Counts
-	// CommandsApplied counts what the machines were given, Applied local proposals that succeeded, Reads queries
-	// answered, ReadRetries read rounds refused and asked again, Forwarded requests sent to other nodes.
+	// CommandsApplied counts what the machines were given, Applied local proposals that succeeded,
+	// Reads queries answered, ReadRetries read rounds refused and asked again, Forwarded requests
+	// sent to other nodes.
 	CommandsApplied, Applied, Reads, ReadRetries, Forwarded uint64
 	// Work is the sum of all that TakeWork has returned.
 	Work uint64
-	// Errors counts failed requests by code; StepErrors messages and ChangeErrors changes that cores refused.
+	// Errors counts failed requests by code; StepErrors messages and ChangeErrors changes that
+	// cores refused.
 	Errors                   map[wire.Code]uint64
 	StepErrors, ChangeErrors uint64
 	Promotions, Stalls       uint64
@@ -77,8 +83,9 @@ type Stats struct {
 	Acquisitions uint64
 	// Snapshots that were made here, could not be made, were sent completely, and were installed.
 	SnapshotsMade, SnapshotsFailed, SnapshotsSent, SnapshotsInstalled uint64
-	// Groups counts the replicas here. Led counts the leaders among them, Quarantined those out of service, and Pending those
-	// with waiting requests. WaitingBytes is the size of all waiting requests.
+	// Groups counts the replicas here. Led counts the leaders among them, Quarantined those out of
+	// service, and Pending those with waiting requests. WaitingBytes is the size of all waiting
+	// requests.
 	Groups, Led, Quarantined, Pending int
 	WaitingBytes                      int64
 	// Leaderless counts the replicas in service that know no leader, Asleep those that sleep.

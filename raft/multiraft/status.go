@@ -19,11 +19,12 @@ type GroupStatus struct {
 	// Leader is NoNode when unknown.
 	Leader wire.NodeID
 	Term   wire.Term
-	// Commit is the last index that is committed and durable here, Applied the last one that the machine has applied.
+	// Commit is the last index that is committed and durable here, Applied the last one that the
+	// machine has applied.
 	Commit  wire.Index
 	Applied wire.Index
-	// Voters and Learners are the members, sorted and immutable. In a joint configuration, Outgoing are the previous voters,
-	// whose majority is needed too.
+	// Voters and Learners are the members, sorted and immutable. In a joint configuration, Outgoing
+	// are the previous voters, whose majority is needed too.
 	Voters   []wire.NodeID
 	Learners []wire.NodeID
 	Outgoing []wire.NodeID
@@ -33,24 +34,27 @@ type GroupStatus struct {
 	SteadyTicks int
 	// Snapshot is the index of the newest snapshot here, 0 for none.
 	Snapshot wire.Index
-	// Refusing are the peers that answered last that they do not serve the group, sorted; immutable.
+	// Refusing are the peers that answered last that they do not serve the group, sorted;
+	// immutable.
 	Refusing []wire.NodeID
 	// Unfit are the followers that decline the leadership, if the group is led here; immutable.
 	Unfit []wire.NodeID
-	// Behind are the members that await a snapshot, or lack what the leader applied some election timeouts or 64 MiB of log ago. A
-	// replica knows that of itself, and a leader of its followers' logs; immutable.
+	// Behind are the members that await a snapshot, or lack what the leader applied some election
+	// timeouts or 64 MiB of log ago. A replica knows that of itself, and a leader of its followers'
+	// logs; immutable.
 	Behind []wire.NodeID
 	// WaitingBytes is the size of the commands and requests that wait here.
 	WaitingBytes int64
 	// Err is not nil when the replica is quarantined.
 	Err error
-	// Stuck is not nil when the group is led here and makes no progress: nothing new is applied although entries wait for
-	// it, or commands are refused for lack of space.
-	// In any role it is not nil while a call of the machine is stuck, and then names the method.
+	// Stuck is not nil when the group is led here and makes no progress: nothing new is applied
+	// although entries wait for it, or commands are refused for lack of space. In any role it is
+	// not nil while a call of the machine is stuck, and then names the method.
 	Stuck error
 	// Condition says whether the replica can serve and lead.
 	Condition Condition
-	// LeftBehind is set while the replica is out of service and its group continues under a leader on another node.
+	// LeftBehind is set while the replica is out of service and its group continues under a leader
+	// on another node.
 	LeftBehind bool
 	// Asleep is set while the replica sleeps. It then has a leader and has applied everything.
 	Asleep bool
@@ -66,8 +70,9 @@ func (e *Engine) Status() []GroupStatus {
 	return byID(all)
 }
 
-// Awake is Status without the replicas that sleep, and spends no time on those. It includes every replica that is quarantined,
-// stuck or leaderless, or whose indexes move. A full log wakes only leaders, for a moment; DiskErr reports it.
+// Awake is Status without the replicas that sleep, and spends no time on those. It includes every
+// replica that is quarantined, stuck or leaderless, or whose indexes move. A full log wakes only
+// leaders, for a moment; DiskErr reports it.
 func (e *Engine) Awake() []GroupStatus {
 	var all []GroupStatus
 	stuck := e.calls.stuckNow() // a stale read can get stuck in the machine of a sleeping replica
@@ -136,7 +141,8 @@ func (g *group) status() GroupStatus {
 	return s
 }
 
-// watchProgress counts the ticks for which a leader has had unapplied entries and its machine has done nothing.
+// watchProgress counts the ticks for which a leader has had unapplied entries and its machine has
+// done nothing.
 func (g *group) watchProgress() {
 	applied, waits := g.applied.Load(), false
 	done := applied + g.progressed()
@@ -152,7 +158,8 @@ func (g *group) watchProgress() {
 	}
 }
 
-// whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, no entry takes two election timeouts.
+// whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, no
+// entry takes two election timeouts.
 func (g *group) whyStuck() error {
 	still := g.noProgressTicks.Load()
 	switch {
@@ -167,11 +174,13 @@ func (g *group) whyStuck() error {
 	return nil
 }
 
-// Feed names the groups whose status has changed, so that its reader need not list them all. It is safe for concurrent use.
+// Feed names the groups whose status has changed, so that its reader need not list them all. It is
+// safe for concurrent use.
 //
-// A group is named when its replica is added or removed, and when Role, Leader, Term, Members, Snapshot, Refusing, Behind, Err or Asleep
-// of its GroupStatus changes. That happens before the event is emitted. If it is awake, it is also named within a tick of a
-// change of its Condition. For the other fields, see Engine.Awake.
+// A group is named when its replica is added or removed, and when Role, Leader, Term, Members,
+// Snapshot, Refusing, Behind, Err or Asleep of its GroupStatus changes. That happens before the
+// event is emitted. If it is awake, it is also named within a tick of a change of its Condition.
+// For the other fields, see Engine.Awake.
 type Feed struct {
 	e       *Engine
 	changed chan struct{}
@@ -189,7 +198,8 @@ func (e *Engine) Follow() *Feed {
 	return f
 }
 
-// Take returns the groups that changed since the last call, each once, by rising id. Read their status afterwards.
+// Take returns the groups that changed since the last call, each once, by rising id. Read their
+// status afterwards.
 func (f *Feed) Take() []wire.GroupID {
 	f.mu.Lock()
 	ids := f.ids
@@ -228,7 +238,8 @@ func oneIf(b bool) int64 {
 	return 0
 }
 
-// Totals counts the replicas of a node. The figures are read one after the other, so they may disagree during a change.
+// Totals counts the replicas of a node. The figures are read one after the other, so they may
+// disagree during a change.
 type Totals struct {
 	// Groups counts all replicas. Leaderless counts those in service that know no leader.
 	Groups, Led, Leaderless, Asleep, Quarantined int

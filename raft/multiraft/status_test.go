@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A leader whose followers answer but accept no entries reports its group as stuck, until they do. Idle groups, and groups led
-// by other nodes, are not reported.
+// A leader whose followers answer but accept no entries reports its group as stuck, until they do.
+// Idle groups, and groups led by other nodes, are not reported.
 func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
@@ -62,8 +62,8 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 	})
 }
 
-// A linearizable read waits for an election to end. If no leader appears, it fails with CodeNoLeader long before its deadline,
-// and at once if there has been none for a while.
+// A linearizable read waits for an election to end. If no leader appears, it fails with
+// CodeNoLeader long before its deadline, and at once if there has been none for a while.
 func TestReadsWithoutALeader(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)

@@ -7,9 +7,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Stepper drives an engine step by step, for simulators. It starts no goroutine and never blocks, so the same steps give the same
-// results. One goroutine must make all calls, also those on the Engine. AddGroup, HandleMessages, HandlePeer, Watch and Status
-// work on the Engine as usual. Methods that would block, such as Propose, Query and Close, have counterparts here.
+// Stepper drives an engine step by step, for simulators. It starts no goroutine and never blocks,
+// so the same steps give the same results. One goroutine must make all calls, also those on the
+// Engine. AddGroup, HandleMessages, HandlePeer, Watch and Status work on the Engine as usual.
+// Methods that would block, such as Propose, Query and Close, have counterparts here.
 //
 //	s, err := multiraft.NewStepper(cfg, forward)
 //	s.Tick()
@@ -34,8 +35,8 @@ const (
 	SaveDue
 )
 
-// NewStepper returns a stepper of a new engine without groups. Requests to other nodes go through forward instead of
-// cfg.Transport.Forward, which is never called.
+// NewStepper returns a stepper of a new engine without groups. Requests to other nodes go through
+// forward instead of cfg.Transport.Forward, which is never called.
 func NewStepper(cfg Config, forward Forwarder) (*Stepper, error) {
 	e, err := New(cfg)
 	if err != nil {
@@ -56,7 +57,8 @@ func (s *Stepper) Engine() *Engine { return s.e }
 // Tick lets one tick pass; the next turn acts on it.
 func (s *Stepper) Tick() { s.e.tick() }
 
-// Due returns which steps have something to do now. CommitDue is BeginCommit; while a commit is in progress it is not due.
+// Due returns which steps have something to do now. CommitDue is BeginCommit; while a commit is in
+// progress it is not due.
 func (s *Stepper) Due() (due Work) {
 	for n, w := range s.e.workers {
 		if s.again[n] || len(w.inbox.wake) > 0 {
@@ -90,7 +92,8 @@ func (s *Stepper) Turn() {
 	}
 }
 
-// BeginCommit takes the queued log updates and reports whether there are any. If so, EndCommit must follow, and writes them.
+// BeginCommit takes the queued log updates and reports whether there are any. If so, EndCommit must
+// follow, and writes them.
 func (s *Stepper) BeginCommit() bool {
 	if s.writing {
 		return false
@@ -112,8 +115,8 @@ func (s *Stepper) EndCommit() {
 	}
 }
 
-// Writing returns the updates between BeginCommit and EndCommit, else nil. A crash now keeps all or none of them. Do not change
-// them.
+// Writing returns the updates between BeginCommit and EndCommit, else nil. A crash now keeps all or
+// none of them. Do not change them.
 func (s *Stepper) Writing() []wire.LogUpdate {
 	if !s.writing {
 		return nil
@@ -161,7 +164,8 @@ func (s *Stepper) Kill() {
 	}
 }
 
-// Drain starts to hand leaderships over, as Close does. To finish closing, call Kill once Drained is true.
+// Drain starts to hand leaderships over, as Close does. To finish closing, call Kill once Drained
+// is true.
 func (s *Stepper) Drain() {
 	s.e.closing.Store(true)
 	s.e.beginDrain()
@@ -179,11 +183,13 @@ func (s *Stepper) Drained() bool {
 	return true
 }
 
-// Forwarder carries one request to Stepper.HandleForward on node to. It calls done once with the reply, now or later.
-// Its errors are those of Transport.Forward. cancel may be called at any time; after that, calling done is optional.
+// Forwarder carries one request to Stepper.HandleForward on node to. It calls done once with the
+// reply, now or later. Its errors are those of Transport.Forward. cancel may be called at any time;
+// after that, calling done is optional.
 type Forwarder func(to wire.NodeID, request []byte, done func(reply []byte, err error)) (cancel func())
 
-// Call is a request in progress in a stepped engine. Its callback runs once, possibly before the method that made the Call returns.
+// Call is a request in progress in a stepped engine. Its callback runs once, possibly before the
+// method that made the Call returns.
 type Call struct {
 	s      *Stepper
 	r      request

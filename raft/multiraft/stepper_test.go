@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// steppedCluster is a cluster of engines without a goroutine: frames and requests wait until deliver.
+// steppedCluster is a cluster of engines without a goroutine: frames and requests wait until
+// deliver.
 type steppedCluster struct {
 	t      *testing.T
 	nodes  []*steppedNode
@@ -109,7 +110,8 @@ func (c *steppedCluster) lead() *steppedNode {
 	return nil
 }
 
-// TestStepper: commands, forwarded ones too, reads, waits and transfers without a goroutine; each caller is answered once.
+// TestStepper: commands, forwarded ones too, reads, waits and transfers without a goroutine; each
+// caller is answered once.
 func TestStepper(t *testing.T) {
 	c := newStepped(t)
 	reported := map[string]int{}
@@ -154,7 +156,8 @@ func TestStepper(t *testing.T) {
 	}
 }
 
-// TestStepperLeave: a caller that cancels is answered once, and learns whether the call had been accepted.
+// TestStepperLeave: a caller that cancels is answered once, and learns whether the call had been
+// accepted.
 func TestStepperLeave(t *testing.T) {
 	c := newStepped(t)
 	leader := c.lead()

@@ -9,12 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// While all is well, the nodes tick at the same instants, which saves them most wake-ups (package ticks). But election timeouts are
-// drawn in whole ticks. One time in ten, two followers would then campaign at the same instant and split the vote. So a node that
-// expects an election moves its ticks to a random phase.
+// While all is well, the nodes tick at the same instants, which saves them most wake-ups (package
+// ticks). But election timeouts are drawn in whole ticks. One time in ten, two followers would then
+// campaign at the same instant and split the vote. So a node that expects an election moves its
+// ticks to a random phase.
 
-// randomPhaseElections is for how many election timeouts that phase outlasts the last sign of an election. An unfit replica
-// campaigns within three.
+// randomPhaseElections is for how many election timeouts that phase outlasts the last sign of an
+// election. An unfit replica campaigns within three.
 const randomPhaseElections = 3
 
 // runTicker is the one ticker of the engine.
@@ -38,12 +39,14 @@ func (e *Engine) runTicker() {
 	}
 }
 
-// tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk was full.
+// tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk
+// was full.
 func (e *Engine) tick() {
 	e.ticks.Add(1)
 	e.foreground.tick()
 	e.beacons.tick()
-	// Go first runs the goroutine that was woken last. So group 0's heartbeats usually reach QUIC in time for the beacons' datagrams.
+	// Go first runs the goroutine that was woken last. So group 0's heartbeats usually reach QUIC
+	// in time for the beacons' datagrams.
 	last := e.workerOf(wire.MetadataGroup)
 	for _, w := range e.workers {
 		if w != last {
@@ -59,7 +62,8 @@ func (e *Engine) tick() {
 // expectElection moves the ticks off those of the other nodes. Any goroutine may call it.
 func (e *Engine) expectElection() { syncutil.Notify(e.electing) }
 
-// expectElectionIfLeaderless expects an election if g is awake and has no leader, or misses its heartbeats. For sleeping groups the beacons do that.
+// expectElectionIfLeaderless expects an election if g is awake and has no leader, or misses its
+// heartbeats. For sleeping groups the beacons do that.
 func (g *group) expectElectionIfLeaderless() {
 	if v := g.view.Load(); v.role != raft.Leader && (v.leader == wire.NoNode || g.core.MissesLeader()) {
 		g.e.expectElection()

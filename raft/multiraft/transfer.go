@@ -16,13 +16,15 @@ type transferWait struct {
 	age int // ticks
 }
 
-// TransferLeader hands group id's leadership to a voter. It returns when the old leader has seen that voter take over.
+// TransferLeader hands group id's leadership to a voter. It returns when the old leader has seen
+// that voter take over.
 func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	_, err := e.do(ctx, &request{group: id, op: opTransfer, target: to})
 	return err
 }
 
-// TransferLeaderAt is TransferLeader at node at. If that node does not lead the group, it does not forward again.
+// TransferLeaderAt is TransferLeader at node at. If that node does not lead the group, it does not
+// forward again.
 func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error {
 	_, err := e.forward(ctx, e.ctx, at, forwardRequest{
 		group: id,
@@ -96,7 +98,8 @@ func (g *group) completeTransfers(leader wire.NodeID) {
 	g.transfer = kept
 }
 
-// ageTransfers counts a tick, and fails all waiting transfers once one has waited for two election timeouts.
+// ageTransfers counts a tick, and fails all waiting transfers once one has waited for two election
+// timeouts.
 func (g *group) ageTransfers() {
 	for _, t := range g.transfer {
 		t.age++
@@ -114,7 +117,8 @@ func (g *group) endTransfers(why *wire.Error) {
 	g.transfer = nil
 }
 
-// handOver offers every group led by this worker to its best follower, and returns how many groups it leads.
+// handOver offers every group led by this worker to its best follower, and returns how many groups
+// it leads.
 func (w *worker) handOver() (led int) {
 	for _, g := range w.groups {
 		if g.core == nil || g.view.Load().role != raft.Leader {
@@ -134,8 +138,8 @@ func (w *worker) handOver() (led int) {
 // successor returns the voter that is best suited to take over, NoNode when there is none.
 func successor(core *raft.Core) wire.NodeID { return bestFollower(core).Node }
 
-// bestFollower returns what is known of the successor. A voter that is fit and answers comes first, then the one with the longest
-// log. The result is zero if there is no other voter.
+// bestFollower returns what is known of the successor. A voter that is fit and answers comes first,
+// then the one with the longest log. The result is zero if there is no other voter.
 func bestFollower(core *raft.Core) (best raft.FollowerStatus) {
 	willing := func(f raft.FollowerStatus) int64 {
 		return oneIf(!f.Unfit && f.QuietTicks <= responsiveTicks)

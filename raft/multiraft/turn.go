@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// turn is one pass over the groups that have work, and reports whether another should follow at once. No phase waits for the
-// network, the disk or a machine. The order of the phases matters; DESIGN.md explains it.
+// turn is one pass over the groups that have work, and reports whether another should follow at
+// once. No phase waits for the network, the disk or a machine. The order of the phases matters;
+// DESIGN.md explains it.
 func (w *worker) turn() (again bool) {
 	started := w.e.cfg.Now()
 	w.drainInbox()
@@ -46,7 +47,8 @@ func (w *worker) drainInbox() {
 	}
 }
 
-// tick ticks the groups on the ticking list, if a tick has passed, and takes those off the list that have fallen asleep.
+// tick ticks the groups on the ticking list, if a tick has passed, and takes those off the list
+// that have fallen asleep.
 func (w *worker) tick() {
 	if w.inboxItems.ticks == 0 || w.halted {
 		return
@@ -215,8 +217,8 @@ func (w *worker) propose() {
 	}
 }
 
-// proposeGroup appends g's incoming proposals. During a planned hand-over it leaves them where they are. Afterwards they go into
-// the log here, or are refused with the name of the new leader.
+// proposeGroup appends g's incoming proposals. During a planned hand-over it leaves them where they
+// are. Afterwards they go into the log here, or are refused with the name of the new leader.
 func (w *worker) proposeGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.keepAwake()
@@ -296,8 +298,8 @@ func (w *worker) collect() {
 	}
 }
 
-// readiesPerTurn is 2 because the loop may propose in response to the first Ready. A new leader's empty entry and its epoch bump
-// then share one batch.
+// readiesPerTurn is 2 because the loop may propose in response to the first Ready. A new leader's
+// empty entry and its epoch bump then share one batch.
 const readiesPerTurn = 2
 
 func (w *worker) collectGroup(g *group) {

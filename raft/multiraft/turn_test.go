@@ -18,7 +18,8 @@ func (m *inboxItems) empty() bool {
 		len(m.durable) == 0 && m.batches == 0 && len(m.applied) == 0 && len(m.tasks) == 0
 }
 
-// manualCluster drives engines by hand, without goroutines: turn, commit and apply are plain methods.
+// manualCluster drives engines by hand, without goroutines: turn, commit and apply are plain
+// methods.
 type manualCluster struct {
 	c *cluster
 	a map[*Engine]*applier
@@ -104,8 +105,8 @@ func (h *manualCluster) propose(n *node, g wire.GroupID, data string) chan outco
 	return p.done
 }
 
-// Within a turn, messages leave before the batch goes to the disk. No vote or acknowledgement leaves before it is durable, and
-// the machine gets an entry only after that.
+// Within a turn, messages leave before the batch goes to the disk. No vote or acknowledgement
+// leaves before it is durable, and the machine gets an entry only after that.
 func TestOrderInsideATurn(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
@@ -174,7 +175,8 @@ func TestOrderInsideATurn(t *testing.T) {
 	}
 }
 
-// What 1000 groups have for one peer in a turn leaves in one Send a lane, votes and heartbeats first.
+// What 1000 groups have for one peer in a turn leaves in one Send a lane, votes and
+// heartbeats first.
 func TestThousandGroupsOnePeer(t *testing.T) {
 	var groups []wire.GroupID
 	for g := range wire.GroupID(1000) {
@@ -261,7 +263,8 @@ func TestUnreachablePeerCostsOneFailureATurn(t *testing.T) {
 	}
 }
 
-// Packing: what comes in while the disk is busy goes into one entry, and results find their callers.
+// Packing: what comes in while the disk is busy goes into one entry, and results find their
+// callers.
 func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newManualCluster(c)
@@ -302,7 +305,8 @@ func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 	}
 }
 
-// A peer that takes messages and never answers delays no turn, and what is queued for it is bounded.
+// A peer that takes messages and never answers delays no turn, and what is queued for it is
+// bounded.
 func TestBlackHolePeer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)

@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A command that the machine could not read is refused by its validator (GroupConfig.Vet) before it is proposed, from here and from a
-// peer alike: in the log it would take the group out of service on every node.
+// A command that the machine could not read is refused by its validator (GroupConfig.Vet) before it
+// is proposed, from here and from a peer alike: in the log it would take the group out of service
+// on every node.
 func TestUnreadableCommandIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)

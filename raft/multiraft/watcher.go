@@ -18,12 +18,12 @@ func (e *Engine) Watch(id wire.GroupID) (*Watcher, error) {
 	return &Watcher{g: g}, nil
 }
 
-// Applied returns the index up to which the local machine has applied. It never falls, and it rises only after the data is
-// visible.
+// Applied returns the index up to which the local machine has applied. It never falls, and it rises
+// only after the data is visible.
 func (w *Watcher) Applied() wire.Index { return wire.Index(w.g.applied.Load()) }
 
-// Wait returns nil once Applied has reached index. Otherwise a *wire.Error: CodeTimeout or CodeNoLeader when
-// ctx ended first, CodeQuarantined or CodeStopped when the group is gone.
+// Wait returns nil once Applied has reached index. Otherwise a *wire.Error: CodeTimeout or
+// CodeNoLeader when ctx ended first, CodeQuarantined or CodeStopped when the group is gone.
 func (w *Watcher) Wait(ctx context.Context, index wire.Index) error {
 	_, err := w.g.e.do(ctx, &request{group: w.g.id, g: w.g, op: opWait, index: index})
 	return err

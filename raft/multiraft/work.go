@@ -9,10 +9,12 @@ import (
 // bytesPerWork is how many bytes of a command or an answer cost about as much as one more request.
 const bytesPerWork = 8 << 10
 
-// workTracker lists the groups that have had requests, so that TakeWork need not visit those that sleep.
+// workTracker lists the groups that have had requests, so that TakeWork need not visit those
+// that sleep.
 type workTracker struct {
 	mu sync.Mutex
-	// listed has the groups whose work is not 0. It holds their ids, because a pointer would keep the machine of a removed replica.
+	// listed has the groups whose work is not 0. It holds their ids, because a pointer would keep
+	// the machine of a removed replica.
 	listed map[wire.GroupID]struct{}
 }
 
@@ -31,8 +33,9 @@ func (g *group) countWork(requests, bytes int) {
 	b.listed[g.id] = struct{}{}
 }
 
-// TakeWork returns the requests that each data group has had here since the last call. A command counts at the leader that appends it, and a
-// linearizable query at the replica that answers it, so the sum over all nodes does not depend on where a group is. Large ones count as several.
+// TakeWork returns the requests that each data group has had here since the last call. A command
+// counts at the leader that appends it, and a linearizable query at the replica that answers it, so
+// the sum over all nodes does not depend on where a group is. Large ones count as several.
 func (e *Engine) TakeWork() map[wire.GroupID]int64 {
 	e.workCounts.mu.Lock()
 	listed := e.workCounts.listed

@@ -12,18 +12,24 @@ import (
 
 // worker is the goroutine that runs the cores of a fixed share of the node's groups.
 //
-// A goroutine and a timer per group would not scale to thousands of groups, and each would send and sync by itself. A worker
-// instead collects the work of all its groups in its inbox and deals with it in one pass, a turn (turn.go). A turn makes one Send
-// per peer and lane, and one batch for the log writer.
+// A goroutine and a timer per group would not scale to thousands of groups, and each would send and
+// sync by itself. A worker instead collects the work of all its groups in its inbox and deals with
+// it in one pass, a turn (turn.go). A turn makes one Send per peer and lane, and one batch for the
+// log writer.
 //
 // Invariants:
 //
-//   - Only the worker calls its cores, so they need no lock. Everybody else puts items into the inbox.
-//   - A turn never waits for the network, the disk or a machine. Their results come back through the inbox.
-//   - A group is in ticking exactly if its sleep.ticking is set, and in active exactly if its active is set. A turn visits only
-//     the active groups and a tick only the ticking ones, so a sleeping group costs no time.
-//   - Every log batch is counted in outstanding from submitLog until the log writer reports it as durable.
-//   - Once halted is set, the worker takes no more output from its cores, so the node votes and acknowledges no more.
+//   - Only the worker calls its cores, so they need no lock. Everybody else puts items into
+//     the inbox.
+//   - A turn never waits for the network, the disk or a machine. Their results come back through
+//     the inbox.
+//   - A group is in ticking exactly if its sleep.ticking is set, and in active exactly if its
+//     active is set. A turn visits only the active groups and a tick only the ticking ones, so a
+//     sleeping group costs no time.
+//   - Every log batch is counted in outstanding from submitLog until the log writer reports it as
+//     durable.
+//   - Once halted is set, the worker takes no more output from its cores, so the node votes and
+//     acknowledges no more.
 type worker struct {
 	// Any goroutine may use these. All other fields belong to the worker's own.
 	e      *Engine
@@ -97,9 +103,10 @@ func (w *worker) loop(done <-chan struct{}) {
 	}
 }
 
-// yieldToCallers lets callers that are ready to run add their requests to the next turn. Go runs the worker as soon as the first of
-// them has woken it, so each would get a turn, datagrams and a sync of its own. Callers that were just answered are expected back. A
-// burst over many quiet groups comes unannounced, so the worker yields once for whatever may begin one.
+// yieldToCallers lets callers that are ready to run add their requests to the next turn. Go runs
+// the worker as soon as the first of them has woken it, so each would get a turn, datagrams and a
+// sync of its own. Callers that were just answered are expected back. A burst over many quiet
+// groups comes unannounced, so the worker yields once for whatever may begin one.
 func (w *worker) yieldToCallers() {
 	w.inbox.callers.Gather(w.inbox.requests)
 	if w.inbox.mayStartBurst() {
@@ -116,7 +123,8 @@ func (w *worker) activate(g *group) {
 	}
 }
 
-// quarantineOnPanic turns a panic in g's core into a quarantine of g. Defer it around every call of a core.
+// quarantineOnPanic turns a panic in g's core into a quarantine of g. Defer it around every call of
+// a core.
 func (w *worker) quarantineOnPanic(g *group) {
 	if r := recover(); r != nil {
 		g.quarantine(fmt.Errorf("panic in the core of group %d: %v\n%s", g.id, r, debug.Stack()))
@@ -154,7 +162,8 @@ func (w *worker) evict(g *group) {
 	g.deactivate(g.fault.Load())
 }
 
-// deactivate fails the requests that wait for g's worker, and shows the replica as a follower without a leader.
+// deactivate fails the requests that wait for g's worker, and shows the replica as a follower
+// without a leader.
 func (g *group) deactivate(why *wire.Error) {
 	g.failAll(why)
 	g.setAsleep(false)
@@ -162,8 +171,8 @@ func (g *group) deactivate(why *wire.Error) {
 	g.publish(&view{role: raft.Follower, term: v.term, members: v.members})
 }
 
-// failAll fails the requests that the worker holds for g. Commands in the log get CodeUnknownOutcome, because other replicas or
-// the next start may still apply them.
+// failAll fails the requests that the worker holds for g. Commands in the log get
+// CodeUnknownOutcome, because other replicas or the next start may still apply them.
 func (g *group) failAll(why *wire.Error) {
 	g.pending.drop(&wire.Error{
 		Code:   wire.CodeUnknownOutcome,

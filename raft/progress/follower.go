@@ -29,7 +29,8 @@ type Follower struct {
 	Late bool
 	// Unfit says that its last heartbeat reply declined the leadership.
 	Unfit bool
-	// QuietNotices says that it accepts commit notices, which it does not acknowledge. Releases up to 0.3 do not ask for that.
+	// QuietNotices says that it accepts commit notices, which it does not acknowledge. Releases up
+	// to 0.3 do not ask for that.
 	QuietNotices bool
 	// incarnation is how often the node was removed from the group in this term.
 	incarnation uint64
@@ -37,9 +38,11 @@ type Follower struct {
 	match, next wire.Index
 	window      Window
 
-	// In state Probe, probeSent is set while a probe awaits its answer, and probeRetried is set once a probe went unanswered.
+	// In state Probe, probeSent is set while a probe awaits its answer, and probeRetried is set
+	// once a probe went unanswered.
 	probeSent, probeRetried bool
-	// pendingSnapshot is the index of the snapshot being sent, or 0. snapshotIdleTicks counts ticks since the last report on it.
+	// pendingSnapshot is the index of the snapshot being sent, or 0. snapshotIdleTicks counts ticks
+	// since the last report on it.
 	pendingSnapshot   wire.Index
 	snapshotIdleTicks int
 	// matchAdvanced is set when match rose since the last heartbeat reply.
@@ -69,8 +72,9 @@ func (f *Follower) Node() wire.NodeID { return f.node }
 // Kind returns whether the follower is a voter or a learner.
 func (f *Follower) Kind() Kind { return f.kind }
 
-// Life returns the node's incarnation in the group: how often the node was removed from the group in this term. Appends and their replies
-// carry this number. A reply with an older one is ignored, because the replica that sent it may have been replaced by an empty one.
+// Life returns the node's incarnation in the group: how often the node was removed from the group
+// in this term. Appends and their replies carry this number. A reply with an older one is ignored,
+// because the replica that sent it may have been replaced by an empty one.
 func (f *Follower) Life() uint64 { return f.incarnation }
 
 // SetLife sets the number that Life returns.
@@ -135,7 +139,8 @@ func (f *Follower) Probing() bool { return f.state == Probe && !f.probeSent }
 // Again reports whether an earlier probe of the same index has had no answer.
 func (f *Follower) Again() bool { return f.probeRetried }
 
-// Room returns the free space in the window: how many bytes of entries may be sent to it now, 0 for none.
+// Room returns the free space in the window: how many bytes of entries may be sent to it now, 0
+// for none.
 func (f *Follower) Room() int {
 	switch {
 	case f.state == Probe && !f.probeSent:
@@ -146,8 +151,9 @@ func (f *Follower) Room() int {
 	return 0
 }
 
-// Sent records an append: its last index, its size and the commit index that it carried. For an empty append, last is Next()-1. In
-// state Replicate, Next advances without waiting for the reply, so no entry is sent twice.
+// Sent records an append: its last index, its size and the commit index that it carried. For an
+// empty append, last is Next()-1. In state Replicate, Next advances without waiting for the reply,
+// so no entry is sent twice.
 func (f *Follower) Sent(last wire.Index, bytes int, sentCommit wire.Index) {
 	assert.That(f.state != Snapshot && last+1 >= f.next, "I10: sent what was sent before")
 	f.sentCommit = max(f.sentCommit, sentCommit)
@@ -162,15 +168,15 @@ func (f *Follower) Sent(last wire.Index, bytes int, sentCommit wire.Index) {
 	assert.That(f.match < f.next, "I10: match not below next")
 }
 
-// Acked says that the follower's durable log equals the leader's up to i, and reports whether Match rose.
-// The caller has checked that i is not beyond the leader's log.
+// Acked says that the follower's durable log equals the leader's up to i, and reports whether Match
+// rose. The caller has checked that i is not beyond the leader's log.
 func (f *Follower) Acked(i wire.Index) bool {
 	advanced := i > f.match
 	if advanced {
 		f.match, f.matchAdvanced = i, true
 	}
-	// An acknowledgement that reaches the probed index ends the probe. One below it is late: it says nothing about
-	// the probe that is out.
+	// An acknowledgement that reaches the probed index ends the probe. One below it is late: it
+	// says nothing about the probe that is out.
 	found := f.state == Probe && i+1 >= f.next
 	f.next = max(f.next, f.match+1)
 	f.window.free(i)
@@ -181,8 +187,9 @@ func (f *Follower) Acked(i wire.Index) bool {
 	return advanced
 }
 
-// Refused records that the follower lacks the entry at prev, and that the logs may agree up to candidate at most. It returns false
-// for an outdated refusal. Otherwise the next append probes after candidate.
+// Refused records that the follower lacks the entry at prev, and that the logs may agree up to
+// candidate at most. It returns false for an outdated refusal. Otherwise the next append probes
+// after candidate.
 func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	if f.state == Snapshot || prev <= f.match || prev >= f.next {
 		return false // late: since then more was acknowledged, or Next moved back
@@ -195,9 +202,9 @@ func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	return true
 }
 
-// Lost records that the appends in flight are lost. The next append is a probe, sent once the follower is heard again, so a dead
-// follower costs only heartbeats. A lost probe is repeated at the same index: Match may still be 0, and going back there could
-// cause a needless snapshot.
+// Lost records that the appends in flight are lost. The next append is a probe, sent once the
+// follower is heard again, so a dead follower costs only heartbeats. A lost probe is repeated at
+// the same index: Match may still be 0, and going back there could cause a needless snapshot.
 func (f *Follower) Lost() {
 	switch f.state {
 	case Snapshot:
@@ -224,15 +231,16 @@ func (f *Follower) SnapshotMoves() { f.snapshotIdleTicks = 0 }
 // SnapshotEnds says that no snapshot is in progress any more.
 func (f *Follower) SnapshotEnds() { f.pendingSnapshot, f.snapshotIdleTicks = 0, 0 }
 
-// Restored says that the follower's log now begins at index i+1 with the leader's state at i in front of it.
+// Restored says that the follower's log now begins at index i+1 with the leader's state at i in
+// front of it.
 func (f *Follower) Restored(i wire.Index) {
 	f.become(Probe)
 	f.next = max(f.match, i) + 1
 }
 
-// Alive says that a heartbeat reply came. It reports whether appends may have been lost: there are some in
-// flight and none was acknowledged since the last heartbeat reply. Then the caller sends an empty append, whose
-// answer shows whether they were.
+// Alive says that a heartbeat reply came. It reports whether appends may have been lost: there are
+// some in flight and none was acknowledged since the last heartbeat reply. Then the caller sends an
+// empty append, whose answer shows whether they were.
 func (f *Follower) Alive() (stalled bool) {
 	f.probeSent, f.probeRetried = false, f.probeRetried || f.probeSent
 	stalled = f.state == Replicate && f.window.count > 0 && !f.matchAdvanced

@@ -128,8 +128,8 @@ func TestStallIsFound(t *testing.T) {
 	}
 }
 
-// A follower that cannot be reached gets no appends until it is heard; then one probe, without what may
-// still be in flight.
+// A follower that cannot be reached gets no appends until it is heard; then one probe, without what
+// may still be in flight.
 func TestLost(t *testing.T) {
 	f := progress.New(2, progress.Voter, 5, limits)
 	f.Lost()
@@ -148,8 +148,8 @@ func TestLost(t *testing.T) {
 	check(t, &f, progress.Probe, 4, 5, 0, 0)
 }
 
-// Random walks of a leader and a follower that is honest: Match never falls, stays below Next, and the window's
-// sum is what is in it. The assertions of the package check the rest.
+// Random walks of a leader and a follower that is honest: Match never falls, stays below Next, and
+// the window's sum is what is in it. The assertions of the package check the rest.
 func TestWalk(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for range 200 {

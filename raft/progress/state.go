@@ -9,7 +9,8 @@ const (
 	Probe State = iota
 	// Replicate: the follower takes everything; appends are pipelined within the window.
 	Replicate
-	// Snapshot: what the follower needs is compacted away here; nothing is sent until a snapshot has arrived.
+	// Snapshot: what the follower needs is compacted away here; nothing is sent until a snapshot
+	// has arrived.
 	Snapshot
 )
 

@@ -8,8 +8,8 @@ import (
 // firstRing is the size of a window's first ring: most followers acknowledge within a few messages.
 const firstRing = 4
 
-// Window is what was sent to one follower and is not acknowledged, bounded in messages and bytes. Its memory
-// grows to what was once in flight, never beyond MaxMessages.
+// Window is what was sent to one follower and is not acknowledged, bounded in messages and bytes.
+// Its memory grows to what was once in flight, never beyond MaxMessages.
 type Window struct {
 	maxMessages, maxBytes int
 	ring                  []inflight // len is a power of two
@@ -29,8 +29,8 @@ func (w *Window) Messages() int { return w.count }
 // Bytes returns the bytes of the entries in flight.
 func (w *Window) Bytes() int { return w.bytes }
 
-// Room returns how many bytes the next append may have; 0 when the window is full. An empty window admits one
-// append of any size, or a large entry could never be sent.
+// Room returns how many bytes the next append may have; 0 when the window is full. An empty window
+// admits one append of any size, or a large entry could never be sent.
 func (w *Window) Room() int {
 	if w.count == 0 {
 		return max(w.maxBytes, 1)

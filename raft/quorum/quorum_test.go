@@ -180,7 +180,8 @@ func BenchmarkReached(b *testing.B) {
 	}
 }
 
-// naiveJoint is a naive reference for Joint: it tries every value and counts the voters in both halves.
+// naiveJoint is a naive reference for Joint: it tries every value and counts the voters in
+// both halves.
 func naiveJoint(incoming, outgoing []wire.Index) wire.Index {
 	best := wire.Index(0)
 	for _, m := range slices.Concat(incoming, outgoing) {
@@ -202,8 +203,8 @@ func naiveJoint(incoming, outgoing []wire.Index) wire.Index {
 	return best
 }
 
-// 1 to 9 incoming voters beside 1 to 9 outgoing ones: one less than a majority in either half decides nothing,
-// whatever the other half says, and a majority in both does.
+// 1 to 9 incoming voters beside 1 to 9 outgoing ones: one less than a majority in either half
+// decides nothing, whatever the other half says, and a majority in both does.
 func TestJointSizeTable(t *testing.T) {
 	majority := []int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3, 6: 4, 7: 4, 8: 5, 9: 5}
 	half := func(n, reached, first int) (values []wire.Index, voters []wire.NodeID) {
@@ -275,7 +276,8 @@ func TestJointQuick(t *testing.T) {
 	}
 }
 
-// naiveJointResult tries every way in which the missing answers could come in, where the halves may share voters.
+// naiveJointResult tries every way in which the missing answers could come in, where the halves may
+// share voters.
 func naiveJointResult(answers map[wire.NodeID]bool, incoming, outgoing []wire.NodeID) quorum.Verdict {
 	var missing []wire.NodeID
 	for _, n := range slices.Concat(incoming, outgoing) {

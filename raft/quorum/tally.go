@@ -22,8 +22,9 @@ const (
 // String returns the result's name.
 func (v Verdict) String() string { return [...]string{"open", "won", "lost"}[v] }
 
-// Tally collects the answers of one vote. The first answer of a node counts, whatever comes later. Answers of
-// nodes that are no voters may be recorded and never count. The zero value is an empty tally.
+// Tally collects the answers of one vote. The first answer of a node counts, whatever comes later.
+// Answers of nodes that are no voters may be recorded and never count. The zero value is an
+// empty tally.
 type Tally struct {
 	granted, refused []wire.NodeID
 }
@@ -49,8 +50,9 @@ func (t *Tally) answered(n wire.NodeID) bool {
 	return slices.Contains(t.granted, n) || slices.Contains(t.refused, n)
 }
 
-// Verdict returns how the vote stands among the given voters, which may have changed since the answers came. In a joint
-// configuration the vote is won if it is won in both halves, and lost if it is lost in either.
+// Verdict returns how the vote stands among the given voters, which may have changed since the
+// answers came. In a joint configuration the vote is won if it is won in both halves, and lost if
+// it is lost in either.
 func (t *Tally) Verdict(voters, outgoing []wire.NodeID) Verdict {
 	v := t.halfResult(voters)
 	if len(outgoing) == 0 || v == Lost {

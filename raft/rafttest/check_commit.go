@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// termMonotonic: a replica's term never goes back between two restarts, nor below what its disk holds.
+// termMonotonic: a replica's term never goes back between two restarts, nor below what its
+// disk holds.
 func termMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
@@ -20,8 +21,8 @@ func termMonotonic(m *Model, e *Event) error {
 	return nil
 }
 
-// commitMonotonic: a replica's commit index never goes back between two restarts, and a restart begins no
-// lower than what the disk holds.
+// commitMonotonic: a replica's commit index never goes back between two restarts, and a restart
+// begins no lower than what the disk holds.
 func commitMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
@@ -33,8 +34,9 @@ func commitMonotonic(m *Model, e *Event) error {
 	return nil
 }
 
-// commitQuorum: when a leader moves its commit index, a majority of the voters has the entry on disk, in a joint
-// configuration of each half. Learners never count, nor does what is only on its way to the disk.
+// commitQuorum: when a leader moves its commit index, a majority of the voters has the entry on
+// disk, in a joint configuration of each half. Learners never count, nor does what is only on its
+// way to the disk.
 func commitQuorum(m *Model, e *Event) error {
 	if !leaderAdvancedCommit(m, e) {
 		return nil
@@ -53,7 +55,8 @@ func commitQuorum(m *Model, e *Event) error {
 	return nil
 }
 
-// commitTerm: a leader commits by counting only entries of its own term (thesis section 3.6.2, figure 3.7).
+// commitTerm: a leader commits by counting only entries of its own term (thesis section 3.6.2,
+// figure 3.7).
 func commitTerm(m *Model, e *Event) error {
 	if !leaderAdvancedCommit(m, e) {
 		return nil
@@ -66,8 +69,9 @@ func commitTerm(m *Model, e *Event) error {
 	return nil
 }
 
-// linearizableRead: a read index is not lower than any commit index known to anyone when the read was asked for
-// (thesis section 6.4), nor higher than any known when it is answered; every answer belongs to a request.
+// linearizableRead: a read index is not lower than any commit index known to anyone when the read
+// was asked for (thesis section 6.4), nor higher than any known when it is answered; every answer
+// belongs to a request.
 type linearizableRead map[readRequest]wire.Index
 
 type readRequest struct {

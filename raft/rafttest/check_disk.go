@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// voteIn returns the vote that a message shows: a vote given, or a vote asked for, which is one for oneself.
+// voteIn returns the vote that a message shows: a vote given, or a vote asked for, which is one for
+// oneself.
 func voteIn(e *Event) (ballot, wire.NodeID, bool) {
 	msg := &e.Message
 	switch {
@@ -50,8 +51,8 @@ func (votes singleVote) observe(_ *Model, e *Event) error {
 	return nil
 }
 
-// ackDurability: what a follower acknowledges is on its disk and is what the leader of that term holds: nothing
-// that is still in flight, and nothing the leader has not verified.
+// ackDurability: what a follower acknowledges is on its disk and is what the leader of that term
+// holds: nothing that is still in flight, and nothing the leader has not verified.
 func ackDurability(m *Model, e *Event) error {
 	msg := &e.Message
 	if e.Kind != EventSend || msg.Type != wire.MsgAppendReply || msg.Reject || msg.Index == 0 {

@@ -10,8 +10,9 @@ import (
 
 func isLeader(s State) bool { return s.Role == raft.Leader }
 
-// electionSafety: at most one leader in a term, ever, across crashes (thesis figure 3.2). A replica that leads
-// the same term before and after a restart counts as two, since it may have lost what it had appended before.
+// electionSafety: at most one leader in a term, ever, across crashes (thesis figure 3.2). A replica
+// that leads the same term before and after a restart counts as two, since it may have lost what it
+// had appended before.
 type electionSafety map[wire.Term]incarnation
 
 type incarnation struct {
@@ -33,8 +34,8 @@ func (leaders electionSafety) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// electionQuorum: a leader has the durable votes, given in its term, of a majority of the voters it knows, in a joint
-// configuration of each half.
+// electionQuorum: a leader has the durable votes, given in its term, of a majority of the voters it
+// knows, in a joint configuration of each half.
 type electionQuorum map[ballot]wire.NodeID
 
 // observe counts the votes of the leader that e makes.
@@ -55,9 +56,10 @@ func (votes electionQuorum) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// leaderCompleteness: a leader holds every entry committed in terms before its own (thesis figure 3.2). It is checked
-// when a leader is made, and again when an entry turns out committed while leaders of later terms exist. A late
-// leader may lack what leaders after it have committed meanwhile: a slow candidate can win an old term.
+// leaderCompleteness: a leader holds every entry committed in terms before its own (thesis figure
+// 3.2). It is checked when a leader is made, and again when an entry turns out committed while
+// leaders of later terms exist. A late leader may lack what leaders after it have committed
+// meanwhile: a slow candidate can win an old term.
 func leaderCompleteness(m *Model, e *Event) error {
 	if e.Kind != EventState {
 		return nil

@@ -6,8 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// logMatching: two logs that hold an entry with the same index and term are identical up to it (thesis figure
-// 3.2). It holds by induction when index and term determine an entry and the term of the one before it.
+// logMatching: two logs that hold an entry with the same index and term are identical up to it
+// (thesis figure 3.2). It holds by induction when index and term determine an entry and the term of
+// the one before it.
 type logMatching map[position]link
 
 type position struct {
@@ -54,8 +55,8 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// stateMachineSafety: no two replicas commit or apply different entries at one index, and each replica applies
-// every index once per start, in order (thesis figure 3.2).
+// stateMachineSafety: no two replicas commit or apply different entries at one index, and each
+// replica applies every index once per start, in order (thesis figure 3.2).
 type stateMachineSafety struct {
 	applied []Mark
 	next    map[wire.NodeID]wire.Index
@@ -114,8 +115,8 @@ func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 	return nil
 }
 
-// durableApply: a replica applies what is on its own disk, no more, so that a restart finds in the log whatever
-// the state machine may have kept.
+// durableApply: a replica applies what is on its own disk, no more, so that a restart finds in the
+// log whatever the state machine may have kept.
 func durableApply(m *Model, e *Event) error {
 	if e.Kind != EventApply {
 		return nil
@@ -127,8 +128,8 @@ func durableApply(m *Model, e *Event) error {
 	return nil
 }
 
-// oneChange: a leader appends a change of the membership only when the one before it is committed and so is
-// an entry of its own term (thesis section 4.1 and its correction).
+// oneChange: a leader appends a change of the membership only when the one before it is committed
+// and so is an entry of its own term (thesis section 4.1 and its correction).
 func oneChange(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {

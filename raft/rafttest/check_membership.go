@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// membershipChain: a group's memberships form one chain, the same on all replicas and across restarts. Any majority of one overlaps
-// any majority of the next (thesis sections 4.1 and 4.3).
+// membershipChain: a group's memberships form one chain, the same on all replicas and across
+// restarts. Any majority of one overlaps any majority of the next (thesis sections 4.1 and 4.3).
 type membershipChain struct {
 	known map[wire.Index]wire.Membership
 	at    map[wire.NodeID]wire.Membership
@@ -34,7 +34,8 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 	return nil
 }
 
-// majoritiesOverlap reports whether all majorities of a and b overlap. It tries every way to split the voters in two.
+// majoritiesOverlap reports whether all majorities of a and b overlap. It tries every way to split
+// the voters in two.
 func majoritiesOverlap(a, b *wire.Membership) bool {
 	voters := slices.Concat(a.AllVoters(), b.AllVoters())
 	slices.Sort(voters)
@@ -51,7 +52,8 @@ func majoritiesOverlap(a, b *wire.Membership) bool {
 	return true
 }
 
-// jointIsLeft: a leader appends the end of a joint configuration in one, any other change outside of one.
+// jointIsLeft: a leader appends the end of a joint configuration in one, any other change outside
+// of one.
 func jointIsLeft(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {
@@ -70,7 +72,8 @@ func jointIsLeft(m *Model, e *Event) error {
 	return nil
 }
 
-// isQuorum reports whether the nodes are a majority of m's voters, in a joint configuration of each half.
+// isQuorum reports whether the nodes are a majority of m's voters, in a joint configuration of
+// each half.
 func isQuorum(m *wire.Membership, nodes []wire.NodeID) bool {
 	for _, half := range [...][]wire.NodeID{m.Voters, m.Outgoing} {
 		n := 0

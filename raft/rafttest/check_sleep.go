@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// quietSleep: a sleeping replica sends and changes nothing. A leader sleeps only with its log committed and on every member's disk.
+// quietSleep: a sleeping replica sends and changes nothing. A leader sleeps only with its log
+// committed and on every member's disk.
 type quietSleep map[wire.NodeID]bool
 
 // observe watches the sleeping replicas.
@@ -25,7 +26,8 @@ func (asleep quietSleep) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// maySleep checks the members' disks when a leader falls asleep. Their commit indexes may be lower after a restart.
+// maySleep checks the members' disks when a leader falls asleep. Their commit indexes may be lower
+// after a restart.
 func maySleep(m *Model, n wire.NodeID) error {
 	r := m.Replica(n)
 	if !isLeader(r.Now) {

@@ -8,10 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshotSafety: a snapshot holds the state and membership of its index. An install only moves a replica forward, and during it
-// the replica neither applies nor campaigns.
+// snapshotSafety: a snapshot holds the state and membership of its index. An install only moves a
+// replica forward, and during it the replica neither applies nor campaigns.
 type snapshotSafety struct {
-	// sums are of the machine's state after each index, memberships those in effect from an index on.
+	// sums are of the machine's state after each index, memberships those in effect from an
+	// index on.
 	sums        []uint64
 	memberships []wire.Membership
 	installing  map[wire.NodeID]bool

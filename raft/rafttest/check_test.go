@@ -163,8 +163,8 @@ func elected(n wire.NodeID, term wire.Term) []Event {
 	return history(durable(1, vote(term, n)), durable(2, vote(term, n)), state(n, raft.Leader, term, 0))
 }
 
-// TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside it that does not.
-// Only the last event of a bad history is wrong.
+// TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside
+// it that does not. Only the last event of a bad history is wrong.
 func TestCheckersFindViolations(t *testing.T) {
 	all := history(start(1), start(2), start(3), start(4))
 	cases := []struct {
@@ -761,7 +761,8 @@ func fresh(t *testing.T, name string) Checker {
 	return Checker{}
 }
 
-// firstViolation shows a history to a checker and returns the first violation and the event that caused it.
+// firstViolation shows a history to a checker and returns the first violation and the event that
+// caused it.
 func firstViolation(c Checker, h []Event) (int, error) {
 	m := NewModel()
 	for i := range h {

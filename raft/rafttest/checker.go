@@ -6,10 +6,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Checker watches one invariant. Observe is called after the model has processed the event and returns
-// what is broken, if anything; after an error it is not called again.
+// Checker watches one invariant. Observe is called after the model has processed the event and
+// returns what is broken, if anything; after an error it is not called again.
 type Checker struct {
-	// Name is the invariant's, as it appears in a report: its number in package raft's comment, then words.
+	// Name is the invariant's, as it appears in a report: its number in package raft's comment,
+	// then words.
 	Name    string
 	Observe func(m *Model, e *Event) error
 }
@@ -70,7 +71,8 @@ func becameLeader(m *Model, e *Event) bool {
 	return isLeader(r.Now) && !(isLeader(r.Was) && r.Was.Term == r.Now.Term)
 }
 
-// leaderAdvancedCommit reports whether e is the event of a leader moving its commit index in its own term.
+// leaderAdvancedCommit reports whether e is the event of a leader moving its commit index in its
+// own term.
 func leaderAdvancedCommit(m *Model, e *Event) bool {
 	if e.Kind != EventState {
 		return false

@@ -15,12 +15,12 @@ import (
 // Group is the id of the one group that a Cluster runs.
 const Group wire.GroupID = 1
 
-// readyLimit bounds how often in a row a core may have something ready without being called: beyond it the
-// core is spinning.
+// readyLimit bounds how often in a row a core may have something ready without being called: beyond
+// it the core is spinning.
 const readyLimit = 1000
 
-// Cluster is a group of cores with their disks and state machines. It carries out what the driver orders, one
-// call at a time, and reports to the driver everything that happens.
+// Cluster is a group of cores with their disks and state machines. It carries out what the driver
+// orders, one call at a time, and reports to the driver everything that happens.
 type Cluster struct {
 	config  raft.Config // what all cores have in common
 	initial wire.Membership
@@ -51,8 +51,9 @@ type node struct {
 	seed       uint64
 }
 
-// NewCluster returns a cluster without nodes. The config's Self, Log and restored state are filled in for each core.
-// observe gets every event during a core's turn, so it must not move the cluster. It may keep the message of an EventSend.
+// NewCluster returns a cluster without nodes. The config's Self, Log and restored state are filled
+// in for each core. observe gets every event during a core's turn, so it must not move the cluster.
+// It may keep the message of an EventSend.
 func NewCluster(config raft.Config, initial wire.Membership, observe func(*Event)) *Cluster {
 	config.Group = Group
 	return &Cluster{
@@ -242,5 +243,6 @@ func (c *Cluster) Persist(id wire.NodeID) bool {
 // Promotable returns the learners that node n last reported as caught up.
 func (c *Cluster) Promotable(id wire.NodeID) []wire.NodeID { return c.nodes[id].promotable }
 
-// Machine returns the state of node n's machine: the data entries it has applied, itself or by way of a snapshot.
+// Machine returns the state of node n's machine: the data entries it has applied, itself or by way
+// of a snapshot.
 func (c *Cluster) Machine(id wire.NodeID) []wire.Entry { return c.nodes[id].machine }

@@ -11,9 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Disk is one replica's crashable log. Writes are queued by Write in the order of their tokens and become
-// durable one at a time, by Sync; Crash forgets what is still queued. It is the LogReader of its core: readers
-// see what is durable, no more.
+// Disk is one replica's crashable log. Writes are queued by Write in the order of their tokens and
+// become durable one at a time, by Sync; Crash forgets what is still queued. It is the LogReader of
+// its core: readers see what is durable, no more.
 type Disk struct {
 	store   *logstoretest.Memory
 	pending []write
@@ -28,7 +28,8 @@ type write struct {
 	copied wire.LogUpdate // the same with slices of its own, to prove that the core left them alone
 }
 
-// NewDisk returns the disk of a replica that was created with the given membership and has stored nothing yet.
+// NewDisk returns the disk of a replica that was created with the given membership and has stored
+// nothing yet.
 func NewDisk(initial wire.Membership) *Disk {
 	d := &Disk{store: logstoretest.NewMemory()}
 	d.apply(wire.LogUpdate{Create: true, Membership: cloneMembership(initial)})
@@ -81,8 +82,8 @@ func (d *Disk) Write(token raft.Token, u wire.LogUpdate) error {
 	return nil
 }
 
-// legal checks an update against the log as it will be once all that is queued has been written. A core must keep the rules of
-// the log store, and some more.
+// legal checks an update against the log as it will be once all that is queued has been written. A
+// core must keep the rules of the log store, and some more.
 func (d *Disk) legal(token raft.Token, u *wire.LogUpdate) error {
 	state, _ := d.store.State(Group)
 	shape, newest := logstore.ShapeOf(state), raft.Token(0)
@@ -105,8 +106,8 @@ func (d *Disk) legal(token raft.Token, u *wire.LogUpdate) error {
 	return nil
 }
 
-// Sync makes the oldest queued write durable. It returns the write as it is now on the disk, and an error if
-// the core changed the update after it had handed it out.
+// Sync makes the oldest queued write durable. It returns the write as it is now on the disk, and an
+// error if the core changed the update after it had handed it out.
 func (d *Disk) Sync() (raft.Token, wire.LogUpdate, error) {
 	assert.That(len(d.pending) > 0, "sync of a disk with nothing queued")
 	w := d.pending[0]

@@ -10,7 +10,8 @@ type EventKind uint8
 
 // The events of a run. The comment of each says which fields of Event it fills, besides Node.
 const (
-	// EventStart: a core was made. HardState, Membership, Index (applied), Sum (of the machine's state).
+	// EventStart: a core was made. HardState, Membership, Index (applied), Sum (of the
+	// machine's state).
 	EventStart EventKind = iota + 1
 	// EventCrash: a core and its queued writes are gone. Count (writes lost).
 	EventCrash
@@ -20,8 +21,8 @@ const (
 	EventWrite
 	// EventDurable: an update became durable. Token, Update.
 	EventDurable
-	// EventSend, EventDeliver, EventDrop, EventDuplicate: a message. Message; Node is the sender for the
-	// first and the receiver otherwise.
+	// EventSend, EventDeliver, EventDrop, EventDuplicate: a message. Message; Node is the sender
+	// for the first and the receiver otherwise.
 	EventSend
 	EventDeliver
 	EventDrop
@@ -38,8 +39,8 @@ const (
 	EventNeed
 	// EventSnapshot: a snapshot was made. Snapshot, Sum.
 	EventSnapshot
-	// EventInstall, EventInstalled, EventAbandoned: a snapshot is being installed, was installed, or was abandoned. Snapshot; Sum for the
-	// second.
+	// EventInstall, EventInstalled, EventAbandoned: a snapshot is being installed, was installed,
+	// or was abandoned. Snapshot; Sum for the second.
 	EventInstall
 	EventInstalled
 	EventAbandoned
@@ -48,7 +49,8 @@ const (
 	EventAwake
 )
 
-// Event is one thing that happened to one replica. Slices are shared with the run and must not be changed.
+// Event is one thing that happened to one replica. Slices are shared with the run and must not be
+// changed.
 type Event struct {
 	Kind       EventKind
 	Node       wire.NodeID

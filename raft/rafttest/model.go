@@ -7,17 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Model is what the events so far say of every replica. It is kept beside the run, from outside, so that a
-// checker never asks the core that it checks.
+// Model is what the events so far say of every replica. It is kept beside the run, from outside, so
+// that a checker never asks the core that it checks.
 type Model struct {
 	// Replicas by node, dead ones too.
 	Replicas map[wire.NodeID]*Replica
 	// Nodes are the keys of Replicas in the order of their first event.
 	Nodes []wire.NodeID
-	// Committed are the fingerprints of all entries that any replica has ever regarded as committed, from index 1 on,
-	// as the first one to do so held them.
+	// Committed are the fingerprints of all entries that any replica has ever regarded as
+	// committed, from index 1 on, as the first one to do so held them.
 	Committed []Mark
-	// CommittedIn holds, for each entry, the term of the first replica that regarded it as committed.
+	// CommittedIn holds, for each entry, the term of the first replica that regarded it as
+	// committed.
 	CommittedIn []wire.Term
 }
 
@@ -130,7 +131,8 @@ func (m *Model) Observe(e *Event) {
 	}
 }
 
-// afterReset returns l after u. If u moves the log to a snapshot, the result is the committed entries that the snapshot covers.
+// afterReset returns l after u. If u moves the log to a snapshot, the result is the committed
+// entries that the snapshot covers.
 func (m *Model) afterReset(l Log, u *wire.LogUpdate) Log {
 	if u.ResetTo == 0 {
 		return l
@@ -138,7 +140,8 @@ func (m *Model) afterReset(l Log, u *wire.LogUpdate) Log {
 	return append(l[:0:0], m.Committed[:min(u.ResetTo, m.MaxCommit())]...)
 }
 
-// overwrite returns l with entries put over its end. A gap, which the disk refuses anyway, is left alone.
+// overwrite returns l with entries put over its end. A gap, which the disk refuses anyway, is
+// left alone.
 func overwrite(l Log, entries []wire.Entry) Log {
 	if len(entries) == 0 || entries[0].Index == 0 || entries[0].Index > l.Last()+1 {
 		return l

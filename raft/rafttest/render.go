@@ -86,7 +86,8 @@ func messageName(t wire.MessageType) string {
 	return fmt.Sprintf("message-%d", uint8(t))
 }
 
-// MessageNamed returns the type that traces and transcripts call by this name, 0 for an unknown one.
+// MessageNamed returns the type that traces and transcripts call by this name, 0 for an
+// unknown one.
 func MessageNamed(name string) wire.MessageType {
 	return wire.MessageType(max(slices.Index(messageNames[:], name), 0))
 }
@@ -161,7 +162,8 @@ var changeNames = [...]string{
 	wire.ChangeDemote:     "demote",
 }
 
-// ChangeNamed returns the kind of change that traces and transcripts call by this name, 0 for an unknown one.
+// ChangeNamed returns the kind of change that traces and transcripts call by this name, 0 for an
+// unknown one.
 func ChangeNamed(name string) wire.ChangeKind {
 	return wire.ChangeKind(max(slices.Index(changeNames[:], name), 0))
 }

@@ -47,7 +47,8 @@ func (d *Disk) continuesFrom(s *Snapshot) bool {
 	return err == nil && term == s.Term
 }
 
-// restorable discards the snapshots that the log on disk does not continue, and returns the newest remaining one or nil.
+// restorable discards the snapshots that the log on disk does not continue, and returns the newest
+// remaining one or nil.
 func (n *node) restorable() *Snapshot {
 	n.snaps = slices.DeleteFunc(n.snaps, func(s *Snapshot) bool { return !n.disk.continuesFrom(s) })
 	return n.newest()
@@ -75,8 +76,8 @@ func (c *Cluster) Stored(id wire.NodeID) wire.Index {
 	return 0
 }
 
-// Compact asks a node to discard its log up to to, at most up to its newest snapshot. The last keep of those entries stay if
-// followers need them. It returns the last index discarded.
+// Compact asks a node to discard its log up to to, at most up to its newest snapshot. The last keep
+// of those entries stay if followers need them. It returns the last index discarded.
 func (c *Cluster) Compact(id wire.NodeID, to, keep wire.Index) (i wire.Index) {
 	n := c.nodes[id]
 	to = min(to, c.Stored(id))
@@ -110,7 +111,8 @@ func (c *Cluster) Receive(t Transfer) (wanted bool, err error) {
 	return wanted, nil
 }
 
-// BeginInstall starts the install on the transfer's receiver, after applying the entries already handed out.
+// BeginInstall starts the install on the transfer's receiver, after applying the entries already
+// handed out.
 func (c *Cluster) BeginInstall(t Transfer) (err error) {
 	n := c.nodes[t.Message.To]
 	if n.core == nil {
@@ -164,8 +166,8 @@ func (c *Cluster) AbandonInstall(id wire.NodeID) {
 	})
 }
 
-// FinishInstall moves the log of a stopped node to a snapshot that only its machine has loaded, as a host does at start. Without
-// it, Restart discards that snapshot.
+// FinishInstall moves the log of a stopped node to a snapshot that only its machine has loaded, as
+// a host does at start. Without it, Restart discards that snapshot.
 func (c *Cluster) FinishInstall(id wire.NodeID) bool {
 	n := c.nodes[id]
 	s := n.newest()

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// poll drains the core of n. It queues each update before sending the messages, so the model knows the entries that they mention.
+// poll drains the core of n. It queues each update before sending the messages, so the model knows
+// the entries that they mention.
 func (c *Cluster) poll(n *node) {
 	for range readyLimit {
 		if c.err != nil {
@@ -48,7 +49,8 @@ func (c *Cluster) report(n *node) {
 	})
 }
 
-// handleReady carries out what a Ready says besides its update, and overwrites its buffers so that a core that goes on using them is found out.
+// handleReady carries out what a Ready says besides its update, and overwrites its buffers so that
+// a core that goes on using them is found out.
 func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 	for i := range rd.Messages {
 		m := rd.Messages[i]

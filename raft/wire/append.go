@@ -7,7 +7,8 @@ import (
 	"flotilla/internal/util/byteio"
 )
 
-// The msgpack codes this project writes and reads (https://github.com/msgpack/msgpack/blob/master/spec.md).
+// The msgpack codes this project writes and reads
+// (https://github.com/msgpack/msgpack/blob/master/spec.md).
 const (
 	codeFixIntMax  = 0x7f
 	codeFixArray   = 0x90
@@ -63,8 +64,8 @@ func AppendUint(dst []byte, v uint64) []byte {
 	}
 }
 
-// AppendBytes appends b as binary of less than 2^32 bytes; a nil b is appended as nil, an empty one as
-// empty binary, so the difference survives.
+// AppendBytes appends b as binary of less than 2^32 bytes; a nil b is appended as nil, an empty one
+// as empty binary, so the difference survives.
 func AppendBytes(dst, b []byte) []byte {
 	n := len(b)
 	switch {

@@ -1,14 +1,16 @@
 package wire
 
-// Beacon is what the loop of one node tells another's at each tick, in place of the heartbeats of their sleeping groups.
+// Beacon is what the loop of one node tells another's at each tick, in place of the heartbeats of
+// their sleeping groups.
 //
-// It travels as a MsgGroupRefused without a reason, for group MaxNumber. A node that does not know beacons drops that silently,
-// whereas it would close the connection over a new message type.
+// It travels as a MsgGroupRefused without a reason, for group MaxNumber. A node that does not know
+// beacons drops that silently, whereas it would close the connection over a new message type.
 type Beacon struct {
-	// Boot names the sender's process: 1 to MaxNumber. Hears is the receiver's Boot if its beacons arrive, else 0.
+	// Boot names the sender's process: 1 to MaxNumber. Hears is the receiver's Boot if its beacons
+	// arrive, else 0.
 	Boot, Hears uint64
-	// Alarms counts the wake-ups that this process has sent to the receiver, so that a lost one shows as a gap. Despite its
-	// name, it has nothing to do with etcd's alarms.
+	// Alarms counts the wake-ups that this process has sent to the receiver, so that a lost one
+	// shows as a gap. Despite its name, it has nothing to do with etcd's alarms.
 	Alarms uint64
 	// Wake, if not 0, makes the beacon a wake-up: that group must not go on sleeping.
 	Wake GroupID

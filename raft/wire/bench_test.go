@@ -58,8 +58,9 @@ func BenchmarkReadMessages(b *testing.B) {
 	}
 }
 
-// BenchmarkLibraryMessages is the two benchmarks above with msgpack/v5 encoding the same structs. It checks no limits, so it is a
-// lower bound for what internal/format/record would cost. ADR 0001 has the figures.
+// BenchmarkLibraryMessages is the two benchmarks above with msgpack/v5 encoding the same structs.
+// It checks no limits, so it is a lower bound for what internal/format/record would cost. ADR 0001
+// has the figures.
 func BenchmarkLibraryMessages(b *testing.B) {
 	for name, msgs := range map[string][]Message{"64appends": benchAppends(), "1000heartbeats": benchHeartbeats()} {
 		var buf bytes.Buffer
@@ -92,8 +93,8 @@ func BenchmarkLibraryMessages(b *testing.B) {
 	}
 }
 
-// A batch without entries is read into the caller's slice without allocating; one with entries costs one
-// allocation a message, the entries themselves.
+// A batch without entries is read into the caller's slice without allocating; one with entries
+// costs one allocation a message, the entries themselves.
 func TestDecodeAllocations(t *testing.T) {
 	for _, c := range []struct {
 		name string

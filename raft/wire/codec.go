@@ -25,8 +25,8 @@ func AppendEntry(dst []byte, e *Entry) []byte {
 	return AppendBytes(dst, e.Data)
 }
 
-// ReadEntry reads what AppendEntry appends; the data aliases the input. Term and index are at least 1, the
-// kind is known, an empty entry has no data.
+// ReadEntry reads what AppendEntry appends; the data aliases the input. Term and index are at least
+// 1, the kind is known, an empty entry has no data.
 func ReadEntry(r *Reader) Entry {
 	off := r.off
 	r.Array(entryFields)
@@ -113,7 +113,8 @@ func AppendNodes(dst []byte, ids []NodeID) []byte {
 	return dst
 }
 
-// ReadNodes reads an array of at most MaxMembers node ids, strictly rising from 1 on. An empty one is nil.
+// ReadNodes reads an array of at most MaxMembers node ids, strictly rising from 1 on. An empty one
+// is nil.
 func ReadNodes(r *Reader) []NodeID {
 	n := r.ArrayLen(MaxMembers)
 	if n == 0 {
@@ -152,8 +153,8 @@ func AppendChangeSet(dst []byte, s *ChangeSet) []byte {
 	return dst
 }
 
-// ReadChangeSet reads what AppendChangeSet appends: at most MaxChanges changes, of known kinds and for distinct nodes. An empty
-// list is returned as nil.
+// ReadChangeSet reads what AppendChangeSet appends: at most MaxChanges changes, of known kinds and
+// for distinct nodes. An empty list is returned as nil.
 func ReadChangeSet(r *Reader) ChangeSet {
 	off := r.off
 	r.Array(changeSetFields)
@@ -187,7 +188,8 @@ func readChange(r *Reader) Change {
 	return c
 }
 
-// AppendError appends e as [code, group, leader, detail], without its cause. The detail is cut to MaxDetail at a rune boundary.
+// AppendError appends e as [code, group, leader, detail], without its cause. The detail is cut to
+// MaxDetail at a rune boundary.
 func AppendError(dst []byte, e *Error) []byte {
 	dst = AppendArray(dst, errorFields)
 	dst = AppendUint(dst, uint64(e.Code))
@@ -207,8 +209,8 @@ func cut(s string, limit int) string {
 	return s[:limit]
 }
 
-// ReadError reads what AppendError appends; nil after a failure. A code that this version does not know
-// says nothing about the outcome, so it becomes CodeUnknownOutcome.
+// ReadError reads what AppendError appends; nil after a failure. A code that this version does not
+// know says nothing about the outcome, so it becomes CodeUnknownOutcome.
 func ReadError(r *Reader) *Error {
 	off := r.off
 	r.Array(errorFields)

@@ -1,7 +1,7 @@
 package wire
 
-// messageOverhead bounds the encoding of a message without its entries: 11 numbers of 9 bytes, the type,
-// the bool and two array headers, rounded up.
+// messageOverhead bounds the encoding of a message without its entries: 11 numbers of 9 bytes, the
+// type, the bool and two array headers, rounded up.
 const messageOverhead = 112
 
 // Size bounds the encoding of m; an entry counts as Entry.Size.
@@ -13,7 +13,8 @@ func (m *Message) Size() int {
 	return n
 }
 
-// AppendMessages appends msgs as an array of arrays. ReadMessages refuses a batch above MaxBatchMessages or MaxBatchEntries.
+// AppendMessages appends msgs as an array of arrays. ReadMessages refuses a batch above
+// MaxBatchMessages or MaxBatchEntries.
 func AppendMessages(dst []byte, msgs []Message) []byte {
 	dst = AppendArray(dst, len(msgs))
 	for i := range msgs {
@@ -22,8 +23,8 @@ func AppendMessages(dst []byte, msgs []Message) []byte {
 	return dst
 }
 
-// AppendMessage appends m as [type, reject, group, from, to, term, log term, index, commit, hint, hint term,
-// context, [entries]].
+// AppendMessage appends m as [type, reject, group, from, to, term, log term, index, commit, hint,
+// hint term, context, [entries]].
 func AppendMessage(dst []byte, m *Message) []byte {
 	dst = AppendArray(dst, messageFields)
 	dst = AppendUint(dst, uint64(m.Type))
@@ -45,11 +46,12 @@ func AppendMessage(dst []byte, m *Message) []byte {
 	return dst
 }
 
-// ReadMessages decodes a batch into dst[:0]. On an error, ignore the messages. Entry data aliases the input. The old Entries
-// slices in dst are not reused, so callers may keep them.
+// ReadMessages decodes a batch into dst[:0]. On an error, ignore the messages. Entry data aliases
+// the input. The old Entries slices in dst are not reused, so callers may keep them.
 //
-// Each message has a known type, a sender, a receiver and numbers in range. Only an append has entries. They follow Index without
-// a gap, and their terms never fall and lie between LogTerm and Term.
+// Each message has a known type, a sender, a receiver and numbers in range. Only an append has
+// entries. They follow Index without a gap, and their terms never fall and lie between LogTerm
+// and Term.
 func ReadMessages(r *Reader, dst []Message) ([]Message, error) {
 	dst = dst[:0]
 	left := MaxBatchEntries

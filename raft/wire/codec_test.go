@@ -29,7 +29,8 @@ var decoders = []struct {
 	{"messages", AppendMessages(nil, someMessages()), func(r *Reader) { _, _ = ReadMessages(r, nil) }},
 }
 
-// exchange is a set with every kind of change, and jointMembership one that has every kind of member.
+// exchange is a set with every kind of change, and jointMembership one that has every kind
+// of member.
 var (
 	exchange = ChangeSet{
 		Changes: []Change{{ChangePromote, 300}, {ChangeRemove, 2}, {ChangeAddLearner, 1}, {ChangeDemote, MaxNodeID}},
@@ -106,8 +107,8 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// Any membership survives a round trip whole, learners, outgoing and demoted voters included, and what a
-// decoder lets through is well formed.
+// Any membership survives a round trip whole, learners, outgoing and demoted voters included, and
+// what a decoder lets through is well formed.
 func TestMembershipsRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(59, 59))
 	joint, demoted := 0, 0
@@ -278,7 +279,8 @@ func libraryMessages(e *msgpack.Encoder, msgs []Message) error {
 	return errors.Join(errs...)
 }
 
-// Both directions for messages: the library's bytes are ours, and it reads ours into the same values.
+// Both directions for messages: the library's bytes are ours, and it reads ours into the
+// same values.
 func TestMessagesAgainstLibrary(t *testing.T) {
 	msgs := someMessages()
 	b := AppendMessages(nil, msgs)

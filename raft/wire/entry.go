@@ -5,7 +5,8 @@ type EntryKind uint8
 
 // The kinds of log entries. 0 is no kind, so that a zeroed record is never valid.
 const (
-	// EntryEmpty is the no-op a leader appends when its term begins (thesis section 6.4). Data is empty.
+	// EntryEmpty is the no-op a leader appends when its term begins (thesis section 6.4). Data
+	// is empty.
 	EntryEmpty EntryKind = 1
 	// EntryData carries packed commands for the group's state machine (see raft/multiraft).
 	EntryData EntryKind = 2
@@ -24,7 +25,8 @@ type Entry struct {
 	Data  []byte
 }
 
-// entryOverhead is what an entry costs beyond its data, for byte windows: the largest encoded header.
+// entryOverhead is what an entry costs beyond its data, for byte windows: the largest
+// encoded header.
 const entryOverhead = 32
 
 // Size is the number of bytes e counts for in windows and limits; an upper bound of its encoding.

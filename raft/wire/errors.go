@@ -42,7 +42,8 @@ const (
 	CodeTimeout Code = 15
 	// CodeConflict: not applied; the request was based on a version that is no longer current.
 	CodeConflict Code = 16
-	// CodeUnsafe: not applied; it would cost a group its quorum or a node its identity. The detail names a safe alternative.
+	// CodeUnsafe: not applied; it would cost a group its quorum or a node its identity. The detail
+	// names a safe alternative.
 	CodeUnsafe Code = 17
 	// CodeForbidden: not applied; the client's certificate does not allow the request.
 	CodeForbidden Code = 18
@@ -93,7 +94,8 @@ type Error struct {
 	Group GroupID
 	// Leader is the node to ask instead, for CodeNotLeader; NoNode otherwise.
 	Leader NodeID
-	// Detail says what was attempted on what, and the next step where there is one. At most 512 bytes.
+	// Detail says what was attempted on what, and the next step where there is one. At most
+	// 512 bytes.
 	Detail string
 	// Cause is local only; it does not travel.
 	Cause error
@@ -114,8 +116,8 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap returns the local cause. If the request got no answer, an outcome sentinel (NewVerdict) in the cause is not about it, and is
-// hidden.
+// Unwrap returns the local cause. If the request got no answer, an outcome sentinel (NewVerdict) in
+// the cause is not about it, and is hidden.
 func (e *Error) Unwrap() error {
 	if e.Code == CodeUnknownOutcome || e.Code == CodeTimeout {
 		return WithoutVerdicts(e.Cause)
@@ -139,7 +141,8 @@ func (e *Error) Retryable() bool {
 	return false
 }
 
-// Ambiguous reports whether the request may have been applied. Only a session makes a retry safe then.
+// Ambiguous reports whether the request may have been applied. Only a session makes a retry
+// safe then.
 func (e *Error) Ambiguous() bool { return e.Code == CodeUnknownOutcome }
 
 // CodeOf returns the Code of err's chain, or 0 when it holds no *Error.
@@ -156,10 +159,12 @@ var (
 	ErrCompacted = errors.New("log compacted")
 	// ErrUnavailable says that an index lies after the log's end.
 	ErrUnavailable = errors.New("log entry unavailable")
-	// ErrFenced means that the log is halted: a commit failed with an unknown outcome, and the store refuses all further ones.
-	// Despite its name, it has nothing to do with the fence of epochs.
+	// ErrFenced means that the log is halted: a commit failed with an unknown outcome, and the
+	// store refuses all further ones. Despite its name, it has nothing to do with the fence
+	// of epochs.
 	ErrFenced = errors.New("log store fenced after a failed commit")
-	// ErrNoSpace means that a commit was refused because the disk is nearly full. Nothing was written and reads still work. The
-	// same batch can be retried when there is space. State machines return it with the same meaning.
+	// ErrNoSpace means that a commit was refused because the disk is nearly full. Nothing was
+	// written and reads still work. The same batch can be retried when there is space. State
+	// machines return it with the same meaning.
 	ErrNoSpace = errors.New("no space left on the disk")
 )

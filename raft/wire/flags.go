@@ -1,9 +1,11 @@
 package wire
 
-// A Message has one flag on the wire, Reject, and its meaning depends on the type. Two types also use HintTerm as a flag. The methods
-// in this file name each meaning. Except for IsAck they do not check the type, so call each only for the types that it names.
+// A Message has one flag on the wire, Reject, and its meaning depends on the type. Two types also
+// use HintTerm as a flag. The methods in this file name each meaning. Except for IsAck they do not
+// check the type, so call each only for the types that it names.
 
-// Refused reports whether a MsgPreVoteReply, MsgVoteReply, MsgAppendReply or MsgReadIndexReply refuses the request.
+// Refused reports whether a MsgPreVoteReply, MsgVoteReply, MsgAppendReply or MsgReadIndexReply
+// refuses the request.
 func (m *Message) Refused() bool { return m.Reject }
 
 // SetRefused sets what Refused reports.
@@ -18,26 +20,30 @@ func (m *Message) IsCommitNotice() bool { return m.Reject && len(m.Entries) == 0
 // SetCommitNotice sets what IsCommitNotice reports for a MsgAppend without entries.
 func (m *Message) SetCommitNotice(notice bool) { m.Reject = notice }
 
-// DeclinesLeadership reports whether the sender of a MsgHeartbeatReply does not want to become the leader.
+// DeclinesLeadership reports whether the sender of a MsgHeartbeatReply does not want to become
+// the leader.
 func (m *Message) DeclinesLeadership() bool { return m.Reject }
 
 // SetDeclinesLeadership sets what DeclinesLeadership reports.
 func (m *Message) SetDeclinesLeadership(declines bool) { m.Reject = declines }
 
-// ReceiverDeclined reports whether the sender of a MsgSleep believes that the receiver declines the leadership.
+// ReceiverDeclined reports whether the sender of a MsgSleep believes that the receiver declines the
+// leadership.
 func (m *Message) ReceiverDeclined() bool { return m.Reject }
 
 // SetReceiverDeclined sets what ReceiverDeclined reports.
 func (m *Message) SetReceiverDeclined(declined bool) { m.Reject = declined }
 
-// SenderCounts reports whether the sender of a MsgReadIndex may be counted towards the quorum of that read. A replica that is being
-// rebuilt may not. Releases up to 0.4 neither set nor read the flag.
+// SenderCounts reports whether the sender of a MsgReadIndex may be counted towards the quorum of
+// that read. A replica that is being rebuilt may not. Releases up to 0.4 neither set nor read
+// the flag.
 func (m *Message) SenderCounts() bool { return m.Reject }
 
 // SetSenderCounts sets what SenderCounts reports.
 func (m *Message) SetSenderCounts(counts bool) { m.Reject = counts }
 
-// Relayed reports whether the sender of a MsgSnapshot passes on committed state without claiming to lead (raft.Core.AnnounceCommitted).
+// Relayed reports whether the sender of a MsgSnapshot passes on committed state without claiming to
+// lead (raft.Core.AnnounceCommitted).
 func (m *Message) Relayed() bool { return m.Reject }
 
 // SetRelayed makes Relayed report true.
@@ -49,7 +55,8 @@ func (m *Message) AcceptsCommitNotices() bool { return m.HintTerm == 1 }
 // SetAcceptsCommitNotices makes AcceptsCommitNotices report true.
 func (m *Message) SetAcceptsCommitNotices() { m.HintTerm = 1 }
 
-// SnapshotUrgent reports whether a MsgHeartbeat or MsgAppend says that the snapshot for its receiver is urgent.
+// SnapshotUrgent reports whether a MsgHeartbeat or MsgAppend says that the snapshot for its
+// receiver is urgent.
 func (m *Message) SnapshotUrgent() bool { return m.HintTerm != 0 }
 
 // SetSnapshotUrgent makes SnapshotUrgent report true.

@@ -98,8 +98,8 @@ func FuzzReadError(f *testing.F) {
 	fuzzOne(f, ReadError, AppendError)
 }
 
-// fuzzOne checks that a value read is a fixed point: it writes back to no more bytes than it was read
-// from, which read as the same value.
+// fuzzOne checks that a value read is a fixed point: it writes back to no more bytes than it was
+// read from, which read as the same value.
 func fuzzOne[T any](f *testing.F, read func(*Reader) T, write func([]byte, T) []byte) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := NewReader(in)
@@ -118,8 +118,8 @@ func fuzzOne[T any](f *testing.F, read func(*Reader) T, write func([]byte, T) []
 	})
 }
 
-// Any sequence of primitives: the library's bytes are ours, whatever the values (the other direction is
-// TestPrimitivesAgainstLibrary and FuzzReaderAgainstLibrary).
+// Any sequence of primitives: the library's bytes are ours, whatever the values (the other
+// direction is TestPrimitivesAgainstLibrary and FuzzReaderAgainstLibrary).
 func FuzzPrimitives(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12})
 	f.Add([]byte("some words and numbers \xff\xfe\x00\x80"))
@@ -153,7 +153,8 @@ func FuzzPrimitives(f *testing.F) {
 	})
 }
 
-// Where both read an unsigned number from any bytes, they read the same one; what we read it reads too.
+// Where both read an unsigned number from any bytes, they read the same one; what we read it
+// reads too.
 func FuzzReaderAgainstLibrary(f *testing.F) {
 	for _, v := range edges {
 		f.Add(AppendUint(nil, v))

@@ -32,7 +32,8 @@ type Term uint64
 // Index is Raft's log index. The first entry of a log has index 1; 0 means "before the log".
 type Index uint64
 
-// Incarnation rises by one at each start of a node from the same data directory; the first start is 1.
+// Incarnation rises by one at each start of a node from the same data directory; the first start
+// is 1.
 type Incarnation uint64
 
 // Generation is the random identity of a data directory, made with it.

@@ -2,21 +2,24 @@ package wire
 
 import "slices"
 
-// Membership is the set of replicas of one group as of the change entry at Index. All lists are sorted and immutable. The zero
-// value has no members.
+// Membership is the set of replicas of one group as of the change entry at Index. All lists are
+// sorted and immutable. The zero value has no members.
 //
-// While voters change it is a joint configuration (thesis section 4.3), and a decision needs a majority of both Voters and
-// Outgoing. For example, while node 4 replaces node 3, Voters is {1, 2, 4} and Outgoing is {1, 2, 3}.
+// While voters change it is a joint configuration (thesis section 4.3), and a decision needs a
+// majority of both Voters and Outgoing. For example, while node 4 replaces node 3, Voters is {1, 2,
+// 4} and Outgoing is {1, 2, 3}.
 type Membership struct {
-	// Index is that of the change entry that made this membership; 0 for the one a group was created with.
-	// It serves as the configuration version: it only rises.
+	// Index is that of the change entry that made this membership; 0 for the one a group was
+	// created with. It serves as the configuration version: it only rises.
 	Index  Index
 	Voters []NodeID
 	// Learners are disjoint from Voters and Outgoing.
 	Learners []NodeID
-	// Outgoing are the voters of the configuration that is being left; empty unless this is a joint one.
+	// Outgoing are the voters of the configuration that is being left; empty unless this is a
+	// joint one.
 	Outgoing []NodeID
-	// Demoted are those of Outgoing that stay as learners when the joint configuration is left. Until then they vote.
+	// Demoted are those of Outgoing that stay as learners when the joint configuration is left.
+	// Until then they vote.
 	Demoted []NodeID
 }
 
@@ -53,7 +56,8 @@ func (m *Membership) Equal(o *Membership) bool {
 		slices.Equal(m.Outgoing, o.Outgoing) && slices.Equal(m.Demoted, o.Demoted)
 }
 
-// WellFormed reports whether the lists are sorted, obey the rules on their fields, and hold at most MaxMembers nodes.
+// WellFormed reports whether the lists are sorted, obey the rules on their fields, and hold at most
+// MaxMembers nodes.
 func (m *Membership) WellFormed() bool {
 	for _, list := range [...][]NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
 		if !rising(list) {
@@ -111,10 +115,11 @@ type Change struct {
 	Node NodeID
 }
 
-// ChangeSet is one step from a membership to the next, the Data of an EntryChange. All of it happens or nothing.
+// ChangeSet is one step from a membership to the next, the Data of an EntryChange. All of it
+// happens or nothing.
 type ChangeSet struct {
-	// Changes holds at most MaxChanges changes, for distinct nodes. An empty set ends a joint configuration; only a leader
-	// proposes that.
+	// Changes holds at most MaxChanges changes, for distinct nodes. An empty set ends a joint
+	// configuration; only a leader proposes that.
 	Changes []Change
 	// SetBase says that the set is meant for the membership whose Index is Base, and for no other.
 	SetBase bool

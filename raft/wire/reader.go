@@ -39,20 +39,22 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the reason.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// Reader reads msgpack values one by one from a byte slice. It allocates only for strings and failures, and checks every declared
-// length against the bytes left.
+// Reader reads msgpack values one by one from a byte slice. It allocates only for strings and
+// failures, and checks every declared length against the bytes left.
 //
-// The first failure sticks: every later call returns the zero value, so a decoder reads all its fields
-// and looks at Err once. A count is 0 after a failure, so loops over it end.
+// The first failure sticks: every later call returns the zero value, so a decoder reads all its
+// fields and looks at Err once. A count is 0 after a failure, so loops over it end.
 //
-// Integers are accepted in any width and as non-negative signed ones too, as other encoders write them.
+// Integers are accepted in any width and as non-negative signed ones too, as other encoders
+// write them.
 type Reader struct {
 	buf []byte
 	off int
 	err *DecodeError
 }
 
-// NewReader returns a Reader over b, which must not change while the Reader or what aliases it is in use.
+// NewReader returns a Reader over b, which must not change while the Reader or what aliases it is
+// in use.
 func NewReader(b []byte) *Reader { return &Reader{buf: b} }
 
 // Reset makes r read b from its start, without a failure.
@@ -85,7 +87,8 @@ func (r *Reader) Done() error {
 	return r.Err()
 }
 
-// Fail records a failure at the current offset, unless one is recorded already. Decoders call it for invalid values.
+// Fail records a failure at the current offset, unless one is recorded already. Decoders call it
+// for invalid values.
 func (r *Reader) Fail(what string, err error) { r.failAt(r.off, what, err) }
 
 func (r *Reader) failAt(off int, what string, err error) {
@@ -94,8 +97,8 @@ func (r *Reader) failAt(off int, what string, err error) {
 	}
 }
 
-// ArrayLen reads the header of an array and returns its number of elements, at most limit and, as each
-// element takes a byte at least, at most the bytes left.
+// ArrayLen reads the header of an array and returns its number of elements, at most limit and, as
+// each element takes a byte at least, at most the bytes left.
 func (r *Reader) ArrayLen(limit int) int {
 	off := r.off
 	n := r.length("array", codeFixArray, codeFixArrayHi, 0, codeArray16, codeArray32)
@@ -203,8 +206,9 @@ func (r *Reader) Nil() bool {
 	return true
 }
 
-// length reads a length header. A code c in [lo, hi] means length c-lo. After code8, code16 or code32 follow 1, 2 or 4 bytes of
-// length. Pass lo > hi or a code8 of 0 if the type lacks that form.
+// length reads a length header. A code c in [lo, hi] means length c-lo. After code8, code16 or
+// code32 follow 1, 2 or 4 bytes of length. Pass lo > hi or a code8 of 0 if the type lacks
+// that form.
 func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) uint64 {
 	switch c := r.code(what); {
 	case lo <= c && c <= hi:
@@ -220,7 +224,8 @@ func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) uint64 
 	return 0
 }
 
-// code reads the byte that says what kind of value follows. After a failure it returns 0, which no caller accepts.
+// code reads the byte that says what kind of value follows. After a failure it returns 0, which no
+// caller accepts.
 func (r *Reader) code(what string) byte {
 	if r.Len() == 0 {
 		r.Fail(what, ErrShort)

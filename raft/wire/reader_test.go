@@ -94,7 +94,8 @@ func TestPrimitivesAgainstLibrary(t *testing.T) {
 	}
 }
 
-// Other encoders write a non-negative int as a signed one; a negative one is nobody's length or term.
+// Other encoders write a non-negative int as a signed one; a negative one is nobody's length
+// or term.
 func TestUintOfSignedForms(t *testing.T) {
 	for _, v := range []int64{0, 1, 127, 128, 1 << 20, math.MaxInt64} {
 		r := NewReader(encoded(t, func(e *msgpack.Encoder) error { return e.EncodeInt64(v) }))
@@ -111,8 +112,8 @@ func TestUintOfSignedForms(t *testing.T) {
 	}
 }
 
-// bombs are encodings that declare far more than they hold. The library, asked to decode some of these
-// into typed slices, allocates what they declare.
+// bombs are encodings that declare far more than they hold. The library, asked to decode some of
+// these into typed slices, allocates what they declare.
 var bombs = []struct {
 	name  string
 	bytes []byte
@@ -133,8 +134,8 @@ var bombs = []struct {
 	{"no bytes", nil},
 }
 
-// No decoder of this package allocates for a declared count, and each refuses every bomb; wherever in a
-// good encoding it is placed, nothing is allocated for it.
+// No decoder of this package allocates for a declared count, and each refuses every bomb; wherever
+// in a good encoding it is placed, nothing is allocated for it.
 func TestBombs(t *testing.T) {
 	for _, d := range decoders {
 		for at := range d.good {
@@ -154,7 +155,8 @@ func TestBombs(t *testing.T) {
 	}
 }
 
-// allocated returns the bytes that f allocates. Their number, not that of allocations: a bomb needs only one.
+// allocated returns the bytes that f allocates. Their number, not that of allocations: a bomb needs
+// only one.
 func allocated(f func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -4,7 +4,8 @@ package wire
 type Start struct {
 	Generation  Generation
 	Incarnation Incarnation
-	// Boot is drawn at random by the process. It tells apart two copies of a directory that have started equally often.
+	// Boot is drawn at random by the process. It tells apart two copies of a directory that have
+	// started equally often.
 	Boot uint64
 	// Commits counts the durable commits of the directory's log since the log was made.
 	Commits uint64

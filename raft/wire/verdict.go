@@ -9,10 +9,12 @@ type outcomeSentinel struct{ text string }
 
 func (v *outcomeSentinel) Error() string { return v.text }
 
-// WithoutVerdicts hides the outcome sentinels in cause. It returns cause for the chain of an error that has its own outcome. A cause may be
-// about another request: an errgroup cancels its context with the first failure, and a later try may be refused after an earlier one took effect.
+// WithoutVerdicts hides the outcome sentinels in cause. It returns cause for the chain of an error
+// that has its own outcome. A cause may be about another request: an errgroup cancels its context
+// with the first failure, and a later try may be refused after an earlier one took effect.
 //
-// The result matches no sentinel of NewVerdict, and no *Error that says "not applied". All else in cause still matches.
+// The result matches no sentinel of NewVerdict, and no *Error that says "not applied". All else in
+// cause still matches.
 func WithoutVerdicts(cause error) error {
 	var failedRequest interface{ Ambiguous() bool }
 	if errors.As(cause, &failedRequest) || errors.As(cause, new(*outcomeSentinel)) {

@@ -1,8 +1,10 @@
-// Package audit writes a node's audit log: who did what, from where, and with what outcome. docs/reference/access.md describes its lines.
+// Package audit writes a node's audit log: who did what, from where, and with what outcome.
+// docs/reference/access.md describes its lines.
 //
-// Log.Write never waits, so a disk that hangs or is full delays no request. What cannot be kept is counted, and a later line says how
-// much. The log has three files, each with a queue and a rotation of its own, so that no client can push an administrator's
-// changes out. Give one Log to both servers of a node:
+// Log.Write never waits, so a disk that hangs or is full delays no request. What cannot be kept is
+// counted, and a later line says how much. The log has three files, each with a queue and a
+// rotation of its own, so that no client can push an administrator's changes out. Give one Log to
+// both servers of a node:
 //
 //	log, err := audit.Open("/var/log/flotilla", audit.Options{})
 //	node, err := server.Open(ctx, cfg, server.Config{Audit: log})
@@ -24,7 +26,8 @@ type Kind string
 const (
 	// Admin is an administrator's change. It goes to admin.jsonl.
 	Admin Kind = "admin"
-	// Login, Users, Export and Refusal go to access.jsonl. Users is a change of a keyspace's users or roles.
+	// Login, Users, Export and Refusal go to access.jsonl. Users is a change of a keyspace's users
+	// or roles.
 	Login   Kind = "login"
 	Users   Kind = "users"
 	Export  Kind = "export"
@@ -36,7 +39,8 @@ const (
 // The outcomes of an Event.
 const (
 	OK = "ok"
-	// Refused says that the caller lacked the right, and Failed that there was no effect for another reason.
+	// Refused says that the caller lacked the right, and Failed that there was no effect for
+	// another reason.
 	Refused = "refused"
 	Failed  = "failed"
 	// Unknown says that it may have had its effect.
@@ -71,8 +75,8 @@ type Caller struct {
 	// Port is "native", "http" or "etcd". From is the client's address.
 	Port string `json:"port"`
 	From string `json:"from"`
-	// Role is that of a certificate of the cluster, as pki.Rights.String has it, or "node N". It is "foreign" for another
-	// certificate, and "none" without one.
+	// Role is that of a certificate of the cluster, as pki.Rights.String has it, or "node N". It is
+	// "foreign" for another certificate, and "none" without one.
 	Role    string `json:"role"`
 	Serial  string `json:"serial,omitempty"`
 	Subject string `json:"subject,omitempty"`
@@ -80,8 +84,8 @@ type Caller struct {
 	User string `json:"user,omitempty"`
 }
 
-// CallerOf returns the caller that has presented cert, which may be nil. own says that the cluster's CA has signed it. Without
-// that, the role that it claims is not trusted.
+// CallerOf returns the caller that has presented cert, which may be nil. own says that the
+// cluster's CA has signed it. Without that, the role that it claims is not trusted.
 func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 	c := Caller{Port: port, From: from, Role: "none"}
 	if cert == nil {
@@ -102,8 +106,9 @@ func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 // handshakeAction is the action of a refused handshake.
 const handshakeAction = "handshake"
 
-// HandshakeFailed logs a handshake with a listener of package pki, if it has failed for the caller's certificate. Other failures are not
-// refusals: port scans, health checks and callers that do not trust this node.
+// HandshakeFailed logs a handshake with a listener of package pki, if it has failed for the
+// caller's certificate. Other failures are not refusals: port scans, health checks and callers that
+// do not trust this node.
 func (l *Log) HandshakeFailed(port string, from net.Addr, why error) {
 	if shown := pki.RefusedCertificate(why); shown != nil {
 		l.Write(Event{

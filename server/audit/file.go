@@ -7,13 +7,14 @@ import (
 	"os"
 )
 
-// file is one file of the log with its older parts, path.1 being the newest of those. It is opened for each write, so other tools
-// may move or remove it at any time.
+// file is one file of the log with its older parts, path.1 being the newest of those. It is opened
+// for each write, so other tools may move or remove it at any time.
 type file struct {
 	path  string
 	limit int64
 	kept  int
-	// synced makes each write durable. The busy files do without, because they may share their disk with the Raft log.
+	// synced makes each write durable. The busy files do without, because they may share their disk
+	// with the Raft log.
 	synced bool
 }
 
@@ -55,8 +56,8 @@ func (f file) append(lines []byte) (err error) {
 	return err
 }
 
-// rotate moves each part up to the first free number, or over the oldest part. So a try that has failed half way loses nothing more
-// when it is repeated.
+// rotate moves each part up to the first free number, or over the oldest part. So a try that has
+// failed half way loses nothing more when it is repeated.
 func (f file) rotate() error {
 	if f.kept <= 1 {
 		return os.Remove(f.path)

@@ -28,7 +28,8 @@ const (
 	// accessBytes and writeBytes are what one source may log in a second: some 200 and 4,000 lines.
 	accessBytes = 64 << 10
 	writeBytes  = 1 << 20
-	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so they must not soon rotate other lines away.
+	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so
+	// they must not soon rotate other lines away.
 	handshakeBytes = 1 << 10
 	// diskTimeout is how long Open and Close wait for the disk.
 	diskTimeout = 2 * time.Second
@@ -36,25 +37,29 @@ const (
 
 // Options of Open. The zero value is usable.
 type Options struct {
-	// FileBytes is the size at which a file is rotated. Files is how many are kept of each of the three, the current one included.
+	// FileBytes is the size at which a file is rotated. Files is how many are kept of each of the
+	// three, the current one included.
 	FileBytes int64
 	Files     int
 }
 
-// Log is an audit log. Its methods are safe for concurrent use. A nil Log takes every event and keeps none.
+// Log is an audit log. Its methods are safe for concurrent use. A nil Log takes every event and
+// keeps none.
 type Log struct {
 	admin, access, writes *stream
 	ctx                   context.Context
 	stop                  context.CancelFunc
 	stopped               chan struct{}
-	// unprepared says why the directory and its files have not been made yet. It points to nil once they are.
+	// unprepared says why the directory and its files have not been made yet. It points to nil once
+	// they are.
 	unprepared atomic.Pointer[error]
 }
 
 // Open returns the log in dir, which it makes if need be. Each node needs a directory of its own.
 //
-// It fails for a configuration error, such as a directory that may not be written. A disk that is full, broken or hung must not keep
-// a node from starting, so then it returns a Log that keeps trying, and whose Err says what is wrong.
+// It fails for a configuration error, such as a directory that may not be written. A disk that is
+// full, broken or hung must not keep a node from starting, so then it returns a Log that keeps
+// trying, and whose Err says what is wrong.
 func Open(dir string, o Options) (*Log, error) {
 	if err := fileutil.MakeAbs(&dir); err != nil {
 		return nil, fmt.Errorf("open the audit log: %w", err)

@@ -13,11 +13,13 @@ import (
 )
 
 const (
-	// queueBytes bounds the lines that wait for one file. As many again may be on their way to the disk.
+	// queueBytes bounds the lines that wait for one file. As many again may be on their way to
+	// the disk.
 	queueBytes = 2 << 20
 	// maxSources bounds the sources that are told apart. Further ones count as one.
 	maxSources = 1 << 14
-	// batchDelay lets lines gather between two writes, and retryDelay follows a write that has failed.
+	// batchDelay lets lines gather between two writes, and retryDelay follows a write that
+	// has failed.
 	batchDelay = 50 * time.Millisecond
 	retryDelay = time.Second
 	// hungAfter is how long a write may take before the disk counts as hanging.
@@ -26,8 +28,9 @@ const (
 
 var errHung = errors.New("its disk does not answer")
 
-// source is the events that share one rate limit. So a flood hides neither other keyspaces' events nor other kinds of the same keyspace,
-// and anonymous callers do not hide the callers that have a certificate.
+// source is the events that share one rate limit. So a flood hides neither other keyspaces' events
+// nor other kinds of the same keyspace, and anonymous callers do not hide the callers that have a
+// certificate.
 type source struct {
 	Kind     Kind   `json:"of"`
 	Keyspace string `json:"keyspace,omitempty"`
@@ -51,7 +54,8 @@ type stream struct {
 	second int64
 	// lost counts the events that have got no line, until a line reports them.
 	lost map[source]int
-	// storing is when the present call of store began, or zero. failure is the result of the last one.
+	// storing is when the present call of store began, or zero. failure is the result of the
+	// last one.
 	storing time.Time
 	failure error
 }
@@ -110,8 +114,8 @@ func appendLine(dst []byte, v any) []byte {
 	return append(textutil.AppendEscaped(dst, line, ""), '\n')
 }
 
-// run stores what is queued until ctx ends, and then once more. It keeps lines that the disk has refused, and offers them again.
-// While nothing is logged, it has no timer.
+// run stores what is queued until ctx ends, and then once more. It keeps lines that the disk has
+// refused, and offers them again. While nothing is logged, it has no timer.
 func (s *stream) run(ctx context.Context) {
 	var batch []byte
 	var lossesReportedAt time.Time

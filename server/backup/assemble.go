@@ -22,7 +22,8 @@ import (
 // chunkBytes is the chunk size of the snapshots in an assembled archive.
 const chunkBytes = 256 << 10
 
-// ErrPartial says that an archive was written, but lacks something that cannot be recovered from the backup. It wraps the first cause too.
+// ErrPartial says that an archive was written, but lacks something that cannot be recovered from
+// the backup. It wraps the first cause too.
 var ErrPartial = errors.New("the file was written, but is not complete")
 
 // errLeftOut says that a keyspace has left the plan while the archive was written.
@@ -43,16 +44,18 @@ type Assembled struct {
 type assembly struct {
 	*plan
 	result Assembled
-	// truncated has an error for each keyspace that ends before a piece which cannot be used, or whose moment is in doubt.
+	// truncated has an error for each keyspace that ends before a piece which cannot be used, or
+	// whose moment is in doubt.
 	truncated []error
 }
 
-// Assemble writes an archive with the latest state of the whole cluster to path, as `flotilla snapshot save` would have. flotilla.Restore
-// makes a new cluster of it. program is the caller's version, and report, which may be nil, is called for each group that is done.
+// Assemble writes an archive with the latest state of the whole cluster to path, as `flotilla
+// snapshot save` would have. flotilla.Restore makes a new cluster of it. program is the caller's
+// version, and report, which may be nil, is called for each group that is done.
 //
-// A group of which the backup has nothing yet is deleted in the archive. If an object is missing or cannot be used, and no other can
-// replace it, its keyspace ends before it or is left out, and the error is ErrPartial. Assembled.Lacking names all of these. After any
-// other error no file is left.
+// A group of which the backup has nothing yet is deleted in the archive. If an object is missing or
+// cannot be used, and no other can replace it, its keyspace ends before it or is left out, and the
+// error is ErrPartial. Assembled.Lacking names all of these. After any other error no file is left.
 func (r *Reader) Assemble(
 	ctx context.Context,
 	path string,
@@ -63,9 +66,9 @@ func (r *Reader) Assemble(
 	return r.AssembleAt(ctx, time.Time{}, path, policy, program, report)
 }
 
-// AssembleAt is Assemble for the keyspaces as they were at a time, or for the latest state if that is zero. Other groups are as they
-// were last saved before it. Certificates that were revoked since stay so, and CAs that were distrusted since stay out.
-// The archive counts as saved at that time.
+// AssembleAt is Assemble for the keyspaces as they were at a time, or for the latest state if that
+// is zero. Other groups are as they were last saved before it. Certificates that were revoked since
+// stay so, and CAs that were distrusted since stay out. The archive counts as saved at that time.
 func (r *Reader) AssembleAt(
 	ctx context.Context,
 	at time.Time,
@@ -188,7 +191,8 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, r
 	}
 }
 
-// dryRunAfter does a dry run to find the keyspaces after id that drop out too, so that the archive is written twice, and not once for each.
+// dryRunAfter does a dry run to find the keyspaces after id that drop out too, so that the archive
+// is written twice, and not once for each.
 func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 	for _, later := range slices.Sorted(maps.Keys(a.keyspaces)) {
 		if later < id {
@@ -205,7 +209,8 @@ func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 	return nil
 }
 
-// stateOf returns the furthest state of a keyspace that can be recovered. If there is none, it takes the keyspace out of the plan.
+// stateOf returns the furthest state of a keyspace that can be recovered. If there is none, it
+// takes the keyspace out of the plan.
 func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err error) {
 	k := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
@@ -264,7 +269,8 @@ func writeEmptyKV(w io.Writer) error {
 	return err
 }
 
-// addState writes the state twice, because a snapshot begins with its length and checksum, and a copy would take scratch space.
+// addState writes the state twice, because a snapshot begins with its length and checksum, and a
+// copy would take scratch space.
 func (a *assembly) addState(
 	id wire.GroupID,
 	index wire.Index,

@@ -20,14 +20,16 @@ var (
 )
 
 const (
-	// idleAuditInterval is how often the folder is audited while nothing is shipped. Otherwise that is done as often as the retention is
-	// applied.
+	// idleAuditInterval is how often the folder is audited while nothing is shipped. Otherwise that
+	// is done as often as the retention is applied.
 	idleAuditInterval = 24 * time.Hour
 	// markerCheckInterval is how often the marker is checked while anything is shipped.
 	markerCheckInterval = 5 * time.Minute
-	// An audit that has failed, or has found something missing, is repeated after auditRetryDelay. The delay doubles up to sortInterval.
+	// An audit that has failed, or has found something missing, is repeated after auditRetryDelay.
+	// The delay doubles up to sortInterval.
 	auditRetryDelay = 3 * shipInterval
-	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many results then fit one call.
+	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many
+	// results then fit one call.
 	maxHoles = 32
 	perAudit = 512
 	// steadyTicks is how long a leader must have led before its commit index counts as the group's.
@@ -56,7 +58,8 @@ type auditResult struct {
 // hole is the commands after From, up to To.
 type hole struct {
 	From, To flotilla.Index
-	// Time and Before are the time and the revision at From. After is the revision at To, or Before if that is not known.
+	// Time and Before are the time and the revision at From. After is the revision at To, or Before
+	// if that is not known.
 	Time, Before, After int64
 	// Needed says that no base follows, so the newest state cannot be restored.
 	Needed bool
@@ -66,8 +69,9 @@ func (r *auditResult) isComplete() bool {
 	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
 }
 
-// audit compares the folder with the catalog and with what the nodes have shipped. It has the leaders ship again what is missing, and
-// records how far each keyspace is complete. The positions are taken before the listing, so whatever they count must be in it.
+// audit compares the folder with the catalog and with what the nodes have shipped. It has the
+// leaders ship again what is missing, and records how far each keyspace is complete. The positions
+// are taken before the listing, so whatever they count must be in it.
 func (s *Shipper) audit(ctx context.Context, t *target) error {
 	began, view := time.Now().UnixMilli(), s.host.View()
 	latest := s.latestIndexes(ctx)
@@ -209,7 +213,8 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message audit
 // progressReply is the answer of progressService.
 type progressReply struct{ Of []replicaProgress }
 
-// replicaProgress is the progress of one replica. Latest is the index of its last command, if it Leads and has applied all that is committed.
+// replicaProgress is the progress of one replica. Latest is the index of its last command, if it
+// Leads and has applied all that is committed.
 type replicaProgress struct {
 	Group          flotilla.GroupID
 	Term           flotilla.Term
@@ -229,8 +234,8 @@ func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) 
 	return all, nil
 }
 
-// latestIndexes returns the index of the last command of each keyspace whose leader a majority agrees with. A leader alone may be deposed.
-// Unlike a read, this wakes no group.
+// latestIndexes returns the index of the last command of each keyspace whose leader a majority
+// agrees with. A leader alone may be deposed. Unlike a read, this wakes no group.
 func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotilla.Index {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
@@ -263,7 +268,8 @@ type auditSchedule struct {
 	retryDelay time.Duration
 }
 
-// auditIfDue audits at an interval while anything is shipped, and also when the operator or a missing marker asks for it.
+// auditIfDue audits at an interval while anything is shipped, and also when the operator or a
+// missing marker asks for it.
 func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval time.Duration) {
 	shipments := s.shipments.Load()
 	waited := time.Since(a.last)
@@ -286,8 +292,8 @@ func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval
 	}
 }
 
-// checkMarker asks for an audit if the marker or the entry is gone. They are the oldest objects, so a rule that expires objects takes them
-// first.
+// checkMarker asks for an audit if the marker or the entry is gone. They are the oldest objects, so
+// a rule that expires objects takes them first.
 func (s *Shipper) checkMarker(ctx context.Context, t *target) error {
 	missing, err := s.register(ctx, t)
 	if missing {

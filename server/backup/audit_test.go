@@ -90,7 +90,8 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 	})
 }
 
-// Objects vanish and all nodes crash under load. The newest state comes back in the same incarnation, and no moment restores wrongly.
+// Objects vanish and all nodes crash under load. The newest state comes back in the same
+// incarnation, and no moment restores wrongly.
 func TestBackupBecomesCompleteAgain(t *testing.T) {
 	for seed := range uint64(testenv.Rounds(9)) {
 		simulate(t, 1+2*int(seed%2), func(t *testing.T, c *cluster) {

@@ -17,14 +17,16 @@ import (
 )
 
 const (
-	// maxJobs bounds the large objects that a node uploads at once. Each takes up to 64 MiB of memory. The catalog does not wait for them.
+	// maxJobs bounds the large objects that a node uploads at once. Each takes up to 64 MiB of
+	// memory. The catalog does not wait for them.
 	maxJobs = 2
 	// An upload may take jobTimeout, and a second for each slowestUpload bytes.
 	jobTimeout    = 2 * time.Minute
 	slowestUpload = 256 << 10
 	// snapshotTimeout bounds the export of a group, whose size is not known before.
 	snapshotTimeout = time.Hour
-	// jobBackoff is how long a group waits after its job has failed, so that it does not starve the others.
+	// jobBackoff is how long a group waits after its job has failed, so that it does not starve
+	// the others.
 	jobBackoff = 4 * shipInterval
 )
 
@@ -44,7 +46,8 @@ func (j *jobs) has(g flotilla.GroupID) bool {
 	return j.running[g]
 }
 
-// beginJob runs do for a group, unless that or too many others have a job. The next round asks again.
+// beginJob runs do for a group, unless that or too many others have a job. The next round
+// asks again.
 func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
 	j := &s.jobs
 	j.mu.Lock()
@@ -78,7 +81,8 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 	})
 }
 
-// beginBase has a job ship the base of a large keyspace. The work counts towards the keyspace's share of the processors.
+// beginBase has a job ship the base of a large keyspace. The work counts towards the keyspace's
+// share of the processors.
 func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart bool) {
 	timeout := jobTimeout + time.Duration(m.Summary().Size/slowestUpload)*time.Second
 	s.beginJob(at.Group, workBases, timeout, func(ctx context.Context) error {
@@ -108,8 +112,9 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 	})
 }
 
-// saveOtherGroups begins to save the groups led here that are not keyspaces: the catalog whenever it has changed in what a restored cluster
-// keeps, and the others at the interval of the settings if they have changed at all.
+// saveOtherGroups begins to save the groups led here that are not keyspaces: the catalog whenever
+// it has changed in what a restored cluster keeps, and the others at the interval of the settings
+// if they have changed at all.
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
 		s.workErrors.record(workCatalog, nil)
@@ -141,8 +146,8 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	}
 }
 
-// savedBefore reports whether the last snapshot of a group is at least that old, or has no credible time. BaseAt never falls, so after
-// a clock was ahead only Shipped is of use.
+// savedBefore reports whether the last snapshot of a group is at least that old, or has no credible
+// time. BaseAt never falls, so after a clock was ahead only Shipped is of use.
 func (p position) savedBefore(age time.Duration) bool {
 	last, now := p.BaseAt, time.Now().UnixMilli()
 	if isFuture(last, now) {
@@ -201,7 +206,8 @@ func catalogsDiffer(was, now *catalog.View) bool {
 	return was.Routing.Version != now.Routing.Version
 }
 
-// saveGroup stores the export of a group. Its index is known only afterwards, so the object is named by the one before.
+// saveGroup stores the export of a group. Its index is known only afterwards, so the object is
+// named by the one before.
 func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) error {
 	r, _ := s.host.Replica(id)
 	now := time.Now().UnixMilli()

@@ -26,8 +26,9 @@ type savedCatalog struct {
 	saved int64
 }
 
-// deletions counts the groups that a catalog has seen deleted, with the garbage-collected ones below the id v.Spent. It is the Revision in
-// the extent of its snapshot. From it the retention, which has no key, knows the last catalog that has a deleted keyspace.
+// deletions counts the groups that a catalog has seen deleted, with the garbage-collected ones
+// below the id v.Spent. It is the Revision in the extent of its snapshot. From it the retention,
+// which has no key, knows the last catalog that has a deleted keyspace.
 func deletions(v *catalog.View) int64 {
 	n := int64(v.Spent)
 	for i := range v.Groups {
@@ -99,8 +100,9 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 
 // catalogAt returns a catalog that has every keyspace of that time, and perhaps later ones.
 //
-// The retention thins the snapshots out, but keeps those on both sides of a deletion. So the first one after the time will do, unless
-// it shows a deletion, and then the one before it was the newest at that time.
+// The retention thins the snapshots out, but keeps those on both sides of a deletion. So the first
+// one after the time will do, unless it shows a deletion, and then the one before it was the newest
+// at that time.
 func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
 	i := savedBy(snapshots, at)
 	after, faults, err := r.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
@@ -116,7 +118,8 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 	return before, faults, err
 }
 
-// lostSuccessor returns the group that has the name in the saved catalog, if that is later than all groups in histories, and otherwise 0.
+// lostSuccessor returns the group that has the name in the saved catalog, if that is later than all
+// groups in histories, and otherwise 0.
 func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory) (wire.GroupID, error) {
 	snapshots, err := r.allSnapshots(ctx)
 	if err != nil {

@@ -17,7 +17,8 @@ type change struct {
 	time int64
 }
 
-// leaderTime is c.time, unless that was raised above the time of its leader. Release 0.4 raised it however far the clock had fallen.
+// leaderTime is c.time, unless that was raised above the time of its leader. Release 0.4 raised it
+// however far the clock had fallen.
 func (c change) leaderTime() int64 {
 	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
 		return min(c.time, proposedAt)
@@ -25,15 +26,17 @@ func (c change) leaderTime() int64 {
 	return c.time
 }
 
-// appendChange appends c. Its index and time are written as the distance from those of the change before, or from 0.
+// appendChange appends c. Its index and time are written as the distance from those of the change
+// before, or from 0.
 func appendChange(b []byte, c, before change) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-before.Index)), uint64(c.Term))
 	b = binary.AppendUvarint(binary.AppendVarint(b, c.time-before.time), uint64(len(c.Data)))
 	return append(b, c.Data...)
 }
 
-// encodeChanges returns the content of a section with the commands, and gives e their times if there are any. It evens out the ordinary
-// skew between leaders. A greater fall stays, so that the extents show it.
+// encodeChanges returns the content of a section with the commands, and gives e their times if
+// there are any. It evens out the ordinary skew between leaders. A greater fall stays, so that the
+// extents show it.
 func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appliedPoint) (content []byte) {
 	now, before := time.Now().UnixMilli(), change{}
 	for i, command := range commands {

@@ -10,8 +10,9 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// The retention deletes by this node's clock, and a clock that jumps ahead would have it delete the whole history. So it runs only if
-// the other nodes confirm the time. A node that has nobody to ask waits after a jump of its own clock.
+// The retention deletes by this node's clock, and a clock that jumps ahead would have it delete the
+// whole history. So it runs only if the other nodes confirm the time. A node that has nobody to ask
+// waits after a jump of its own clock.
 
 const (
 	// maxClockError is how wrong the clock may be for the retention.
@@ -34,13 +35,15 @@ func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (cl
 // jumpWatch compares the wall clock with the time that has really passed.
 type jumpWatch struct {
 	mu sync.Mutex
-	// zero is the wall time at which the process is trusted to have started. It is the zero time before the first reading.
+	// zero is the wall time at which the process is trusted to have started. It is the zero time
+	// before the first reading.
 	zero time.Time
 	// trustedAt is the uptime at which the clock last agreed with that.
 	trustedAt time.Duration
 }
 
-// observe takes a reading, and returns by how much the clock has jumped lately. That is 0 while it is trusted.
+// observe takes a reading, and returns by how much the clock has jumped lately. That is 0 while it
+// is trusted.
 func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

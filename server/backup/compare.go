@@ -16,14 +16,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The survivors of a lost quorum may have been behind, and the lost nodes may have shipped what came later. So a recovery compares each
-// such group with the backup first. That needs only listings and indexes, and so no private key.
+// The survivors of a lost quorum may have been behind, and the lost nodes may have shipped what
+// came later. So a recovery compares each such group with the backup first. That needs only
+// listings and indexes, and so no private key.
 //
-// The recovery itself may have begun a new life by then. A group without a quorum is not shipped there, so the newest life that has
-// anything of a keyspace has its newest state.
+// The recovery itself may have begun a new life by then. A group without a quorum is not shipped
+// there, so the newest life that has anything of a keyspace has its newest state.
 
 const (
-	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must not hold a recovery up for long.
+	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
+	// not hold a recovery up for long.
 	reachTimeout = 2 * shipInterval
 	// fewNames is the number of keyspaces up to which their folders are listed one by one.
 	fewNames = 4
@@ -44,7 +46,8 @@ type lifeEnds struct {
 	// forks are the recoveries that may have lost something which the life has.
 	forks      []catalog.Fork
 	watermarks watermarks
-	// byName has the groups of each name, oldest first. Those that are not keyspaces have the empty name.
+	// byName has the groups of each name, oldest first. Those that are not keyspaces have the
+	// empty name.
 	byName map[string][]groupEnd
 }
 
@@ -53,7 +56,8 @@ type remains struct {
 	group wire.GroupID
 	name  string
 	nodes []wire.NodeID
-	// keptUpTo, if it is not 0, stands in for the log of a node that does not describe it, as one before version 0.5.
+	// keptUpTo, if it is not 0, stands in for the log of a node that does not describe it, as one
+	// before version 0.5.
 	keptUpTo wire.Index
 }
 
@@ -65,8 +69,9 @@ type comparison struct {
 	shipped map[wire.GroupID]position
 }
 
-// Compare says what the backup has of groups that have lost their quorum, and which keyspaces only the backup knows. It changes nothing,
-// and needs no leader of group 0. An error means that the backup cannot be read.
+// Compare says what the backup has of groups that have lost their quorum, and which keyspaces only
+// the backup knows. It changes nothing, and needs no leader of group 0. An error means that the
+// backup cannot be read.
 func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
 	var list []remains
 	for _, g := range groups {
@@ -123,8 +128,9 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 	return c, copies, nil
 }
 
-// readLives lists the lives of a backup, which may take as long as reach, and then calls read. It returns before ctx ends even if a
-// directory hangs, so that its caller has the time to say that the backup cannot be read. After an error, read may still be running.
+// readLives lists the lives of a backup, which may take as long as reach, and then calls read. It
+// returns before ctx ends even if a directory hangs, so that its caller has the time to say that
+// the backup cannot be read. After an error, read may still be running.
 func (s *Shipper) readLives(
 	ctx context.Context,
 	b catalog.Backup,
@@ -229,7 +235,8 @@ func (s *Shipper) listLives(
 	return nil
 }
 
-// list finds the end of each of the groups, and of all others too unless that costs more and tells nothing.
+// list finds the end of each of the groups, and of all others too unless that costs more and tells
+// nothing.
 func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remains) (err error) {
 	l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.cluster)
 	if err != nil {
@@ -239,7 +246,8 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remain
 	visit := func(h *keyspaceHistory) error {
 		end := groupEnd{last: h.pieces[0], deleted: len(h.ofKind(kindEnded)) > 0}
 		for _, p := range h.pieces {
-			// Changes are preferred to a base at the same index, because they have the time of its command.
+			// Changes are preferred to a base at the same index, because they have the time of its
+			// command.
 			if cmp.Or(
 				cmp.Compare(p.To, end.last.To),
 				cmp.Compare(endRank[p.Kind], endRank[end.last.Kind]),
@@ -278,13 +286,15 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remain
 
 var endRank = map[kind]int{kindSnapshot: 1, kindBase: 1, kindChanges: 2}
 
-// shippedName returns the name under which the backup has the group. One that a restore has replaced keeps its folder.
+// shippedName returns the name under which the backup has the group. One that a restore has
+// replaced keeps its folder.
 func (r remains) shippedName(view *catalog.View) string {
 	g, _ := view.FindGroup(r.group)
 	return cmp.Or(g.FormerName, r.name)
 }
 
-// endOf returns where the life's history of a group ends, or that of the successor to which a lost change has given its name.
+// endOf returns where the life's history of a group ends, or that of the successor to which a lost
+// change has given its name.
 func (l *lifeEnds) endOf(view *catalog.View, r remains) (groupEnd, bool) {
 	name := r.shippedName(view)
 	if end, lost := l.lostKeyspace(view, name); lost && name == r.name && end.last.Group > r.group {
@@ -299,7 +309,8 @@ func (l *lifeEnds) endOf(view *catalog.View, r remains) (groupEnd, bool) {
 	return l.byName[name][i], true
 }
 
-// lostKeyspace returns the life's last keyspace of a name, and whether that has got the name by a change which the catalog has lost.
+// lostKeyspace returns the life's last keyspace of a name, and whether that has got the name by a
+// change which the catalog has lost.
 func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool) {
 	ends := l.byName[name]
 	if name == "" || len(ends) == 0 || strings.Contains(name, "-restoring-") {
@@ -331,7 +342,8 @@ func (l *lifeEnds) copyOf(end groupEnd) ops.BackupCopy {
 	return c
 }
 
-// lostKeyspaces returns the keyspaces that lost changes of the catalog have created or restored, by name.
+// lostKeyspaces returns the keyspaces that lost changes of the catalog have created or restored,
+// by name.
 func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
 	newest := map[string]wire.GroupID{} // of each name in the later lives
 	for _, l := range c.lives {
@@ -349,7 +361,8 @@ func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
 	return list
 }
 
-// laterCatalogs returns the lives that have a catalog with changes which a recovery may have lost, oldest first.
+// laterCatalogs returns the lives that have a catalog with changes which a recovery may have lost,
+// oldest first.
 func (c *comparison) laterCatalogs() (lives []string) {
 	for _, l := range slices.Backward(c.lives) {
 		ends := l.byName[""]

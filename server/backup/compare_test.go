@@ -50,8 +50,9 @@ func (c *cluster) compared(at *Shipper, groups ...flotilla.GroupID) (ahead []str
 	return ahead, result
 }
 
-// proposeAtOnce has a node propose some entries without waiting for any of them. It goes past the check of the voters' disks, which may
-// wait for a voter that is cut off. The commands would then share one entry.
+// proposeAtOnce has a node propose some entries without waiting for any of them. It goes past the
+// check of the voters' disks, which may wait for a voter that is cut off. The commands would then
+// share one entry.
 func (c *cluster) proposeAtOnce(at *Shipper, g flotilla.GroupID, entries int) {
 	for i := range entries {
 		go func() {

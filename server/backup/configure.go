@@ -38,7 +38,8 @@ const (
 	MaxKeep  = 10 * 365 * 24 * time.Hour
 )
 
-// probe asks a node to read the object Key, which another has just written, and to write, list and delete one of its own.
+// probe asks a node to read the object Key, which another has just written, and to write, list and
+// delete one of its own.
 type probe struct {
 	Settings catalog.Backup
 	Key      string
@@ -79,12 +80,15 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	return t, nil
 }
 
-// Configure starts or changes the backup of the cluster, or ends it if b is zero. What the bucket has stays there. Durations of 0 get
-// their defaults. With a Series of 0, the backup continues if its location and keys stay; with any other, every keyspace gets a new base.
-// Life is ignored: the cluster gets a folder of its own if that of its id has another history, which needs upgrade level 4.
+// Configure starts or changes the backup of the cluster, or ends it if b is zero. What the bucket
+// has stays there. Durations of 0 get their defaults. With a Series of 0, the backup continues if
+// its location and keys stay; with any other, every keyspace gets a new base. Life is ignored: the
+// cluster gets a folder of its own if that of its id has another history, which needs upgrade
+// level 4.
 //
-// Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong settings are CodeBadRequest. Like a setting,
-// a backup needs every node to run a version after 0.2.
+// Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong
+// settings are CodeBadRequest. Like a setting, a backup needs every node to run a version
+// after 0.2.
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	// this brings the local catalog up to date
 	if _, err := s.host.Admin().Settings(ctx); err != nil {
@@ -140,7 +144,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	return s.host.Admin().SetBackup(ctx, t.settings)
 }
 
-// onlyShortens reports whether b differs from was in nothing but a shorter retention, and perhaps its interval.
+// onlyShortens reports whether b differs from was in nothing but a shorter retention, and perhaps
+// its interval.
 func onlyShortens(was, b catalog.Backup) bool {
 	shorter := b.KeepSeconds < was.KeepSeconds
 	b.KeepSeconds = was.KeepSeconds
@@ -161,7 +166,8 @@ func checkLimits(b catalog.Backup) error {
 	return nil
 }
 
-// probeNodes has all nodes that are up use the bucket, chooses the folder of t unless that stays as it was, and registers the cluster there.
+// probeNodes has all nodes that are up use the bucket, chooses the folder of t unless that stays as
+// it was, and registers the cluster there.
 func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

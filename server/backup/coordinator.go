@@ -9,12 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// One node, the coordinator, does the work that concerns the whole folder: it saves the catalog, sorts the packs and audits. That is the
-// leader of group 0. While there is none, the node with the lowest id acts as coordinator. Otherwise the packs would pile up, and every
-// restore and every cold start reads the index of each.
+// One node, the coordinator, does the work that concerns the whole folder: it saves the catalog,
+// sorts the packs and audits. That is the leader of group 0. While there is none, the node with the
+// lowest id acts as coordinator. Otherwise the packs would pile up, and every restore and every
+// cold start reads the index of each.
 //
-// A partition can give each side a coordinator, which costs only requests. An acting coordinator never applies the retention, because it
-// cannot know that its settings are the newest.
+// A partition can give each side a coordinator, which costs only requests. An acting coordinator
+// never applies the retention, because it cannot know that its settings are the newest.
 
 // isCoordinator reports whether this node is the coordinator. An isolated node never acts as one.
 func (s *Shipper) isCoordinator() bool {
@@ -36,8 +37,8 @@ func (s *Shipper) mayApplyRetention() bool {
 	return s.leads(wire.MetadataGroup) && s.isReconciled(s.host.View())
 }
 
-// maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator does so only if the folder has none that is as
-// new.
+// maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator does
+// so only if the folder has none that is as new.
 func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
 	at, _, _ := s.tracker.position(wire.MetadataGroup)
@@ -45,8 +46,8 @@ func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 		(s.leads(wire.MetadataGroup) || meta.Applied > at.Index || s.audits.of(wire.MetadataGroup).Baseless)
 }
 
-// sortIfOverdue sorts the packs if the acting coordinator has not, because it runs an older version or cannot reach the bucket.
-// A node waits one more interval for each node with a lower id.
+// sortIfOverdue sorts the packs if the acting coordinator has not, because it runs an older version
+// or cannot reach the bucket. A node waits one more interval for each node with a lower id.
 func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 	rank := slices.Index(s.host.Reached(), s.host.NodeID())
 	if settings.IsZero() || rank == 0 || s.catalogHasLeader() || !s.ownsFolder() {

@@ -21,7 +21,8 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// twoOfFive starts five nodes with a backup. It returns keyspace "a", two of its voters, and the three other nodes.
+// twoOfFive starts five nodes with a backup. It returns keyspace "a", two of its voters, and the
+// three other nodes.
 func (c *cluster) twoOfFive(b catalog.Backup) (g flotilla.GroupID, stay, gone []flotilla.NodeID) {
 	c.startAll()
 	g = c.create("a")
@@ -42,7 +43,8 @@ func each(ids []flotilla.NodeID, do func(flotilla.NodeID)) {
 	}
 }
 
-// writeAndExpect writes to keyspace "a" once all nodes serve, and checks that the backup has that a round later.
+// writeAndExpect writes to keyspace "a" once all nodes serve, and checks that the backup has that a
+// round later.
 func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) recordedState {
 	c.t.Helper()
 	for _, s := range c.nodes {
@@ -63,7 +65,8 @@ func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
 	c.wait(6 * shipInterval)
 }
 
-// expectPartialArchive saves keyspace g as `snapshot save --partial` does when group 0 and the only group of kv have no leader.
+// expectPartialArchive saves keyspace g as `snapshot save --partial` does when group 0 and the only
+// group of kv have no leader.
 func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	c.t.Helper()
 	host := c.nodes[at].host
@@ -277,7 +280,8 @@ func TestWhatCountsAsLostAtAFork(t *testing.T) {
 	}
 }
 
-// The folder has a catalog that the first recovery has lost. The second recovery alone would take it for the cluster's own.
+// The folder has a catalog that the first recovery has lost. The second recovery alone would take
+// it for the cluster's own.
 func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.create("a")

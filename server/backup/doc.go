@@ -1,5 +1,6 @@
-// Package backup ships the changes of all keyspaces to a directory or a bucket as they happen, and brings any keyspace back to any moment
-// from there. docs/backup.md is the manual, and docs/internals/adr/0026-continuous-backup.md gives the reasons.
+// Package backup ships the changes of all keyspaces to a directory or a bucket as they happen, and
+// brings any keyspace back to any moment from there. docs/backup.md is the manual, and
+// docs/internals/adr/0026-continuous-backup.md gives the reasons.
 //
 //	shipper := backup.Start(node, dir, logger) // at every node, after keyspaces.Node.Start
 //	defer shipper.Close()
@@ -9,16 +10,20 @@
 //
 // # What is stored
 //
-// A keyspace's history consists of a base, which is its whole state at one index of its log, and the commands that it has applied since,
-// each with its time. Applying them to the base again gives exactly the state at any later index, with leases, users and history.
+// A keyspace's history consists of a base, which is its whole state at one index of its log, and
+// the commands that it has applied since, each with its time. Applying them to the base again gives
+// exactly the state at any later index, with leases, users and history.
 //
-// A section is one base or one run of commands, compressed and encrypted by itself. An object is a series of sections with an index in
-// plain text at its end. Every five seconds a node puts the new sections of all keyspaces that it leads into one object, a pack. Later the
-// coordinator sorts the sections of many packs into the folders of their keyspaces. It needs no private key for that.
+// A section is one base or one run of commands, compressed and encrypted by itself. An object is a
+// series of sections with an index in plain text at its end. Every five seconds a node puts the new
+// sections of all keyspaces that it leads into one object, a pack. Later the coordinator sorts the
+// sections of many packs into the folders of their keyspaces. It needs no private key for that.
 //
-// Objects never change. Sections may overlap, because a new leader can ship again what the old one has shipped; they agree where they do.
+// Objects never change. Sections may overlap, because a new leader can ship again what the old one
+// has shipped; they agree where they do.
 //
-// Each Life (incarnation) of a cluster has a folder of its own (docs/internals/adr/0029-lives-and-audits-of-the-backup.md).
+// Each Life (incarnation) of a cluster has a folder of its own
+// (docs/internals/adr/0029-lives-and-audits-of-the-backup.md).
 //
 // # Files
 //

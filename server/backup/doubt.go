@@ -13,14 +13,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lookAhead is how far a restore reads past its moment for times that fall, in milliseconds. Beyond that it goes by the extents.
+// lookAhead is how far a restore reads past its moment for times that fall, in milliseconds. Beyond
+// that it goes by the extents.
 const lookAhead = 10 * 60 * 1000
 
-// errClock says that a wrong clock keeps the times of the backup from showing which state a moment had.
+// errClock says that a wrong clock keeps the times of the backup from showing which state a
+// moment had.
 var errClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 
-// checkTimes returns errClock if s, to which the chain c of l has led at the time at, may not be the state of that time. times has
-// the commands of that replay.
+// checkTimes returns errClock if s, to which the chain c of l has led at the time at, may not be
+// the state of that time. times has the commands of that replay.
 func (r *Reader) checkTimes(
 	ctx context.Context,
 	l *keyspaceHistory,
@@ -51,8 +53,8 @@ func (r *Reader) checkTimes(
 		errClock, c.base.Name, formatTime(at.UnixMilli()), f, strings.Join(options, " or "))
 }
 
-// readAhead gives times the commands of c that follow an index. The restore does not need those pieces, so it does without one that
-// cannot be used.
+// readAhead gives times the commands of c that follow an index. The restore does not need those
+// pieces, so it does without one that cannot be used.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
 	times.pass(index, true)
 	rest := slices.DeleteFunc(slices.Clone(c.changes), func(p piece) bool { return p.To <= index })
@@ -88,8 +90,9 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 	return err
 }
 
-// choicesAt returns the revisions, by their index, that a keyspace may have had at a time that f puts in doubt: the last before the fall, and on each
-// side of the fall the last that is dated no later. complete says that it could reach them all.
+// choicesAt returns the revisions, by their index, that a keyspace may have had at a time that f
+// puts in doubt: the last before the fall, and on each side of the fall the last that is dated no
+// later. complete says that it could reach them all.
 func (r *Reader) choicesAt(
 	ctx context.Context,
 	l *keyspaceHistory,
@@ -134,8 +137,8 @@ func (r *Reader) choicesAt(
 		(passedTime && passedFall || c.afterGap == nil)
 }
 
-// checkSuccessors returns errClock if a later keyspace of the name than the one that c restores may have had that name at the time
-// at, because its beginning is dated too late.
+// checkSuccessors returns errClock if a later keyspace of the name than the one that c restores may
+// have had that name at the time at, because its beginning is dated too late.
 func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
 	for _, l := range histories {
 		bases := l.ofKind(kindBase)
@@ -161,7 +164,8 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 	return nil
 }
 
-// explainTimes adds to the error with which no chain was found for a time, if a wrong clock may be the cause.
+// explainTimes adds to the error with which no chain was found for a time, if a wrong clock may be
+// the cause.
 func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 	for _, l := range slices.Backward(histories) {
 		text := newTimeline(l).describe(0, wire.MaxNumber)
@@ -172,7 +176,8 @@ func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 	return err
 }
 
-// checkSnapshotTimes adds a fault for each group that is no keyspace, if the times of its snapshots do not show which one the moment had.
+// checkSnapshotTimes adds a fault for each group that is no keyspace, if the times of its snapshots
+// do not show which one the moment had.
 func (p *plan) checkSnapshotTimes(snapshots map[wire.GroupID][]piece) {
 	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
 		_, used := p.snapshots[id]

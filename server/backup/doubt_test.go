@@ -20,10 +20,12 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// timedWrite is a put that is acknowledged some seconds after the beginning, while its leader's clock is off by some seconds.
+// timedWrite is a put that is acknowledged some seconds after the beginning, while its leader's
+// clock is off by some seconds.
 type timedWrite struct{ at, off int }
 
-// forged is a backup whose changes a test has written, because nodes on simulated time all have one clock.
+// forged is a backup whose changes a test has written, because nodes on simulated time all have
+// one clock.
 type forged struct {
 	*cluster
 	target *target
@@ -49,7 +51,8 @@ func (f *forged) time(seconds int) time.Time {
 	return f.began.Add(time.Duration(seconds) * time.Second)
 }
 
-// ship stores one object for each batch of writes. With released, it dates them as release 0.4 does, whose times never fall in a section.
+// ship stores one object for each batch of writes. With released, it dates them as release 0.4
+// does, whose times never fall in a section.
 func (f *forged) ship(released bool, batches ...[]timedWrite) {
 	e := extent{Kind: kindChanges, Group: f.base.Group, Name: "a", To: f.base.To, Revision: f.base.Revision}
 	for _, batch := range batches {
@@ -99,7 +102,8 @@ func TestWrongClockGivesTheRightStateOrARefusal(t *testing.T) {
 	const hour, day = 3600, 24 * 3600
 	for name, tc := range map[string]struct {
 		writes []timedWrite
-		// The moments in refused must be refused with the right revision among the choices, and those in restored must be restored.
+		// The moments in refused must be refused with the right revision among the choices, and
+		// those in restored must be restored.
 		refused, restored []int
 		now               int
 	}{

@@ -11,8 +11,9 @@ import (
 
 // fallback finds another chain to restore a moment that avoids pieces that cannot be used.
 //
-// The target chain is fixed first, from all pieces. Otherwise a keyspace whose last piece is damaged would seem to end before it, and one
-// whose only base is damaged would be replaced by an earlier keyspace of its name.
+// The target chain is fixed first, from all pieces. Otherwise a keyspace whose last piece is
+// damaged would seem to end before it, and one whose only base is damaged would be replaced by an
+// earlier keyspace of its name.
 type fallback struct {
 	target chain
 	moment Moment
@@ -22,9 +23,10 @@ type fallback struct {
 	faults []error
 }
 
-// replayWithFallback returns the state to which the chain target of l leads at m, by other bases and overlapping changes where it must. If
-// no chain leads that far, the error is a *pieceError. The state is then the furthest that can be recovered, or nil. With errClock it is the
-// one that the times lead to as they are.
+// replayWithFallback returns the state to which the chain target of l leads at m, by other bases
+// and overlapping changes where it must. If no chain leads that far, the error is a *pieceError.
+// The state is then the furthest that can be recovered, or nil. With errClock it is the one that
+// the times lead to as they are.
 func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, target chain, m Moment) (*State, error) {
 	d := fallback{target: target, moment: m, usable: *l}
 	for c, found := target, true; found; c, found = d.next() {
@@ -71,7 +73,8 @@ func (d *fallback) avoid(f *pieceError) {
 	d.faults = append(d.faults, f)
 }
 
-// next returns the chain from the newest base that is left and has nothing later than the moment. No older base leads further.
+// next returns the chain from the newest base that is left and has nothing later than the moment.
+// No older base leads further.
 func (d *fallback) next() (chain, bool) {
 	reachedIndex := d.reachedIndex()
 	for _, base := range slices.Backward(d.usable.ofKind(kindBase)) {

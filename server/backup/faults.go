@@ -11,7 +11,8 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// errGarbled says that bytes had a wrong checksum once, and the right one when they were fetched again. The reading begins again.
+// errGarbled says that bytes had a wrong checksum once, and the right one when they were fetched
+// again. The reading begins again.
 var errGarbled = errors.New("it was corrupted in transit")
 
 // pieceID tells pieces apart. offset is that of a section, or -1 for a whole object.
@@ -31,7 +32,8 @@ func (p *piece) id() pieceID {
 type pieceError struct {
 	error
 	piece pieceID
-	// bad and intact are the sections of the piece. Without a readable index, bad is the piece itself.
+	// bad and intact are the sections of the piece. Without a readable index, bad is the
+	// piece itself.
 	bad, intact []piece
 }
 
@@ -40,8 +42,8 @@ func (f *pieceError) Unwrap() error { return f.error }
 
 func isPieceError(err error) bool { return errors.As(err, new(*pieceError)) }
 
-// IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup. Any other error may be transient, or
-// local to this machine.
+// IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup.
+// Any other error may be transient, or local to this machine.
 func IsUnsound(err error) bool {
 	return errors.As(err, new(*ObjectError)) ||
 		errors.Is(err, ErrNoMoment) ||
@@ -49,8 +51,8 @@ func IsUnsound(err error) bool {
 		errors.Is(err, errChanges)
 }
 
-// classify classifies err, with which reading p has ended. It returns a *pieceError if the piece itself is the cause, and otherwise another
-// error.
+// classify classifies err, with which reading p has ended. It returns a *pieceError if the piece
+// itself is the cause, and otherwise another error.
 func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	f := &pieceError{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
 	switch {
@@ -72,7 +74,8 @@ func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	return f.error
 }
 
-// bucketResponds reports whether the bucket delivers other objects. If so, one that it does not deliver may lie on a bad sector.
+// bucketResponds reports whether the bucket delivers other objects. If so, one that it does not
+// deliver may lie on a bad sector.
 func (r *Reader) bucketResponds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, maxBackoff)
 	defer cancel()
@@ -116,7 +119,8 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, f *pieceError) (err
 	return f
 }
 
-// badSections downloads adjacent sections of an object, and returns those with a wrong checksum. It needs no key.
+// badSections downloads adjacent sections of an object, and returns those with a wrong checksum. It
+// needs no key.
 func badSections(
 	ctx context.Context,
 	b bucket.Bucket,

@@ -19,7 +19,8 @@ import (
 )
 
 var (
-	// finalFlushService tells a member that a keyspace is about to be deleted. CodeConflict refuses that.
+	// finalFlushService tells a member that a keyspace is about to be deleted. CodeConflict
+	// refuses that.
 	finalFlushService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
 	// shipNowService has a node do a round now.
 	shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
@@ -28,29 +29,33 @@ var (
 const (
 	// shipNowTimeout is how long a deletion, or the end of the backup, waits for a round.
 	shipNowTimeout = time.Second
-	// finalFlushTTL is the time after which a keyspace that still serves is no longer expected to be deleted.
+	// finalFlushTTL is the time after which a keyspace that still serves is no longer expected to
+	// be deleted.
 	finalFlushTTL = 2 * time.Minute
 	// maxFinalFlushBytes bounds the commands that a node holds for all deleted keyspaces.
 	maxFinalFlushBytes = maxPackBytes
 )
 
-// finalFlush holds the commands that the backup lacks of a keyspace which is being deleted, because the log goes with the keyspace.
+// finalFlush holds the commands that the backup lacks of a keyspace which is being deleted, because
+// the log goes with the keyspace.
 type finalFlush struct {
 	to    backupLocation
 	began time.Time
-	// The commands are those of the extent, without a hole. Until the backlog is among them, it has no Kind.
+	// The commands are those of the extent, without a hole. Until the backlog is among them, it has
+	// no Kind.
 	extent     extent
 	parentHash parentHash
 	commands   []flotilla.Command
 	bytes      int
 	// full says that later commands are not taken.
 	full bool
-	// until is the time up to which the commands are known to be complete, in Unix milliseconds, or 0.
+	// until is the time up to which the commands are known to be complete, in Unix milliseconds,
+	// or 0.
 	until int64
 }
 
-// finalFlushes has the final flushes of one node. Every replica keeps one, so the last commands survive an outage of the bucket unless all
-// stop during it.
+// finalFlushes has the final flushes of one node. Every replica keeps one, so the last commands
+// survive an outage of the bucket unless all stop during it.
 type finalFlushes struct {
 	// any lets Apply skip the lock while there are no final flushes.
 	any   atomic.Bool
@@ -73,7 +78,8 @@ func (fs *finalFlushes) set(g flotilla.GroupID, f *finalFlush) {
 	fs.any.Store(len(fs.of) > 0)
 }
 
-// copyLocked returns a copy of the commands that counts towards f, and reports whether there is space for it.
+// copyLocked returns a copy of the commands that counts towards f, and reports whether there is
+// space for it.
 func (fs *finalFlushes) copyLocked(f *finalFlush, commands []flotilla.Command) ([]flotilla.Command, bool) {
 	const overhead = 48
 	size := 0
@@ -115,7 +121,8 @@ func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	}
 }
 
-// BeforeDelete has the members of a keyspace ship or keep what the backup lacks of it. One that does not answer holds up no deletion.
+// BeforeDelete has the members of a keyspace ship or keep what the backup lacks of it. One that
+// does not answer holds up no deletion.
 func (t keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
 	g, _ := t.host.View().FindGroup(id)
 	if t.followSeries() == 0 || g.Name == "" {
@@ -190,7 +197,8 @@ func (s *Shipper) serveFinalFlush(
 	}
 }
 
-// addBacklog puts the commands from a position up to last before those that f has taken meanwhile, and reports whether they fit.
+// addBacklog puts the commands from a position up to last before those that f has taken meanwhile,
+// and reports whether they fit.
 func (fs *finalFlushes) addBacklog(
 	f *finalFlush,
 	at position,
@@ -221,7 +229,8 @@ func (fs *finalFlushes) addBacklog(
 	return fits
 }
 
-// dueFinalFlushes returns the final flushes of the keyspaces that are deleted by now, and drops those that are no longer needed.
+// dueFinalFlushes returns the final flushes of the keyspaces that are deleted by now, and drops
+// those that are no longer needed.
 func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	s.finalFlushes.mu.Lock()
 	all := map[flotilla.GroupID]finalFlush{}
@@ -241,7 +250,8 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	return list
 }
 
-// shipFinalFlushes stores the last commands of deleted keyspaces, and up to when each is complete then.
+// shipFinalFlushes stores the last commands of deleted keyspaces, and up to when each is
+// complete then.
 func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalFlush) error {
 	ctx, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()

@@ -17,7 +17,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newIncarnationAdvice is the advice for a cluster that needs a folder of its own, and may still get nodes that would not ship there.
+// newIncarnationAdvice is the advice for a cluster that needs a folder of its own, and may still
+// get nodes that would not ship there.
 const newIncarnationAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
 
 // backupLocation is the folder that a backup goes to.
@@ -31,8 +32,9 @@ func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
 func (s *Shipper) mayBeginIncarnation() bool { return s.host.View().Level() >= level.Numbered }
 
-// chooseFolder chooses the folder of a backup that starts, or moves to another location. That is the last one there that a node remembers
-// shipping to, or else that of the cluster's id if no incarnation has had that id, or else a new one.
+// chooseFolder chooses the folder of a backup that starts, or moves to another location. That is
+// the last one there that a node remembers shipping to, or else that of the cluster's id if no
+// incarnation has had that id, or else a new one.
 func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	incarnations, err := findIncarnations(ctx, t.bucket)
 	if err != nil {
@@ -76,8 +78,9 @@ func newIncarnationID() (id wire.ClusterID) {
 	return id
 }
 
-// The id of a life that a recovery begins says which lives came before it. It ends like theirs, and the byte before that end counts the
-// lives. So the link is stored with the id itself, also while the bucket is down, and at a level that has no field for it.
+// The id of a life that a recovery begins says which lives came before it. It ends like theirs, and
+// the byte before that end counts the lives. So the link is stored with the id itself, also while
+// the bucket is down, and at a level that has no field for it.
 const generationByte = 7
 
 // nextIncarnationID returns the id of a life that follows another.
@@ -111,7 +114,8 @@ func (s *Shipper) moveTo(t *target, incarnation wire.ClusterID) {
 	}
 }
 
-// register stores the marker object and the entry by which readers find the backup, where they are missing. It reports whether one was.
+// register stores the marker object and the entry by which readers find the backup, where they are
+// missing. It reports whether one was.
 func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ error) {
 	incarnations, err := findIncarnations(ctx, t.bucket)
 	if err != nil {
@@ -130,8 +134,9 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	return len(keys) > 0, err
 }
 
-// registerFirst registers a later life before anything is shipped there, because the bucket may have been down when it began. Without
-// its entry, readers would take the life before it for the latest. An entry that is lost afterwards is left for the audit to notice.
+// registerFirst registers a later life before anything is shipped there, because the bucket may
+// have been down when it began. Without its entry, readers would take the life before it for the
+// latest. An entry that is lost afterwards is left for the audit to notice.
 func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	if t.registered || t.settings.Life == "" {
 		return nil
@@ -145,7 +150,8 @@ func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	return err
 }
 
-// beginIncarnation leaves the folder of t to the other history that was found there, and has the backup continue in a new one.
+// beginIncarnation leaves the folder of t to the other history that was found there, and has the
+// backup continue in a new one.
 func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -19,12 +19,14 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// historyService tells a node that the folder has another history, and answers with what that node knows of the folder.
+// historyService tells a node that the folder has another history, and answers with what that node
+// knows of the folder.
 var historyService = peerrpc.NewService(
 	"backup.history", peerrpc.Record[historyState](&codec), peerrpc.Record[historyState](&codec),
 )
 
-// maxClockJump is how far the wall clock may jump ahead of the node's own timers. A machine that is reverted with its memory sees more.
+// maxClockJump is how far the wall clock may jump ahead of the node's own timers. A machine that is
+// reverted with its memory sees more.
 const maxClockJump = 10 * time.Second
 
 // historyState is the request and the reply of historyService.
@@ -37,18 +39,22 @@ type historyState struct {
 	Fork       string `cut:"text"`
 }
 
-// forkDetector keeps a cluster whose disks were all reverted from shipping into a folder that holds the later history which it has lost.
-// Nothing on such disks looks wrong, so the folder is the only evidence.
+// forkDetector keeps a cluster whose disks were all reverted from shipping into a folder that holds
+// the later history which it has lost. Nothing on such disks looks wrong, so the folder is the only
+// evidence.
 //
-//  1. A node ships, sorts and deletes nothing until it has listed the folder, or has taken over the result from a running peer.
-//  2. A group of which the folder has more than any node remembers is unverified. It waits until its log proves to have that too.
-//     A group that the local catalog cannot have had is unverified until group 0 confirms that catalog.
-//  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object there, because the logs show the fork only for a
-//     while.
+//  1. A node ships, sorts and deletes nothing until it has listed the folder, or has taken over the
+//     result from a running peer.
+//  2. A group of which the folder has more than any node remembers is unverified. It waits until
+//     its log proves to have that too. A group that the local catalog cannot have had is unverified
+//     until group 0 confirms that catalog.
+//  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object
+//     there, because the logs show the fork only for a while.
 type forkDetector struct {
 	mu sync.Mutex
 	of backupLocation
-	// startedAt is when the node began to follow that location, or last saw the clock jump. clockCheckedAt is when it last checked for a jump.
+	// startedAt is when the node began to follow that location, or last saw the clock jump.
+	// clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
 	listed                    time.Time
 	unverified                map[flotilla.GroupID]unverifiedPiece
@@ -56,7 +62,8 @@ type forkDetector struct {
 	fork string
 }
 
-// lockForkDetector returns the present settings, and the fork detector of their folder. The caller unlocks that.
+// lockForkDetector returns the present settings, and the fork detector of their folder. The caller
+// unlocks that.
 func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	h := &s.forkDetector
 	h.mu.Lock()
@@ -75,7 +82,8 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	return h, b
 }
 
-// mergeHistoryState merges what another node knows of the present series, and returns all that this node knows.
+// mergeHistoryState merges what another node knows of the present series, and returns all that this
+// node knows.
 func (s *Shipper) mergeHistoryState(state historyState) historyState {
 	h, b := s.lockForkDetector()
 	defer h.mu.Unlock()
@@ -113,8 +121,9 @@ func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) histo
 	return s.mergeHistoryState(state)
 }
 
-// ownsFolder reports whether this node may write to the folder. For a while one unverified replica blocks all groups, because a fork in one
-// group is a fork in all. A group whose majority is out of reach cannot be verified, so it blocks no other.
+// ownsFolder reports whether this node may write to the folder. For a while one unverified replica
+// blocks all groups, because a fork in one group is a fork in all. A group whose majority is out of
+// reach cannot be verified, so it blocks no other.
 func (s *Shipper) ownsFolder() bool {
 	reached := s.host.Reached()
 	h, _ := s.lockForkDetector()
@@ -144,7 +153,8 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 	return found
 }
 
-// checkHistory does what is left to do for ownsFolder. After a fork it has the cluster begin another incarnation, if its level allows that.
+// checkHistory does what is left to do for ownsFolder. After a fork it has the cluster begin
+// another incarnation, if its level allows that.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	known := s.mergeHistoryState(historyState{})
 	if known.Series != t.settings.Series {
@@ -167,8 +177,9 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		if s.verifyPieces(ctx, t, known.Unverified) == "" {
 			return nil
 		}
-		// A peer may have shipped the piece after this node asked for the positions. If the leader's clock was ahead, its commands
-		// are then later than the piece, as those of another history would be.
+		// A peer may have shipped the piece after this node asked for the positions. If the
+		// leader's clock was ahead, its commands are then later than the piece, as those of another
+		// history would be.
 		s.fetchAllPositions(ctx, t)
 		known.Fork = s.verifyPieces(ctx, t, known.Unverified)
 		if known.Fork == "" {
@@ -203,7 +214,8 @@ func (s *Shipper) leads(g flotilla.GroupID) bool {
 	return r.Leader == s.host.NodeID() && r.Err == nil
 }
 
-// listHistory finds the last piece of each group in the folder. If the catalog cannot have led to a group's end, it takes that instead.
+// listHistory finds the last piece of each group in the folder. If the catalog cannot have led to a
+// group's end, it takes that instead.
 func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, error) {
 	ctx, cancel := s.whileFollowed(ctx, t.settings)
 	defer cancel()
@@ -250,7 +262,8 @@ func (e extent) subject() string {
 	return "keyspace " + e.Name
 }
 
-// readerOf returns a node's reader of a life, which has no private key. If the marker can be read, a pack that cannot stops nothing.
+// readerOf returns a node's reader of a life, which has no private key. If the marker can be read,
+// a pack that cannot stops nothing.
 func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
 	return &Reader{
 		bucket:  retryingBucket{b},
@@ -259,7 +272,8 @@ func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
 	}
 }
 
-// eachGroup visits what the folder has of each group, in packs or sorted, as a restore would find it.
+// eachGroup visits what the folder has of each group, in packs or sorted, as a restore would
+// find it.
 func (t *target) eachGroup(ctx context.Context, visit func(*keyspaceHistory) error) error {
 	if err := readerOf(t.bucket, t.cluster).eachKeyspace(ctx, "", visit); err != nil {
 		return err
@@ -267,7 +281,8 @@ func (t *target) eachGroup(ctx context.Context, visit func(*keyspaceHistory) err
 	return eachHistory(ctx, t.bucket, t.cluster, groupsFolder(t.cluster), visit)
 }
 
-// whileFollowed returns a context for long work, which ends when the settings change. So a bucket that hangs can be left for another.
+// whileFollowed returns a context for long work, which ends when the settings change. So a bucket
+// that hangs can be left for another.
 func (s *Shipper) whileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	s.tasks.Go(func() {

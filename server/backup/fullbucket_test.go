@@ -10,7 +10,8 @@ import (
 	"flotilla/catalog"
 )
 
-// A directory without its folder for partial objects takes no Put, as a full one, but lists and deletes.
+// A directory without its folder for partial objects takes no Put, as a full one, but lists and
+// deletes.
 func TestAFullBucketCanBeFreed(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")

@@ -65,7 +65,8 @@ func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
 	}
 }
 
-// Only the nodes can tell that the last objects are missing, and a restore needs that most when the majority is lost.
+// Only the nodes can tell that the last objects are missing, and a restore needs that most when the
+// majority is lost.
 func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.create("a")
@@ -112,7 +113,8 @@ func TestGapIsLoggedOnce(t *testing.T) {
 	})
 }
 
-// A command has the time at which its leader proposed it. So the first one after a base can be older than the base.
+// A command has the time at which its leader proposed it. So the first one after a base can be
+// older than the base.
 func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
 	l := &keyspaceHistory{[]piece{
 		{extent: extent{Kind: kindBase, To: 1, First: 100, Last: 100}},
@@ -124,7 +126,8 @@ func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
 	}
 }
 
-// A node that starts applies its log, and may shorten it, before it has learnt how far the backup has come.
+// A node that starts applies its log, and may shorten it, before it has learnt how far the backup
+// has come.
 func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }

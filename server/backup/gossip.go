@@ -20,10 +20,12 @@ import (
 var gossipService = peerrpc.NewService("backup.gossip", peerrpc.Record[gossip](&codec), peerrpc.Record[gossip](&codec))
 
 const (
-	// gossipTimeout is how long a node waits for the others, and perGossip how many groups fit one call.
+	// gossipTimeout is how long a node waits for the others, and perGossip how many groups fit
+	// one call.
 	gossipTimeout = time.Second
 	perGossip     = 4096
-	// positionsFile keeps the positions over a restart of all nodes. Without it, every keyspace would need a new base then.
+	// positionsFile keeps the positions over a restart of all nodes. Without it, every keyspace
+	// would need a new base then.
 	positionsFile = "backup-positions"
 	// storeInterval is how often that file is written while positions change.
 	storeInterval = 30 * time.Second
@@ -45,7 +47,8 @@ func (s *Shipper) announce(ctx context.Context, t *target, positions []position)
 	}
 }
 
-// fetchPositions learns the positions of groups from the other nodes. This one may be new, or have been down when they were announced.
+// fetchPositions learns the positions of groups from the other nodes. This one may be new, or have
+// been down when they were announced.
 func (s *Shipper) fetchPositions(ctx context.Context, t *target, groups []flotilla.GroupID) {
 	for some := range slices.Chunk(groups, perGossip) {
 		s.gossip(ctx, gossip{Series: t.settings.Series, Wanted: some})
@@ -96,7 +99,8 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 	return reply, nil
 }
 
-// storedPositions is the content of positionsFile. A position that is too high would leave a hole in the backup, hence the checksum.
+// storedPositions is the content of positionsFile. A position that is too high would leave a hole
+// in the backup, hence the checksum.
 type storedPositions struct {
 	Format  uint8
 	Cluster wire.ClusterID
@@ -104,7 +108,8 @@ type storedPositions struct {
 	CRC     uint32
 }
 
-// loadPositions reads positionsFile. If that fails, the peers know the positions, or else new bases are made.
+// loadPositions reads positionsFile. If that fails, the peers know the positions, or else new bases
+// are made.
 func (s *Shipper) loadPositions() {
 	b, err := os.ReadFile(filepath.Join(s.dir, positionsFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -134,8 +139,8 @@ type positionsFileState struct {
 	at              time.Time
 }
 
-// storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for storeInterval, unless this is the last call
-// or the first of a series.
+// storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for
+// storeInterval, unless this is the last call or the first of a series.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{s.series.Load(), s.tracker.version(), time.Now()}
 	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {

@@ -20,7 +20,8 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// startNode starts a complete node. The package that assembles one imports this package, so only the external TestMain can supply it.
+// startNode starts a complete node. The package that assembles one imports this package, so only
+// the external TestMain can supply it.
 var startNode NodeStarter
 
 // NodeStarter returns the shipper of a new node, and a function that kills the node.
@@ -200,7 +201,8 @@ type recordedState struct {
 	sum      [32]byte
 }
 
-// apply has a keyspace apply a command, and lets enough time pass for the next one to get a later time.
+// apply has a keyspace apply a command, and lets enough time pass for the next one to get a
+// later time.
 func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, _ *Shipper) error {
@@ -209,7 +211,8 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 		return err
 	})
 	c.retry(func(ctx context.Context, _ *Shipper) error {
-		// asked again: if the leader has changed, the first node has forwarded the command, and may not have applied it yet
+		// asked again: if the leader has changed, the first node has forwarded the command, and may
+		// not have applied it yet
 		s := c.leader(g)
 		h, err := s.node.HashKeyspace(ctx, g)
 		m.sum = h.Sum

@@ -30,7 +30,8 @@ func (b refusingPacks) Put(ctx context.Context, key string, content io.Reader) e
 	return b.Bucket.Put(ctx, key, content)
 }
 
-// A large base is renewed beside the pack that has the changes before it. If only the base arrives, those are still to be shipped.
+// A large base is renewed beside the pack that has the changes before it. If only the base arrives,
+// those are still to be shipped.
 func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, s := c.create("a"), c.nodes[1]
@@ -57,7 +58,8 @@ func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
 	})
 }
 
-// A moment of a keyspace that the backup has lost is not answered with an earlier keyspace of that name.
+// A moment of a keyspace that the backup has lost is not answered with an earlier keyspace of
+// that name.
 func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 	for _, how := range []string{"expired", "missing"} {
 		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
@@ -100,7 +102,8 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 	}
 }
 
-// Sorting puts changes for the old key and for the new one into one object. The new key alone must open what follows the new base.
+// Sorting puts changes for the old key and for the new one into one object. The new key alone must
+// open what follows the new base.
 func TestNewKeyIsEnough(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
@@ -190,7 +193,8 @@ func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io
 	return io.NopCloser(strings.NewReader(string(content))), nil
 }
 
-// A replica that gets its state as a snapshot has applied nothing, so its tracker has no backlog. As the leader it must ship all the same.
+// A replica that gets its state as a snapshot has applied nothing, so its tracker has no backlog.
+// As the leader it must ship all the same.
 func TestLeaderWithoutABacklogShips(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

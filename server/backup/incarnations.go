@@ -23,23 +23,26 @@ const (
 	maxNameBytes = 1024
 )
 
-// LatestLife is the Source.Life that stands for the incarnation which began last, among those that have any objects.
+// LatestLife is the Source.Life that stands for the incarnation which began last, among those that
+// have any objects.
 const LatestLife = "latest"
 
-// Life is one incarnation of a cluster, with a folder of its own in the backup. A cluster that is bootstrapped again with the same settings and
-// CA, or whose disks are all reverted, keeps its id and begins another incarnation.
+// Life is one incarnation of a cluster, with a folder of its own in the backup. A cluster that is
+// bootstrapped again with the same settings and CA, or whose disks are all reverted, keeps its id
+// and begins another incarnation.
 type Life struct {
 	// ID and Cluster are in hexadecimal. They are alike for the first incarnation at a location.
 	ID      string `json:"life"`
 	Cluster string `json:"cluster_id"`
 	Name    string `json:"name"`
-	// Began is when the incarnation's backup was configured. Last is about when it was last written to. Either is zero if nothing says it.
+	// Began is when the incarnation's backup was configured. Last is about when it was last written
+	// to. Either is zero if nothing says it.
 	Began time.Time `json:"began,omitzero"`
 	Last  time.Time `json:"last,omitzero"`
 }
 
-// seriesEntry says that a series of a cluster goes to the folder of an incarnation. Its key encodes all its fields, and its content is the
-// cluster's name.
+// seriesEntry says that a series of a cluster goes to the folder of an incarnation. Its key encodes
+// all its fields, and its content is the cluster's name.
 type seriesEntry struct {
 	incarnation, cluster wire.ClusterID
 	series               uint64
@@ -70,10 +73,12 @@ func parseID(text string) (id wire.ClusterID, ok bool) {
 	return wire.ClusterID(b), true
 }
 
-// foundIncarnation is an incarnation as the listings show it. Its marker or any of its entries is enough to find it.
+// foundIncarnation is an incarnation as the listings show it. Its marker or any of its entries is
+// enough to find it.
 type foundIncarnation struct {
 	id, cluster wire.ClusterID
-	// nameObject is an object that holds the cluster's name, and marked says that the one in clustersFolder is there.
+	// nameObject is an object that holds the cluster's name, and marked says that the one in
+	// clustersFolder is there.
 	nameObject bucket.Object
 	hasMarker  bool
 	series     []uint64
@@ -166,7 +171,8 @@ func (f *foundIncarnation) name(ctx context.Context, b bucket.Bucket) string {
 	return "unknown"
 }
 
-// times returns when the objects of an incarnation were made. It leaves out the folders of the keyspaces, whose listing takes long.
+// times returns when the objects of an incarnation were made. It leaves out the folders of the
+// keyspaces, whose listing takes long.
 func (f *foundIncarnation) times(ctx context.Context, b bucket.Bucket) (times []int64, _ error) {
 	if f.began != 0 {
 		times = append(times, f.began)
@@ -186,8 +192,8 @@ func (f *foundIncarnation) times(ctx context.Context, b bucket.Bucket) (times []
 	return times, nil
 }
 
-// chooseIncarnation returns the one incarnation that s names. It never guesses, because another incarnation restores just as well, to other
-// data.
+// chooseIncarnation returns the one incarnation that s names. It never guesses, because another
+// incarnation restores just as well, to other data.
 func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundIncarnation, error) {
 	all, err := findIncarnations(ctx, b)
 	if err != nil {
@@ -251,8 +257,9 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 		ErrNoMoment, s.URL, problem, strings.Join(offers, ", "))
 }
 
-// latestOf returns the last incarnation that has any objects, because a Configure that fails can leave an empty one. It finds none if the
-// incarnations may be those of unrelated clusters: ones with different names, or that ran at the same time.
+// latestOf returns the last incarnation that has any objects, because a Configure that fails can
+// leave an empty one. It finds none if the incarnations may be those of unrelated clusters: ones
+// with different names, or that ran at the same time.
 func latestOf(ctx context.Context, b bucket.Bucket, incarnations []Life) (id wire.ClusterID, found bool, _ error) {
 	if slices.ContainsFunc(incarnations, func(l Life) bool { return l.Name != incarnations[0].Name }) {
 		return id, false, nil

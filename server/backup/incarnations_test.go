@@ -77,7 +77,8 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 	})
 }
 
-// When the nodes look at the bucket, the new log may be shorter than the lost one, longer, or have an election in the place of its end.
+// When the nodes look at the bucket, the new log may be shorter than the lost one, longer, or have
+// an election in the place of its end.
 func TestRevertedClusterBeginsANewIncarnation(t *testing.T) {
 	cases := []struct{ nodes, lost, written int }{{1, 6, 1}, {1, 3, 6}, {1, 1, 2}, {3, 6, 1}, {3, 3, 6}}
 	for _, x := range cases[:3+testenv.Rounds(2)] {
@@ -119,8 +120,9 @@ func TestRevertedClusterBeginsANewIncarnation(t *testing.T) {
 	}
 }
 
-// A piece has the shipper's time if the leader's clock was ahead, so its commands look later than it is. The jump also makes that leader
-// list the folder again, and if it is slow, it finds a piece whose position it has not heard of.
+// A piece has the shipper's time if the leader's clock was ahead, so its commands look later than
+// it is. The jump also makes that leader list the folder again, and if it is slow, it finds a piece
+// whose position it has not heard of.
 func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
@@ -148,7 +150,8 @@ func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 	})
 }
 
-// The objects of a reverted cluster are put into the folder of its first incarnation, as version 0.3 would have shipped them.
+// The objects of a reverted cluster are put into the folder of its first incarnation, as version
+// 0.3 would have shipped them.
 func TestMixedHistoriesAreRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		past := c.threeRuns(catalog.Backup{})

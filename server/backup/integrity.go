@@ -8,7 +8,8 @@ import (
 	"slices"
 )
 
-// withoutMixed returns the histories of the names that are not mixed by a moment, and the error of each other name.
+// withoutMixed returns the histories of the names that are not mixed by a moment, and the error of
+// each other name.
 func (r *Reader) withoutMixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -29,7 +30,8 @@ func (r *Reader) withoutMixed(
 	return intact, faults
 }
 
-// checkEnds names the keyspaces whose last objects are lost, and those that are not known to be complete up to the moment.
+// checkEnds names the keyspaces whose last objects are lost, and those that are not known to be
+// complete up to the moment.
 func (p *plan) checkEnds() {
 	var uncertain []string
 	at, earliest := p.moment.Time, p.moment.Time
@@ -53,7 +55,8 @@ func (p *plan) checkEnds() {
 	}
 }
 
-// mixedOrTruncated returns a result for each name that is mixed, and for each keyspace whose last objects are lost.
+// mixedOrTruncated returns a result for each name that is mixed, and for each keyspace whose last
+// objects are lost.
 func (x *verification) mixedOrTruncated(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -80,14 +83,16 @@ func (x *verification) mixedOrTruncated(
 	return results
 }
 
-// mixtureSearch finds the names whose latest state a restore would refuse as mixed. It holds the histories of one name at a time.
+// mixtureSearch finds the names whose latest state a restore would refuse as mixed. It holds the
+// histories of one name at a time.
 type mixtureSearch struct {
 	reader    *Reader
 	histories []*keyspaceHistory
 	names     []string
 }
 
-// add takes the histories in the order of a listing. Those of one name follow each other there, once their packs are sorted.
+// add takes the histories in the order of a listing. Those of one name follow each other there,
+// once their packs are sorted.
 func (m *mixtureSearch) add(ctx context.Context, l *keyspaceHistory) {
 	if len(m.histories) > 0 && m.histories[0].pieces[0].Name != l.pieces[0].Name {
 		m.result(ctx)

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// clustersFolder has an object for each cluster that ships to the bucket. It is named by the cluster's id, and holds its name.
+// clustersFolder has an object for each cluster that ships to the bucket. It is named by the
+// cluster's id, and holds its name.
 const clustersFolder = "clusters/"
 
 // kindNames has the word for each kind in keys.
@@ -26,7 +27,8 @@ var kindNames = []string{
 
 func packsFolder(c wire.ClusterID) string { return c.String() + "/packs/" }
 
-// keyspacesFolder has a folder for each name, and in it one for each group that has had the name. Without a name it is that of all.
+// keyspacesFolder has a folder for each name, and in it one for each group that has had the name.
+// Without a name it is that of all.
 func keyspacesFolder(c wire.ClusterID, name string) string {
 	return path.Join(c.String(), "keyspaces", name) + "/"
 }
@@ -34,10 +36,12 @@ func keyspacesFolder(c wire.ClusterID, name string) string {
 // groupsFolder has a folder for each group that is not a keyspace.
 func groupsFolder(c wire.ClusterID) string { return c.String() + "/groups/" }
 
-// forksFolder has a marker object once the cluster has been found to have another history than its folder.
+// forksFolder has a marker object once the cluster has been found to have another history than
+// its folder.
 func forksFolder(c wire.ClusterID) string { return c.String() + "/forks/" }
 
-// recoveriesFolder has a marker object for each recovery of group 0 that has lost nothing which the folder has.
+// recoveriesFolder has a marker object for each recovery of group 0 that has lost nothing which the
+// folder has.
 func recoveriesFolder(c wire.ClusterID) string { return c.String() + "/recoveries/" }
 
 // packKey begins with the time, so that packs are listed in their order.
@@ -45,14 +49,16 @@ func packKey(c wire.ClusterID, node wire.NodeID, now time.Time) string {
 	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(c), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
 }
 
-// packTime returns the time in the key of a pack, in Unix milliseconds. It reports false if the key is no pack's.
+// packTime returns the time in the key of a pack, in Unix milliseconds. It reports false if the key
+// is no pack's.
 func packTime(key string) (int64, bool) {
 	parts := strings.Split(path.Base(key), "-")
 	ms, err := strconv.ParseInt(parts[0], 10, 64)
 	return ms, err == nil && len(parts) == 3
 }
 
-// key names the object that has e and nothing else. It encodes all of e, so a listing shows what can be restored.
+// key names the object that has e and nothing else. It encodes all of e, so a listing shows what
+// can be restored.
 func (e extent) key(c wire.ClusterID) string {
 	folder := groupsFolder(c)
 	if e.Name != "" {
@@ -71,7 +77,8 @@ func (e extent) key(c wire.ClusterID) string {
 	)
 }
 
-// parseKey is the reverse of extent.key. It reports false for any other key, such as that of a file which somebody has put there.
+// parseKey is the reverse of extent.key. It reports false for any other key, such as that of a file
+// which somebody has put there.
 func parseKey(c wire.ClusterID, key string) (e extent, ok bool) {
 	folders := strings.Split(key, "/")
 	fields := strings.Split(folders[len(folders)-1], "-")

@@ -12,18 +12,20 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// piece is one stored part of a group's history: an object in the group's folder, or a section of a pack.
+// piece is one stored part of a group's history: an object in the group's folder, or a section of
+// a pack.
 type piece struct {
 	extent
 	object bucket.Object
 	// packed is set for a section of a pack.
 	packed *locatedSection
-	// after is set for changes in a chain. The sections that end there or earlier are not needed, and may be for another key.
+	// after is set for changes in a chain. The sections that end there or earlier are not needed,
+	// and may be for another key.
 	after wire.Index
 }
 
-// keyspaceHistory is all that the bucket has of one group under one name. A name has several histories if it was restored, or deleted and
-// made again.
+// keyspaceHistory is all that the bucket has of one group under one name. A name has several
+// histories if it was restored, or deleted and made again.
 type keyspaceHistory struct{ pieces []piece }
 
 // eachHistory calls visit for the objects of each group below a folder.
@@ -107,7 +109,8 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 		}
 	}
 
-	// before a gap, a base does not prove that the state still held: its replica may have been cut off
+	// before a gap, a base does not prove that the state still held: its replica may have been
+	// cut off
 	if c.afterGap == nil {
 		c.end.Last = lastBase
 	}
@@ -124,20 +127,25 @@ func (l *keyspaceHistory) chains() (chains []chain) {
 	return chains
 }
 
-// Moment says to when a keyspace is restored. The zero value stands for the latest state that the backup has.
+// Moment says to when a keyspace is restored. The zero value stands for the latest state that the
+// backup has.
 type Moment struct {
-	// Time leads to the state after the last command that was applied until then, by the clock of the node that led the keyspace.
+	// Time leads to the state after the last command that was applied until then, by the clock of
+	// the node that led the keyspace.
 	Time time.Time
-	// Revision leads to the state right after the command that has made it. It counts only if Time is zero.
+	// Revision leads to the state right after the command that has made it. It counts only if Time
+	// is zero.
 	Revision int64
 }
 
-// ErrNoMoment says that the backup does not have a keyspace, or not at the moment that was asked for.
+// ErrNoMoment says that the backup does not have a keyspace, or not at the moment that was
+// asked for.
 var ErrNoMoment = errors.New("not found in the backup")
 
 func timeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
-// formatTime keeps the milliseconds, so that a time in a message leads to the same state when it is given as a Moment.
+// formatTime keeps the milliseconds, so that a time in a message leads to the same state when it is
+// given as a Moment.
 func formatTime(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
 
 // gapError says that what was asked for lies after the end of c, and before something later.
@@ -153,7 +161,8 @@ func (c *chain) gapError() error {
 	)
 }
 
-// chooseChain returns the chain that leads to m most quickly. histories are those of one name, oldest first.
+// chooseChain returns the chain that leads to m most quickly. histories are those of one name,
+// oldest first.
 func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 	for at, l := range slices.Backward(histories) {
 		bases := l.ofKind(kindBase)
@@ -201,15 +210,17 @@ func (m Moment) precedes(p piece) bool {
 	return m.Revision > 0 && m.Revision < p.Revision
 }
 
-// isListedFor reports whether m is, to the millisecond, the beginning or the end of a span of l. Such a time was copied from the list
-// and names that state, even if a successor had the name by then: a replaced keyspace applies its last command just after the swap.
+// isListedFor reports whether m is, to the millisecond, the beginning or the end of a span of l.
+// Such a time was copied from the list and names that state, even if a successor had the name by
+// then: a replaced keyspace applies its last command just after the swap.
 func (m Moment) isListedFor(l *keyspaceHistory) bool {
 	return slices.ContainsFunc(l.spans(), func(s Span) bool {
 		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
 	})
 }
 
-// lacksBaseFor reports whether l had begun by m, but has no base that early. An earlier history must not be used in its place then.
+// lacksBaseFor reports whether l had begun by m, but has no base that early. An earlier history
+// must not be used in its place then.
 func (l *keyspaceHistory) lacksBaseFor(m Moment) bool {
 	has := func(k kind) bool {
 		return slices.ContainsFunc(l.pieces, func(p piece) bool {
@@ -226,7 +237,8 @@ func (l *keyspaceHistory) lacksBaseFor(m Moment) bool {
 type Span struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
-	// To is the time of the last change that the span has. Unless another span follows, the state after it holds until today.
+	// To is the time of the last change that the span has. Unless another span follows, the state
+	// after it holds until today.
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
 	// The revisions at From and at To.
@@ -234,7 +246,8 @@ type Span struct {
 	ToRevision   int64 `json:"to_revision"`
 	// Gap says that the same group has later changes, to which nothing leads.
 	Gap bool `json:"gap,omitzero"`
-	// Lost says that later changes of the group were shipped, and that none of them is left. Only List sets it.
+	// Lost says that later changes of the group were shipped, and that none of them is left. Only
+	// List sets it.
 	Lost bool `json:"lost,omitzero"`
 	// Deleted says that the group is gone, so the span ends with the retention.
 	Deleted bool `json:"deleted,omitzero"`

@@ -14,17 +14,19 @@ import (
 	"flotilla/server/survey"
 )
 
-// A life that a recovery has left behind may have keyspaces and revocations that the recovered catalog lacks. `flotilla cluster recover`
-// brings those back or names them, and then settles that life with a marker object. Until then status warns. Afterwards no recovery takes
-// anything from that catalog again, so a keyspace that is deleted later stays deleted.
+// A life that a recovery has left behind may have keyspaces and revocations that the recovered
+// catalog lacks. `flotilla cluster recover` brings those back or names them, and then settles that
+// life with a marker object. Until then status warns. Afterwards no recovery takes anything from
+// that catalog again, so a keyspace that is deleted later stays deleted.
 
 // leftBehindInterval is how often the coordinator looks for the marker while it warns.
 const leftBehindInterval = 3 * shipInterval
 
 func settledKey(life wire.ClusterID) string { return recoveriesFolder(life) + "settled" }
 
-// Review says what the backup has that the cluster lacks. With a name it is about that keyspace, and otherwise about the changes that
-// recoveries of group 0 have lost. An error means that the backup cannot be read.
+// Review says what the backup has that the cluster lacks. With a name it is about that keyspace,
+// and otherwise about the changes that recoveries of group 0 have lost. An error means that the
+// backup cannot be read.
 func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupReview, _ error) {
 	view, reached := s.host.View(), s.host.Reached()
 	var groups []remains
@@ -60,8 +62,9 @@ func (c *comparison) review() ops.BackupReview {
 	return ops.BackupReview{Keyspaces: c.lostKeyspaces(), LaterCatalogs: c.laterCatalogs()}
 }
 
-// Settle records that an operator knows what the recoveries so far have lost of some lives. It removes nothing. The lives must be ones
-// that Review has named, because only those are certain to be left.
+// Settle records that an operator knows what the recoveries so far have lost of some lives. It
+// removes nothing. The lives must be ones that Review has named, because only those are certain to
+// be left.
 func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	c, _, err := s.compare(ctx, nil)
 	if err != nil || !s.catalogHasLeader() {
@@ -98,7 +101,8 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 // leftBehind is what the coordinator knows of the lives that are not settled.
 type leftBehind struct {
 	review atomic.Pointer[ops.BackupReview]
-	// of says for which life and recovery the review was made. It and checked belong to runMaintenance.
+	// of says for which life and recovery the review was made. It and checked belong to
+	// runMaintenance.
 	of      reconciliation
 	checked time.Time
 }
@@ -108,7 +112,8 @@ func (b *leftBehind) forget() {
 	b.of = reconciliation{}
 }
 
-// watchLeftBehind lists the earlier lives once, because they no longer change. After that it only looks whether they are settled.
+// watchLeftBehind lists the earlier lives once, because they no longer change. After that it only
+// looks whether they are settled.
 func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	b := &s.leftBehind
 	was := b.review.Load()

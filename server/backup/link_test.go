@@ -66,7 +66,8 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 	})
 }
 
-// importFollower makes a keyspace that follows at a revision. Its credentials do not exist, so its link dials nothing.
+// importFollower makes a keyspace that follows at a revision. Its credentials do not exist, so its
+// link dials nothing.
 func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 	c.t.Helper()
 	l := linkwire.Link{
@@ -132,8 +133,9 @@ func TestNamesOfOneHistoryAndOfTwo(t *testing.T) {
 	}
 }
 
-// Version 0.4 has written this backup of two standbys that it promoted, and refuses it as mixed. The keyspace "long" has the revisions
-// of a source that version 0.3 had restored. Each line of the file has a keyspace, a phase, its time, its revision and its hash.
+// Version 0.4 has written this backup of two standbys that it promoted, and refuses it as mixed.
+// The keyspace "long" has the revisions of a source that version 0.3 had restored. Each line of the
+// file has a keyspace, a phase, its time, its revision and its hash.
 func TestBackupOfAFailoverByVersion04(t *testing.T) {
 	dir := filepath.Join("testdata", "promoted-0.4")
 	moments, err := os.ReadFile(filepath.Join(dir, "moments"))

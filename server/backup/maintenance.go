@@ -23,17 +23,21 @@ import (
 )
 
 const (
-	// sortInterval is how often packs are sorted into folders. A restore reads the index of every pack, and sorting costs a request for
-	// each keyspace that has changed. retentionInterval is how often the retention is applied, which lists the whole bucket. With a short
-	// retention both are a quarter of that.
+	// sortInterval is how often packs are sorted into folders. A restore reads the index of every
+	// pack, and sorting costs a request for each keyspace that has changed. retentionInterval is
+	// how often the retention is applied, which lists the whole bucket. With a short retention both
+	// are a quarter of that.
 	sortInterval      = 30 * time.Minute
 	retentionInterval = 6 * time.Hour
-	// One batch of packs is held in a temporary file. It has up to maxSpoolBytes, an eighth of the free space, and maxSpoolSections.
+	// One batch of packs is held in a temporary file. It has up to maxSpoolBytes, an eighth of the
+	// free space, and maxSpoolSections.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
-	// singlePacks bounds the packs that one run sorts alone, because each then costs a request for every keyspace in it.
+	// singlePacks bounds the packs that one run sorts alone, because each then costs a request for
+	// every keyspace in it.
 	singlePacks = 64
-	// maxUndelivered is how many packs a batch leaves behind because the bucket does not deliver them. More mean that it is down.
+	// maxUndelivered is how many packs a batch leaves behind because the bucket does not deliver
+	// them. More mean that it is down.
 	maxUndelivered = 8
 	// putsAtOnce bounds the uploads of one batch.
 	putsAtOnce = 4
@@ -44,7 +48,8 @@ const (
 // periodicTask is work that is repeated at an interval, but only if something has changed.
 type periodicTask struct {
 	last time.Time
-	// changeCount is the value, at the last success, of a counter that changes when there is work. done says that there was a success.
+	// changeCount is the value, at the last success, of a counter that changes when there is work.
+	// done says that there was a success.
 	changeCount uint64
 	done        bool
 }
@@ -53,8 +58,8 @@ func (c *periodicTask) due(interval time.Duration, changeCount uint64) bool {
 	return time.Since(c.last) >= interval && (!c.done || changeCount != c.changeCount)
 }
 
-// runMaintenance sorts packs, applies the retention and audits while this node is the coordinator. A new one does each once, because it does
-// not know what the old one has left.
+// runMaintenance sorts packs, applies the retention and audits while this node is the coordinator.
+// A new one does each once, because it does not know what the old one has left.
 func (s *Shipper) runMaintenance() {
 	var sorting, retention periodicTask
 	checked := time.Now()
@@ -137,8 +142,9 @@ func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.
 	return err == nil
 }
 
-// sortOrFreeSpace is sortPacks for a bucket or a disk that may be full. Sorting needs space on both, and the retention needs none. So after
-// a failure the retention runs first, and then the oldest packs are sorted one at a time, which needs least.
+// sortOrFreeSpace is sortPacks for a bucket or a disk that may be full. Sorting needs space on
+// both, and the retention needs none. So after a failure the retention runs first, and then the
+// oldest packs are sorted one at a time, which needs least.
 func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if s.sortPacks(ctx, t) == nil {
 		return nil
@@ -157,8 +163,9 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	return cmp.Or(err, sweepErr)
 }
 
-// sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted only when all its sections are there,
-// so a crash, or a second node that does the same, leaves sections twice at worst.
+// sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted
+// only when all its sections are there, so a crash, or a second node that does the same, leaves
+// sections twice at worst.
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.cluster)
 	for len(packs) > 0 && err == nil {
@@ -181,7 +188,8 @@ func listPacks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (packs []
 	return packs, nil
 }
 
-// batch is some packs in a temporary file, with their sections by group. Their offsets are those in that file.
+// batch is some packs in a temporary file, with their sections by group. Their offsets are those in
+// that file.
 type batch struct {
 	limit    int64
 	log      func(string, ...any)
@@ -190,7 +198,8 @@ type batch struct {
 	count    int
 	sections map[flotilla.GroupID][]locatedSection
 	toDelete []string
-	// damaged are sections that each get an object of their own. They displace no intact copy, and a restore can name them.
+	// damaged are sections that each get an object of their own. They displace no intact copy, and
+	// a restore can name them.
 	damaged []locatedSection
 }
 
@@ -247,7 +256,8 @@ func (b *batch) sort(
 	return packs, t.bucket.Delete(ctx, b.toDelete)
 }
 
-// addPack copies a pack to the file. One that cannot be read stays in the bucket for the retention, where a restore names it.
+// addPack copies a pack to the file. One that cannot be read stays in the bucket for the retention,
+// where a restore names it.
 func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	sections, bad, err := b.copy(ctx, t, o)
 	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // the copy may be wrong where the pack is not
@@ -294,7 +304,8 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	return nil
 }
 
-// copy downloads a pack to the end of the file. It returns its sections, and those of them that have a wrong checksum.
+// copy downloads a pack to the end of the file. It returns its sections, and those of them that
+// have a wrong checksum.
 func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections, bad []locatedSection, err error) {
 	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), retryingBucket{t.bucket}, o); err != nil {
 		return nil, nil, err
@@ -310,8 +321,8 @@ func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections,
 	return sections, bad, err
 }
 
-// runsOf divides the sections of one group into those of single objects: each base alone, and changes as far as they follow each other.
-// It leaves out the changes that earlier ones cover.
+// runsOf divides the sections of one group into those of single objects: each base alone, and
+// changes as far as they follow each other. It leaves out the changes that earlier ones cover.
 func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	slices.SortFunc(sections, func(a, b locatedSection) int {
 		return compareExtents(a.Extent, b.Extent)
@@ -331,8 +342,8 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	return runs
 }
 
-// compareExtents orders by name and kind, and then by position in the log. Of two that begin alike, the one that was shipped first has the
-// better times, and it is the shorter one.
+// compareExtents orders by name and kind, and then by position in the log. Of two that begin alike,
+// the one that was shipped first has the better times, and it is the shorter one.
 func compareExtents(a, b extent) int {
 	return cmp.Or(
 		cmp.Compare(a.Name, b.Name),

@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// With the default retention the next audit is hours away, so only the missing marker shows the loss.
+// With the default retention the next audit is hours away, so only the missing marker shows
+// the loss.
 func TestLostMarkerStartsAnAudit(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
@@ -23,7 +24,8 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 	})
 }
 
-// A cluster that is bootstrapped again with another CA has another id. Its marker's name shows that it is the successor.
+// A cluster that is bootstrapped again with another CA has another id. Its marker's name shows that
+// it is the successor.
 func TestLatestIncarnationIsFoundAcrossClusterIDs(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		source := Source{Location: newCluster(t, 1).source.Location, Life: LatestLife}
@@ -57,7 +59,8 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 	})
 }
 
-// Only the catalog shows that the disks were reverted, because the lost history had nothing but settings.
+// Only the catalog shows that the disks were reverted, because the lost history had nothing but
+// settings.
 func TestRevertedCatalogBeginsANewIncarnation(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.configure(catalog.Backup{})

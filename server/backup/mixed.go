@@ -13,11 +13,12 @@ import (
 	"flotilla/internal/recovery/revisions"
 )
 
-// ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was bootstrapped again ship into the folder of
-// the lost one. It is the cause of an ObjectError.
+// ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was
+// bootstrapped again ship into the folder of the lost one. It is the cause of an ObjectError.
 var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 
-// minBump is less than what a restore adds to a revision, and more than the revision of an extent can be too low.
+// minBump is less than what a restore adds to a revision, and more than the revision of an extent
+// can be too low.
 const minBump = 500_000_000
 
 func mixedError(p, q piece) error {
@@ -28,12 +29,14 @@ func mixedError(p, q piece) error {
 	}
 }
 
-// continuityCheck verifies that the changes of one section continue what a replay has applied before.
+// continuityCheck verifies that the changes of one section continue what a replay has
+// applied before.
 type continuityCheck struct {
 	// have is the index of the replay, and want its parent hash there.
 	have flotilla.Index
 	want parentHash
-	// got is the section's parent hash at that index. overlaps says that it has that entry itself, so that no parent hash means no command.
+	// got is the section's parent hash at that index. overlaps says that it has that entry itself,
+	// so that no parent hash means no command.
 	got      parentHash
 	overlaps bool
 }
@@ -68,13 +71,15 @@ func (l *keyspaceHistory) history() []piece {
 	return pieces
 }
 
-// checkRevisions looks for mixed histories in the names of the objects. Within one group the revision never falls, and jumps only
-// where the keyspace was recovered in place or promoted.
+// checkRevisions looks for mixed histories in the names of the objects. Within one group the
+// revision never falls, and jumps only where the keyspace was recovered in place or promoted.
 func (r *Reader) checkRevisions(ctx context.Context, l *keyspaceHistory) error {
 	pieces := l.history()
-	// The revision in the name of a piece of changes can lag behind the piece's last command. So a piece that overlaps a jump may be
-	// named with a revision from before the jump, and that is no fall. jumpedFrom is the revision before the last jump, and jumpedTo the
-	// first piece after it. tooLow is the last lagging revision that was accepted, because later pieces may be named with it too.
+	// The revision in the name of a piece of changes can lag behind the piece's last command. So a
+	// piece that overlaps a jump may be named with a revision from before the jump, and that is no
+	// fall. jumpedFrom is the revision before the last jump, and jumpedTo the first piece after it.
+	// tooLow is the last lagging revision that was accepted, because later pieces may be named with
+	// it too.
 	var p, jumpedTo piece
 	var jumpedFrom, tooLow int64
 	for i, q := range pieces {
@@ -99,8 +104,9 @@ func (r *Reader) checkRevisions(ctx context.Context, l *keyspaceHistory) error {
 	return nil
 }
 
-// mayHaveBumped reports whether a command may have raised the revision from that of p to that of q. A long revision can also be that
-// of a second history, which version 0.3 has restored, so only the commands tell.
+// mayHaveBumped reports whether a command may have raised the revision from that of p to that of q.
+// A long revision can also be that of a second history, which version 0.3 has restored, so only the
+// commands tell.
 func (r *Reader) mayHaveBumped(ctx context.Context, l *keyspaceHistory, p, q piece) bool {
 	reached := q.To
 	for _, c := range slices.Backward(l.ofKind(kindChanges)) {
@@ -125,13 +131,15 @@ func (r *Reader) mayHaveBumped(ctx context.Context, l *keyspaceHistory, p, q pie
 			return false
 		}
 	}
-	// The command may be in a gap. But only a long revision is bumped to the time in microseconds, which is where version 0.3 restores to.
+	// The command may be in a gap. But only a long revision is bumped to the time in microseconds,
+	// which is where version 0.3 restores to.
 	const decade = 3650 * dayMillis
 	nearClock := q.Last-decade < q.Revision/1000 && q.Revision/1000 < q.Last+dayMillis
 	return reached > p.To && p.Last <= q.Last && (revisions.Long(p.Revision) || !nearClock)
 }
 
-// unmixed returns the histories of one name, unless they are mixed. For a time before the second history began, it returns those of the first.
+// unmixed returns the histories of one name, unless they are mixed. For a time before the second
+// history began, it returns those of the first.
 func (r *Reader) unmixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -148,8 +156,9 @@ func (r *Reader) unmixed(
 	return earlier, r.checkUnmixed(ctx, earlier...)
 }
 
-// checkUnmixed looks for a second cluster history among the keyspace histories of one name, oldest first. A continuity check sees only the
-// pieces of one chain, and would let a restore follow the longer history although the shorter one is the later.
+// checkUnmixed looks for a second cluster history among the keyspace histories of one name, oldest
+// first. A continuity check sees only the pieces of one chain, and would let a restore follow the
+// longer history although the shorter one is the later.
 func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory) error {
 	var before []piece
 	for _, l := range histories {
@@ -164,7 +173,8 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 			continue
 		}
 
-		// The ids of groups rise, and a revision that version 0.3 has restored is the time of the restore in microseconds.
+		// The ids of groups rise, and a revision that version 0.3 has restored is the time of the
+		// restore in microseconds.
 		for _, p := range before {
 			const longestRestore = dayMillis
 			restored, last := p.Revision/1000, pieces[len(pieces)-1]
@@ -180,7 +190,8 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 	return nil
 }
 
-// checkOverlaps compares changes that overlap in the log but not in time. Clocks can cause that too, so only their commands decide.
+// checkOverlaps compares changes that overlap in the log but not in time. Clocks can cause that
+// too, so only their commands decide.
 func (r *Reader) checkOverlaps(ctx context.Context, l *keyspaceHistory) error {
 	var furthest piece
 	for _, p := range l.ofKind(kindChanges) {

@@ -28,7 +28,8 @@ const (
 	magic = "FLBK\x01"
 	// trailerBytes is what follows the index: its SHA-256, its length, and magic.
 	trailerBytes = sha256.Size + 4 + len(magic)
-	// maxIndexBytes bounds an index. tailBytes is how much is fetched in the hope that it has the whole.
+	// maxIndexBytes bounds an index. tailBytes is how much is fetched in the hope that it has
+	// the whole.
 	maxIndexBytes = 64 << 20
 	tailBytes     = 128 << 10
 	// window is the memory that decompressing a section may take.
@@ -55,7 +56,8 @@ const (
 	kindSnapshot
 	// kindEnded holds nothing. It says that the group was found deleted.
 	kindEnded
-	// kindBegan holds nothing. It has the time and the revision of the group's first base, which the retention has removed.
+	// kindBegan holds nothing. It has the time and the revision of the group's first base, which
+	// the retention has removed.
 	kindBegan
 )
 
@@ -67,10 +69,12 @@ type extent struct {
 	Name string `max:"name"`
 	// Changes have the commands after From, up to To. A base or a snapshot is the state at To.
 	From, To wire.Index
-	// Revision is the keyspace's at To. For changes that were cut off at a limit, it may be a little lower.
+	// Revision is the keyspace's at To. For changes that were cut off at a limit, it may be a
+	// little lower.
 	Revision int64
-	// First and Last are the times of the first and the last command, or both that of the state, in Unix milliseconds.
-	// In a group's first base, First is the earliest time at which the group can have got its name.
+	// First and Last are the times of the first and the last command, or both that of the state, in
+	// Unix milliseconds. In a group's first base, First is the earliest time at which the group can
+	// have got its name.
 	First, Last int64
 }
 
@@ -88,7 +92,8 @@ type index struct {
 	Sections []section
 }
 
-// ObjectError says that an object cannot be used: it is damaged, missing, of another cluster, or encrypted to another key.
+// ObjectError says that an object cannot be used: it is damaged, missing, of another cluster, or
+// encrypted to another key.
 type ObjectError struct {
 	Key string
 	Err error
@@ -295,8 +300,9 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// decodeSection passes the content of a section to use. The checksum is known only afterwards, so the work of use is valid only if the
-// result is nil. Damage comes before any other error, because it may be their cause.
+// decodeSection passes the content of a section to use. The checksum is known only afterwards, so
+// the work of use is valid only if the result is nil. Damage comes before any other error, because
+// it may be their cause.
 func decodeSection(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
 	sum := sha256.New()
 	source := &watchedReader{r: io.LimitReader(stored, s.Length)}

@@ -15,20 +15,23 @@ import (
 )
 
 const (
-	// maxPackBytes bounds the content of a pack, and so the memory of a round. One keyspace gets maxShareBytes of it, so that a tenant
-	// with a backlog holds up no other. While the bucket fails, a round tries only probeBytes.
+	// maxPackBytes bounds the content of a pack, and so the memory of a round. One keyspace gets
+	// maxShareBytes of it, so that a tenant with a backlog holds up no other. While the bucket
+	// fails, a round tries only probeBytes.
 	maxPackBytes  = 16 << 20
 	maxShareBytes = 4 << 20
 	probeBytes    = 64 << 10
 	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	maxPackedBase = 256 << 10
-	// A base is renewed when the commands since are as large as the keyspace, and at least minRenewal. That bounds the time of a restore.
-	// It is also renewed after a quarter of the retention, or maxBaseAge, so that the old one can go.
+	// A base is renewed when the commands since are as large as the keyspace, and at least
+	// minRenewal. That bounds the time of a restore. It is also renewed after a quarter of the
+	// retention, or maxBaseAge, so that the old one can go.
 	minRenewal = 4 << 20
 	maxBaseAge = 7 * 24 * time.Hour
 	// putTimeout bounds the upload of a pack.
 	putTimeout = time.Minute
-	// followerCheckAfter is the time after which a follower asks whether its commands are shipped, and one without a leader ships them itself.
+	// followerCheckAfter is the time after which a follower asks whether its commands are shipped,
+	// and one without a leader ships them itself.
 	followerCheckAfter = 3 * shipInterval
 )
 
@@ -50,7 +53,8 @@ type dueKeyspace struct {
 	machine *mvcc.Machine
 }
 
-// shipPack sends one pack with what the keyspaces led here have applied, and reports whether there is more.
+// shipPack sends one pack with what the keyspaces led here have applied, and reports whether there
+// is more.
 func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
 	p := &pack{objectWriter: t.writer(), bytesLeft: maxPackBytes}
 	p.out = &p.bytes
@@ -92,7 +96,8 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	return p.more && err == nil
 }
 
-// addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so the others are still shipped.
+// addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so
+// the others are still shipped.
 func (s *Shipper) addGuarded(p *pack, t *target, d dueKeyspace) error {
 	size := p.bytes.Len()
 	sections := p.index.Sections
@@ -112,7 +117,8 @@ func (s *Shipper) addGuarded(p *pack, t *target, d dueKeyspace) error {
 	return err
 }
 
-// findDue returns the keyspaces that this node is to ship, in random order, and takes those with nothing to ship off the tracker's open groups.
+// findDue returns the keyspaces that this node is to ship, in random order, and takes those with
+// nothing to ship off the tracker's open groups.
 func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []dueKeyspace) {
 	var unconfirmed []flotilla.GroupID
 	consider := func(id flotilla.GroupID) {
@@ -143,7 +149,8 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 			!g.Spreading &&
 			!s.isUnverified(id) &&
 			(leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
-		// An earlier life may have more than a replica without a quorum, and a base in this one would pass for the newest state.
+		// An earlier life may have more than a replica without a quorum, and a base in this one
+		// would pass for the newest state.
 		if ships && !known && t.settings.Life != "" {
 			ships = leads && hasMajority(r.Voters, s.host.Reached())
 		}
@@ -163,10 +170,12 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 	return list
 }
 
-// renamed reports whether g has got its real name after it was first shipped. One that a restore has replaced keeps its folder.
+// renamed reports whether g has got its real name after it was first shipped. One that a restore
+// has replaced keeps its folder.
 func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name != p.Name }
 
-// addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large for that.
+// addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large
+// for that.
 func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	index, revision := d.machine.Latest()
 	// after Latest, so that its commands have their applied points
@@ -237,8 +246,9 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	return nil
 }
 
-// addBase adds a base to the pack if the keyspace is small, and otherwise has a job ship it. With restart, the changes continue from the
-// base. Otherwise they continue from where they are, and pass it.
+// addBase adds a base to the pack if the keyspace is small, and otherwise has a job ship it. With
+// restart, the changes continue from the base. Otherwise they continue from where they are, and
+// pass it.
 func (s *Shipper) addBase(p *pack, t *target, d dueKeyspace, at position, restart bool) error {
 	if s.jobs.has(at.Group) {
 		return nil
@@ -267,7 +277,8 @@ func (s *Shipper) addBase(p *pack, t *target, d dueKeyspace, at position, restar
 	return nil
 }
 
-// baseOf returns the extent of a base that was captured just now, and the position once it is stored.
+// baseOf returns the extent of a base that was captured just now, and the position once it
+// is stored.
 func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, position) {
 	now := time.Now().UnixMilli()
 	first := now
@@ -275,7 +286,8 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
 
-	// A base must count as later than one that is lost or was dated by a clock that was ahead. Otherwise each round would ship another.
+	// A base must count as later than one that is lost or was dated by a clock that was ahead.
+	// Otherwise each round would ship another.
 	if at.BaseAt > now {
 		at.BaseAt++
 	}

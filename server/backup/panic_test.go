@@ -14,7 +14,8 @@ func (w panicsAfterWriting) Write(b []byte) (int, error) {
 	panic("planted")
 }
 
-// Sections are found by the lengths of those before them, so a half-written one would spoil those of all later keyspaces.
+// Sections are found by the lengths of those before them, so a half-written one would spoil those
+// of all later keyspaces.
 func TestAPanicLeavesThePackAsItWas(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		p := &pack{bytesLeft: maxPackBytes}

@@ -9,13 +9,14 @@ import (
 	"flotilla"
 )
 
-// parentHash identifies the history that a section continues. It is the hash of the last command in the entry that changes follow, or that
-// a base ends with. That covers the command's index, term and time, so two histories have the same parent hash only before they part. It is
-// zero if that entry has no command, if the log had lost it, or if version 0.3 wrote the section.
+// parentHash identifies the history that a section continues. It is the hash of the last command in
+// the entry that changes follow, or that a base ends with. That covers the command's index, term
+// and time, so two histories have the same parent hash only before they part. It is zero if that
+// entry has no command, if the log had lost it, or if version 0.3 wrote the section.
 type parentHash [16]byte
 
-// parentHashHeader begins a frame that decoders of zstd skip, and that has a parent hash. So version 0.3 reads a section with a parent hash
-// as one without.
+// parentHashHeader begins a frame that decoders of zstd skip, and that has a parent hash. So
+// version 0.3 reads a section with a parent hash as one without.
 const parentHashHeader = "\x50\x2a\x4d\x18\x10\x00\x00\x00"
 
 func parentHashOf(c flotilla.Command) parentHash {
@@ -45,7 +46,8 @@ func (t parentHash) frame() []byte {
 	return append([]byte(parentHashHeader), t[:]...)
 }
 
-// peekParentHash returns the parent hash at the beginning of a section, and leaves it there for the decoder to skip.
+// peekParentHash returns the parent hash at the beginning of a section, and leaves it there for the
+// decoder to skip.
 func peekParentHash(r *bufio.Reader) (t parentHash) {
 	b, err := r.Peek(len(parentHashHeader) + len(t))
 	if err == nil && string(b[:len(parentHashHeader)]) == parentHashHeader {

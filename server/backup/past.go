@@ -22,8 +22,9 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// An empty keyspace under the name of one that had data looks to its clients as if all keys were deleted. The backup knows such names from
-// its listings, without a private key. Nothing more is stored for that, so the knowledge ends with the retention or a purge.
+// An empty keyspace under the name of one that had data looks to its clients as if all keys were
+// deleted. The backup knows such names from its listings, without a private key. Nothing more is
+// stored for that, so the knowledge ends with the retention or a purge.
 
 // EmptyRevision is the revision of a keyspace that was never written to.
 const EmptyRevision = 1
@@ -37,7 +38,8 @@ type Written struct {
 	Revision int64
 	Time     time.Time
 
-	// ended says that it was found deleted, and hidden that the life has a later keyspace of the name, which is empty.
+	// ended says that it was found deleted, and hidden that the life has a later keyspace of the
+	// name, which is empty.
 	ended, hidden bool
 }
 
@@ -66,14 +68,15 @@ func (n namesakes) lastWritten() (Written, bool) {
 	return Written{}, false
 }
 
-// packedNames sums up the indexes of one life's packs. There may be thousands, and those of an earlier life are never sorted. So each is read
-// once, and not for every keyspace that is created.
+// packedNames sums up the indexes of one life's packs. There may be thousands, and those of an
+// earlier life are never sorted. So each is read once, and not for every keyspace that is created.
 type packedNames struct {
 	packs  map[string]bool
 	byName map[string]namesakes
 }
 
-// update reads the packs that are new. It starts over if one is gone, because a purge may have removed a keyspace.
+// update reads the packs that are new. It starts over if one is gone, because a purge may have
+// removed a keyspace.
 func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	r.packs = map[string][]locatedSection{}
 	for key := range p.packs {
@@ -122,7 +125,8 @@ func newPastSearch() *pastSearch {
 	return &pastSearch{turn: semaphore.NewWeighted(1), packed: map[wire.ClusterID]*packedNames{}}
 }
 
-// inPacks returns what the packs of a life have under some names. It forgets the packs of lives that are no longer searched.
+// inPacks returns what the packs of a life have under some names. It forgets the packs of lives
+// that are no longer searched.
 func (s *pastSearch) inPacks(
 	ctx context.Context,
 	r *Reader,
@@ -150,8 +154,8 @@ func (s *pastSearch) inPacks(
 	return found, nil
 }
 
-// find returns the last keyspace of each name that was written to, from the first of the lives that has one. The packs of the first life
-// are read only if one of the names may be recent there.
+// find returns the last keyspace of each name that was written to, from the first of the lives that
+// has one. The packs of the first life are read only if one of the names may be recent there.
 func (s *pastSearch) find(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -202,7 +206,8 @@ func (s *pastSearch) find(
 	return found, nil
 }
 
-// lastWrittenOf joins the folder of a name with what the packs have of it. It may be called concurrently.
+// lastWrittenOf joins the folder of a name with what the packs have of it. It may be called
+// concurrently.
 func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesakes) (w Written, has bool, err error) {
 	all := namesakes{}
 	maps.Copy(all, packed)
@@ -217,8 +222,9 @@ func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesake
 	return w, has, err
 }
 
-// lineage returns a life and those that it has succeeded since a time, newest first. A cluster that is restored, or founded again with another
-// CA, has another id. So a life with the same cluster name counts too, unless it was still written to when its successor began.
+// lineage returns a life and those that it has succeeded since a time, newest first. A cluster that
+// is restored, or founded again with another CA, has another id. So a life with the same cluster
+// name counts too, unless it was still written to when its successor began.
 func lineage(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -254,8 +260,8 @@ func lineage(
 	return lives, ctx.Err() // a name that could not be read in time is not another name
 }
 
-// LastWritten returns the last keyspace of a name that was ever written to, in the life that r reads or in one that this has succeeded.
-// It needs no key.
+// LastWritten returns the last keyspace of a name that was ever written to, in the life that r
+// reads or in one that this has succeeded. It needs no key.
 func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found bool, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return Written{}, false, err
@@ -275,8 +281,9 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 	return w, found, err
 }
 
-// Past says which of some free names the backup has data of. Nothing of an earlier life expires, so one counts until the retention has passed
-// since its end. If the backup cannot be read, the result says why, and has the names that it may have. The only error is that of ctx.
+// Past says which of some free names the backup has data of. Nothing of an earlier life expires, so
+// one counts until the retention has passed since its end. If the backup cannot be read, the result
+// says why, and has the names that it may have. The only error is that of ctx.
 func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
 	view := s.host.View()
 	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool {
@@ -331,7 +338,8 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	return pasts, nil
 }
 
-// Flags returns those by which `flotilla keyspace restore` selects w. life is "" if w is in the present one. Otherwise it ends with a space.
+// Flags returns those by which `flotilla keyspace restore` selects w. life is "" if w is in the
+// present one. Otherwise it ends with a space.
 func (w Written) Flags(present string) (life, moment string) {
 	if w.Life != present {
 		life = "--life " + w.Life + " "
@@ -351,8 +359,9 @@ func (w Written) describe(name string, present wire.ClusterID, view *catalog.Vie
 	return k
 }
 
-// possiblePasts stands in for a backup that cannot be read. It returns the names that the catalog knows as deleted, or all if there may be
-// earlier lives. So an outage of the bucket does not stop new tenants of a cluster that has lost none.
+// possiblePasts stands in for a backup that cannot be read. It returns the names that the catalog
+// knows as deleted, or all if there may be earlier lives. So an outage of the bucket does not stop
+// new tenants of a cluster that has lost none.
 func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
 	present, laterLife := parseID(view.Backup().Life)
 	if lives := s.past.lives.Load(); lives != nil && (*lives)[0] == cmp.Or(present, s.cluster()) {

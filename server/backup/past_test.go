@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// wantPast asks each node about some names. Each of want is a name, whether it was deleted, whether that is uncertain, and the restore.
+// wantPast asks each node about some names. Each of want is a name, whether it was deleted, whether
+// that is uncertain, and the restore.
 func (c *cluster) wantPast(when string, names []string, want ...string) {
 	c.t.Helper()
 	for id, s := range c.nodes {

@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// plan says what goes into an archive. A group that is in neither keyspaces nor snapshots is deleted there.
+// plan says what goes into an archive. A group that is in neither keyspaces nor snapshots is
+// deleted there.
 type plan struct {
 	*Reader
 	moment    Moment
@@ -27,14 +28,16 @@ type plan struct {
 	remarks    []remark
 }
 
-// remark is a sentence for Assembled.Lacking about a group, or about all if that is 0. One with a fault makes the archive partial.
+// remark is a sentence for Assembled.Lacking about a group, or about all if that is 0. One with a
+// fault makes the archive partial.
 type remark struct {
 	group wire.GroupID
 	text  string
 	fault error
 }
 
-// keyspaceSource is where a keyspace's state comes from. At an earlier moment that may be a group which it has replaced.
+// keyspaceSource is where a keyspace's state comes from. At an earlier moment that may be a group
+// which it has replaced.
 type keyspaceSource struct {
 	history *keyspaceHistory
 	chain   chain
@@ -105,7 +108,8 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	return p, nil
 }
 
-// checkUnreadablePacks adds a fault if a pack whose index cannot be read may have writes that a keyspace needs for the moment.
+// checkUnreadablePacks adds a fault if a pack whose index cannot be read may have writes that a
+// keyspace needs for the moment.
 func (p *plan) checkUnreadablePacks() {
 	at := p.moment.Time
 	for g := range p.catalog.Live() {
@@ -124,7 +128,8 @@ func (p *plan) checkUnreadablePacks() {
 	}
 }
 
-// findCatalog takes the catalog of the moment. Revocations and distrusted CAs are not rolled back with it.
+// findCatalog takes the catalog of the moment. Revocations and distrusted CAs are not rolled back
+// with it.
 func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
@@ -170,8 +175,9 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	return nil
 }
 
-// fitAccessToLevel makes v valid again after it has got the access rules of newest, which may be from after an upgrade. The level stays,
-// so that the version of that moment can run the restored cluster. It rises only if that version could not hold all revocations.
+// fitAccessToLevel makes v valid again after it has got the access rules of newest, which may be
+// from after an upgrade. The level stays, so that the version of that moment can run the restored
+// cluster. It rises only if that version could not hold all revocations.
 func fitAccessToLevel(v, newest *catalog.View) {
 	if v.Level() >= level.Version05 {
 		return
@@ -191,7 +197,8 @@ func fitAccessToLevel(v, newest *catalog.View) {
 	meta.Revoked, meta.RevokedNames = all, nil
 }
 
-// byName returns the histories that can have the state of each keyspace of the catalog, and warns of those that the catalog does not know.
+// byName returns the histories that can have the state of each keyspace of the catalog, and warns
+// of those that the catalog does not know.
 func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
 	byName := map[string][]*keyspaceHistory{}
 	for _, l := range histories {
@@ -236,11 +243,12 @@ func (p *plan) mayHaveExisted(l *keyspaceHistory) bool {
 	return p.catalog.saved > at && !slices.ContainsFunc(l.ofKind(kindEnded), func(x piece) bool { return x.Last <= at })
 }
 
-// findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have had, so less is a loss.
-// Changes to which nothing leads show a loss too, also before any audit has counted them.
+// findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have
+// had, so less is a loss. Changes to which nothing leads show a loss too, also before any audit has
+// counted them.
 //
-// A keyspace that still waits for its first base is no loss. That holds for an earlier moment too, whose catalog may have keyspaces that
-// were created afterwards.
+// A keyspace that still waits for its first base is no loss. That holds for an earlier moment too,
+// whose catalog may have keyspaces that were created afterwards.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
@@ -287,7 +295,8 @@ func (l *keyspaceHistory) newestChain() (chain, bool) {
 	return l.chainFrom(bases[len(bases)-1]), true
 }
 
-// findSnapshot takes the last intact snapshot of a group until the moment, or the first one if all are later.
+// findSnapshot takes the last intact snapshot of a group until the moment, or the first one if all
+// are later.
 func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []piece) error {
 	if len(snapshots) == 0 {
 		p.addWarning(id, "group %d is left out: it was never saved", id)
@@ -312,8 +321,8 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 	return nil
 }
 
-// leftOut returns the groups of the catalog that the archive does not get. A catalog must route the keys of kv somewhere, so if all
-// their groups are lost, one of them stays, empty.
+// leftOut returns the groups of the catalog that the archive does not get. A catalog must route the
+// keys of kv somewhere, so if all their groups are lost, one of them stays, empty.
 func (p *plan) leftOut() (ids []wire.GroupID) {
 	for g := range p.catalog.Live() {
 		if _, saved := p.snapshots[g.ID]; !saved && p.keyspaces[g.ID] == nil && g.ID != wire.MetadataGroup {

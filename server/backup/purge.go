@@ -19,18 +19,21 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// purgePasses bounds how often a purge lists again, because a node may be sorting the same sections meanwhile.
+// purgePasses bounds how often a purge lists again, because a node may be sorting the same sections
+// meanwhile.
 const purgePasses = 8
 
 // Purged says what a purge has removed.
 type Purged struct {
-	// Objects were deleted, and Packs were replaced by ones without the keyspace. Bytes is what it had in both.
+	// Objects were deleted, and Packs were replaced by ones without the keyspace. Bytes is what it
+	// had in both.
 	Objects int   `json:"objects"`
 	Packs   int   `json:"packs"`
 	Bytes   int64 `json:"bytes"`
 }
 
-// Groups returns the groups of which the backup has anything under that name, oldest first. It needs no key.
+// Groups returns the groups of which the backup has anything under that name, oldest first. It
+// needs no key.
 func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -58,8 +61,8 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	}), nil
 }
 
-// OtherLives returns the ids of the other incarnations at the same location. A purge leaves them alone, and nothing of an earlier
-// incarnation expires.
+// OtherLives returns the ids of the other incarnations at the same location. A purge leaves them
+// alone, and nothing of an earlier incarnation expires.
 func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	found, err := findIncarnations(ctx, r.bucket)
 	for id := range found {
@@ -71,8 +74,9 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	return ids, err
 }
 
-// Purge removes the data of keyspaces from the backup permanently, under every name that their groups have had. The caller makes sure that
-// they are deleted. It needs no key, and can be repeated after any error. If a pack cannot be read, it removes all else and names that.
+// Purge removes the data of keyspaces from the backup permanently, under every name that their
+// groups have had. The caller makes sure that they are deleted. It needs no key, and can be
+// repeated after any error. If a pack cannot be read, it removes all else and names that.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
 	toDelete := func(s locatedSection) bool { return slices.Contains(ids, s.Extent.Group) }
 	for range purgePasses {
@@ -120,8 +124,9 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 	return done, errors.New("objects of the keyspace keep appearing: is a cluster still backing it up?")
 }
 
-// repack replaces a pack by one without some sections. That gets a new key with the same time, because readers rely on objects never
-// changing. The old one goes only when the new one was read back.
+// repack replaces a pack by one without some sections. That gets a new key with the same time,
+// because readers rely on objects never changing. The old one goes only when the new one was
+// read back.
 func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(locatedSection) bool) error {
 	if kept := slices.DeleteFunc(slices.Clone(r.packs[o.Key]), toDelete); len(kept) > 0 {
 		stored, err := r.fetchVerbatim(ctx, o)
@@ -152,7 +157,8 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(loca
 	return r.bucket.Delete(ctx, []string{o.Key})
 }
 
-// fetchVerbatim returns a whole pack. A wrong checksum in it is that of the stored pack, and was not caused in transit.
+// fetchVerbatim returns a whole pack. A wrong checksum in it is that of the stored pack, and was
+// not caused in transit.
 func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, error) {
 	stored, err := r.fetch(ctx, o.Key, 0, o.Size)
 	if err != nil {
@@ -168,7 +174,8 @@ func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, er
 	return stored, err
 }
 
-// chownLikeFolder gives a new file in a directory the owner of its folder. The nodes could not read one that root has written.
+// chownLikeFolder gives a new file in a directory the owner of its folder. The nodes could not read
+// one that root has written.
 func (r *Reader) chownLikeFolder(key string) error {
 	if bucket.IsS3(r.url) || os.Geteuid() != 0 {
 		return nil

@@ -11,7 +11,8 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// verifyingBucket is a bucket whose Put fails unless the object then has the bytes that were sent. It is for objects that replace others.
+// verifyingBucket is a bucket whose Put fails unless the object then has the bytes that were sent.
+// It is for objects that replace others.
 type verifyingBucket struct{ bucket.Bucket }
 
 // Put implements bucket.Bucket.

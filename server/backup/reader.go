@@ -23,10 +23,12 @@ import (
 )
 
 const (
-	// fetchesAtOnce bounds the requests of a reader, and maxFetched is the size up to which a piece is fetched whole and ahead of its use.
+	// fetchesAtOnce bounds the requests of a reader, and maxFetched is the size up to which a piece
+	// is fetched whole and ahead of its use.
 	fetchesAtOnce = 16
 	maxFetched    = 4 << 20
-	// A reading begins again up to rereads times if a pack has gone, because its sections have been sorted meanwhile.
+	// A reading begins again up to rereads times if a pack has gone, because its sections have been
+	// sorted meanwhile.
 	rereads     = 3
 	rereadDelay = 200 * time.Millisecond
 	// maxIdentityBytes bounds a file of private keys.
@@ -36,7 +38,8 @@ const (
 // Source says which backup to read.
 type Source struct {
 	bucket.Location
-	// Cluster is the cluster's id in hexadecimal, or its beginning. It may be empty if the bucket has only one cluster.
+	// Cluster is the cluster's id in hexadecimal, or its beginning. It may be empty if the bucket
+	// has only one cluster.
 	Cluster string
 	// IdentityFiles have the private keys of age that open an encrypted backup.
 	IdentityFiles []string
@@ -46,7 +49,8 @@ type Source struct {
 	Life string
 }
 
-// Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster. It is not safe for concurrent use.
+// Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster.
+// It is not safe for concurrent use.
 type Reader struct {
 	bucket bucket.Bucket
 	// incarnation is the one that is read, and cluster the id in its keys and objects.
@@ -56,7 +60,8 @@ type Reader struct {
 	identities  []age.Identity
 	tempDir     string
 	url         string
-	// packs has the sections of the packs that were listed last. unreadable are the packs whose index is damaged or foreign.
+	// packs has the sections of the packs that were listed last. unreadable are the packs whose
+	// index is damaged or foreign.
 	packs      map[string][]locatedSection
 	unreadable map[string]error
 	spool      *spool
@@ -118,7 +123,8 @@ func (r *Reader) Cluster() wire.ClusterID { return r.incarnation.cluster }
 // Life returns the id of the incarnation that is read, in hexadecimal.
 func (r *Reader) Life() string { return r.cluster.String() }
 
-// List returns what can be restored of the keyspace with that name, or of all if it is empty, by name and then by age. It needs no key.
+// List returns what can be restored of the keyspace with that name, or of all if it is empty, by
+// name and then by age. It needs no key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
 	// without them, a lost end does not show
 	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
@@ -146,8 +152,8 @@ func (r *Reader) histories(ctx context.Context, name string) (histories []*keysp
 	return histories, err
 }
 
-// eachKeyspace visits the histories of a name, or of all. It reads the packs before the folders, so a section that moves meanwhile is seen
-// twice instead of being missed.
+// eachKeyspace visits the histories of a name, or of all. It reads the packs before the folders, so
+// a section that moves meanwhile is seen twice instead of being missed.
 func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*keyspaceHistory) error) error {
 	type key struct {
 		name  string
@@ -228,7 +234,8 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	return packs, reading.Wait()
 }
 
-// unreadableSince returns the error of a pack that cannot be read and may have changes after that time, or nil.
+// unreadableSince returns the error of a pack that cannot be read and may have changes after that
+// time, or nil.
 func (r *Reader) unreadableSince(ms int64) error {
 	for key, err := range r.unreadable {
 		if createdAt, _ := packTime(key); createdAt >= ms {
@@ -248,7 +255,8 @@ func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]locatedSection
 	})
 }
 
-// openedPiece is a piece that is ready to be read: its sections, and their stored bytes unless those are too many.
+// openedPiece is a piece that is ready to be read: its sections, and their stored bytes unless
+// those are too many.
 type openedPiece struct {
 	sections []locatedSection
 	stored   []byte
@@ -287,8 +295,8 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 // errStopReading is what a user of sections returns when it needs no more.
 var errStopReading = errors.New("enough")
 
-// readPieces passes the content of each section of the pieces to use, in order. It fetches the next pieces meanwhile. The work of use on a
-// section is valid only if the result is nil.
+// readPieces passes the content of each section of the pieces to use, in order. It fetches the next
+// pieces meanwhile. The work of use on a section is valid only if the result is nil.
 func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var fetching sync.WaitGroup
@@ -355,7 +363,8 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 	return nil
 }
 
-// reread calls do again while it fails for an object that has gone since it was listed, or was garbled in transit.
+// reread calls do again while it fails for an object that has gone since it was listed, or was
+// garbled in transit.
 func reread(ctx context.Context, do func() error) error {
 	for tries := 0; ; tries++ {
 		if err := do(); !isTransient(err) || tries == rereads || syncutil.Sleep(ctx, rereadDelay) != nil {

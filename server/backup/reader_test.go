@@ -19,7 +19,8 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// threeRuns leaves the keyspace "a" as a base and three objects of changes, and returns the state after each of those.
+// threeRuns leaves the keyspace "a" as a base and three objects of changes, and returns the state
+// after each of those.
 func (c *cluster) threeRuns(b catalog.Backup) (past []recordedState) {
 	c.startAll()
 	g := c.create("a")
@@ -107,7 +108,8 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 	})
 }
 
-// The archive has the last state of each keyspace, and names the one of which the backup has nothing.
+// The archive has the last state of each keyspace, and names the one of which the backup has
+// nothing.
 func TestAssemble(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")

@@ -16,13 +16,15 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// A recovery of group 0 may lose the last changes of the catalog, and the lost nodes may have shipped their effects: a later catalog, a new
-// keyspace, or one that has replaced another. A restore would take those for the newest state, and the retention could erase them.
+// A recovery of group 0 may lose the last changes of the catalog, and the lost nodes may have
+// shipped their effects: a later catalog, a new keyspace, or one that has replaced another. A
+// restore would take those for the newest state, and the retention could erase them.
 //
-// So after a recovery the coordinator compares the folder with the catalog, before it saves a catalog there or deletes anything. If the
-// folder knows more, that is a fork: it stays as it is, and the cluster begins another incarnation. Otherwise the incarnation continues,
-// and a marker object tells later coordinators that the catalogs beyond the recovery are the cluster's own. The keyspaces are shipped all
-// the while.
+// So after a recovery the coordinator compares the folder with the catalog, before it saves a
+// catalog there or deletes anything. If the folder knows more, that is a fork: it stays as it is,
+// and the cluster begins another incarnation. Otherwise the incarnation continues, and a marker
+// object tells later coordinators that the catalogs beyond the recovery are the cluster's own. The
+// keyspaces are shipped all the while.
 
 // reconciliation names a folder, and a recovery that it agrees with.
 type reconciliation struct {
@@ -34,12 +36,14 @@ func reconciliationOf(view *catalog.View) reconciliation {
 	return reconciliation{backupLocationOf(view.Backup()), view.Recovery().Index}
 }
 
-// isReconciled reports whether group 0 was never recovered, or this node knows that the folder agrees with the last recovery.
+// isReconciled reports whether group 0 was never recovered, or this node knows that the folder
+// agrees with the last recovery.
 func (s *Shipper) isReconciled(view *catalog.View) bool {
 	return view.Recovery().Index == 0 || s.reconciled.Load() == reconciliationOf(view)
 }
 
-// reconcile compares the folder with the recoveries in view that it has no marker of. The next round acts on a fork that it finds.
+// reconcile compares the folder with the recoveries in view that it has no marker of. The next
+// round acts on a fork that it finds.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	r := view.Recovery()
 	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.cluster, r.Forks)
@@ -68,7 +72,8 @@ func reconciledKey(life wire.ClusterID, e epoch.Epoch) string {
 	return fmt.Sprint(recoveriesFolder(life), uint64(e))
 }
 
-// uncheckedForks returns the forks that the folder of a life is not known to agree with, and whether that life is settled.
+// uncheckedForks returns the forks that the folder of a life is not known to agree with, and
+// whether that life is settled.
 func uncheckedForks(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -92,11 +97,13 @@ func uncheckedForks(
 	return unchecked, markers[settledKey(life)], nil
 }
 
-// leftPrefix begins the name of the marker that a recovered cluster puts into a folder which it leaves. The epoch of the recovery follows.
+// leftPrefix begins the name of the marker that a recovered cluster puts into a folder which it
+// leaves. The epoch of the recovery follows.
 const leftPrefix = "left-"
 
-// checkNotShutOut fails if the folder has the marker of a recovery that view does not know. Lost nodes that start again may reach no
-// survivor. They must neither ship into the survivors' folder, nor begin a life that would pass for the latest.
+// checkNotShutOut fails if the folder has the marker of a recovery that view does not know. Lost
+// nodes that start again may reach no survivor. They must neither ship into the survivors' folder,
+// nor begin a life that would pass for the latest.
 func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error {
 	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
 		if err != nil {
@@ -110,7 +117,8 @@ func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error 
 	return nil
 }
 
-// findLostChanges describes something in the folder that stems from a change which was lost at one of forks, or returns "".
+// findLostChanges describes something in the folder that stems from a change which was lost at one
+// of forks, or returns "".
 func (t *target) findLostChanges(
 	ctx context.Context,
 	view *catalog.View,
@@ -127,7 +135,8 @@ func (t *target) findLostChanges(
 	return found, err
 }
 
-// lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id counts as foreign, because view never knows it.
+// lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id counts as
+// foreign, because view never knows it.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	g, _ := view.FindGroup(e.Group)
 	// the successor has got its real name
@@ -141,9 +150,11 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	return ""
 }
 
-// PrepareRecovery must precede the recovery of a data group whose log is kept up to an index. If the folder has a later state of the
-// group, or cannot be listed, the backup begins another incarnation, and PrepareRecovery reports that. In the old folder, the lost state would
-// count as the newest until the log had passed its index, and would then expire although it is the last copy of some writes.
+// PrepareRecovery must precede the recovery of a data group whose log is kept up to an index. If
+// the folder has a later state of the group, or cannot be listed, the backup begins another
+// incarnation, and PrepareRecovery reports that. In the old folder, the lost state would count as
+// the newest until the log had passed its index, and would then expire although it is the last copy
+// of some writes.
 func (s *Shipper) PrepareRecovery(
 	ctx context.Context,
 	id wire.GroupID,
@@ -177,7 +188,8 @@ func (s *Shipper) PrepareRecovery(
 		return false, refusal("the upgrade is not finalized")
 	}
 
-	// Once the catalog has the new incarnation, a bucket that is down must not hold up the recovery.
+	// Once the catalog has the new incarnation, a bucket that is down must not hold up the
+	// recovery.
 	err = s.beginIncarnation(ctx, *t, nextIncarnationID(t.cluster))
 	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))

@@ -26,8 +26,9 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// lostCluster is the backup of a lost cluster, all of it in packs. Its keyspaces a, b and gone have three changes each, and a second base after
-// the second. Then gone was deleted. a and gone were open and audited, but a was closed at the end, and a certificate revoked.
+// lostCluster is the backup of a lost cluster, all of it in packs. Its keyspaces a, b and gone have
+// three changes each, and a second base after the second. Then gone was deleted. a and gone were
+// open and audited, but a was closed at the end, and a certificate revoked.
 type lostCluster struct {
 	*cluster
 	groups map[string]wire.GroupID
@@ -125,7 +126,8 @@ func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	return err
 }
 
-// assemble expects an archive in which each keyspace has the state after the change with that number.
+// assemble expects an archive in which each keyspace has the state after the change with
+// that number.
 func (x *lostCluster) assemble(r *Reader, at time.Time, wantErr error, want map[string]int) (Assembled, *catalog.View) {
 	x.t.Helper()
 	path := x.source.URL + ".snap"
@@ -471,7 +473,8 @@ type faultyBucket struct {
 	bucket.Bucket
 	// respond, if set, makes the body of the nth download of a key.
 	respond func(key string, nth int, body []byte) io.Reader
-	// With keeps nothing is deleted, with truncates a Put loses a byte, and with breaksListings every other listing breaks off.
+	// With keeps nothing is deleted, with truncates a Put loses a byte, and with breaksListings
+	// every other listing breaks off.
 	keeps, truncates, breaksListings bool
 
 	mu       sync.Mutex

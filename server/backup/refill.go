@@ -14,12 +14,15 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// takeOverService asks a follower to ship a keyspace from a position on, because the leader's log begins later. It fails if it cannot.
+// takeOverService asks a follower to ship a keyspace from a position on, because the leader's log
+// begins later. It fails if it cannot.
 var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip](&codec), peerrpc.Empty)
 
-// audits is what a node has received from the audits of the present series, and has yet to do about it.
+// audits is what a node has received from the audits of the present series, and has yet to do
+// about it.
 type audits struct {
-	// wanted asks the leader of group 0 for an audit. losses counts the groups that its audits have newly found incomplete.
+	// wanted asks the leader of group 0 for an audit. losses counts the groups that its audits have
+	// newly found incomplete.
 	wanted atomic.Bool
 	losses atomic.Int64
 	// damaged has the pieceID of each piece that sorting or the retention has found damaged.
@@ -27,12 +30,13 @@ type audits struct {
 
 	mu      sync.Mutex
 	results map[flotilla.GroupID]auditResult
-	// failed says when each group was found incomplete, until an audit finds it complete. Its result counts as complete once the work is done.
+	// failed says when each group was found incomplete, until an audit finds it complete. Its
+	// result counts as complete once the work is done.
 	failed map[flotilla.GroupID]time.Time
 	// incomplete names the groups that this node's last audit has found incomplete, sorted.
 	incomplete []string
-	// mixed names the keyspaces for which that audit has found two different histories in the backup (ErrMixed). Unlike a gap, that is
-	// not repaired by shipping again.
+	// mixed names the keyspaces for which that audit has found two different histories in the
+	// backup (ErrMixed). Unlike a gap, that is not repaired by shipping again.
 	mixed []string
 }
 
@@ -74,8 +78,8 @@ func (a *audits) record(r auditResult) {
 	}
 }
 
-// hasFailed reports whether the last audit has found a group incomplete. Another follows within sortInterval, so an older result means that
-// this node has missed it.
+// hasFailed reports whether the last audit has found a group incomplete. Another follows within
+// sortInterval, so an older result means that this node has missed it.
 func (a *audits) hasFailed(g flotilla.GroupID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -140,7 +144,8 @@ func abbreviateNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// refill adds to the pack what an audit has found missing of a keyspace: the commands if the log still has them, and otherwise a base.
+// refill adds to the pack what an audit has found missing of a keyspace: the commands if the log
+// still has them, and otherwise a base.
 func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 	r := s.audits.of(d.group.ID)
 	at, known, _ := s.tracker.position(d.group.ID)
@@ -193,8 +198,9 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 	return nil
 }
 
-// findTakeOver reports whether another replica has the commands after a position, and will ship them. A leader that was just rebuilt from
-// a snapshot lacks them, and a new base would leave a gap.
+// findTakeOver reports whether another replica has the commands after a position, and will ship
+// them. A leader that was just rebuilt from a snapshot lacks them, and a new base would leave
+// a gap.
 func (s *Shipper) findTakeOver(t *target, d dueKeyspace, at position) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()

@@ -15,7 +15,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// These tests are of keyspaces that a restore replaces. They are here because this package has whole nodes on a simulated clock.
+// These tests are of keyspaces that a restore replaces. They are here because this package has
+// whole nodes on a simulated clock.
 
 // replace has node s restore a keyspace to the state that group from has there.
 func (c *cluster) replace(s *Shipper, name string, from flotilla.GroupID) flotilla.Imported {
@@ -76,7 +77,8 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		addUser := mvccwire.Request(
 			mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))),
 		)
-		// The put comes last. It waits for node 1 to report its free space, and node 2 may relay the catalog meanwhile.
+		// The put comes last. It waits for node 1 to report its free space, and node 2 may relay
+		// the catalog meanwhile.
 		for _, command := range [][]byte{addUser, put("k", "later", 0)} {
 			err := c.write(stale, old, command)
 			if err != mvccwire.ErrRetired && stale.host.View().NameOf(old) == "a" {
@@ -207,7 +209,8 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 	})
 }
 
-// Its base would carry a time at which another keyspace had the name, and be taken for that one's until that has a base.
+// Its base would carry a time at which another keyspace had the name, and be taken for that one's
+// until that has a base.
 func TestKeyspaceThatWasReplacedBeforeTheBackupBeganIsLeftOut(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		old := c.create("a")

@@ -20,7 +20,8 @@ import (
 // maxBatch and maxBatchBytes bound the commands that are applied at once.
 const maxBatch, maxBatchBytes = 1024, 4 << 20
 
-// errHole says that the sections of an object do not follow each other, although their checksums are right.
+// errHole says that the sections of an object do not follow each other, although their checksums
+// are right.
 var errHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
 
 // State is a keyspace as it was at some moment, in a temporary directory. It must be closed.
@@ -32,11 +33,14 @@ type State struct {
 	Time time.Time
 	// Latest says that the backup has nothing later of this group.
 	Latest bool
-	// Complete is up to when the state is known to have been the keyspace's, if it is the Latest. A later write may never have been shipped.
+	// Complete is up to when the state is known to have been the keyspace's, if it is the Latest. A
+	// later write may never have been shipped.
 	Complete time.Time
-	// Successor is a group that has taken the name after the Latest state, and of which the backup has no base. It is 0 without one.
+	// Successor is a group that has taken the name after the Latest state, and of which the backup
+	// has no base. It is 0 without one.
 	Successor wire.GroupID
-	// Avoided has a sentence for each object that could not be used, and that were replaced by others.
+	// Avoided has a sentence for each object that could not be used, and that were replaced
+	// by others.
 	Avoided []string
 
 	dir     string
@@ -49,7 +53,8 @@ type State struct {
 	batchBytes int
 	// parentHash is that of the entry at index.
 	parentHash parentHash
-	// through, unless 0, is the last revision that is taken from a command which replays several. shortened says that one had more.
+	// through, unless 0, is the last revision that is taken from a command which replays several.
+	// shortened says that one had more.
 	through   int64
 	shortened bool
 }
@@ -69,9 +74,10 @@ func (s *State) Close() error {
 	return os.RemoveAll(s.dir)
 }
 
-// Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte that it used when it returns. Where an object
-// cannot be used, it takes any other chain to the same state. It refuses a time that a wrong clock has put in doubt.
-// Errors are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
+// Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte
+// that it used when it returns. Where an object cannot be used, it takes any other chain to the
+// same state. It refuses a time that a wrong clock has put in doubt. Errors are ErrNoMoment,
+// *ObjectError, ErrScratch, and those of the bucket.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -147,8 +153,8 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	return s, nil
 }
 
-// replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a command after m. times gets
-// the commands that it applies.
+// replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a
+// command after m. times gets the commands that it applies.
 func (r *Reader) replay(
 	ctx context.Context,
 	c chain,
@@ -185,8 +191,8 @@ func (r *Reader) replay(
 	return s, stopped || s.shortened && s.Revision == s.through, nil
 }
 
-// mayReach reports whether the batch may lead to a revision. It must be asked after each command, since it takes all but the last
-// to make one revision at most.
+// mayReach reports whether the batch may lead to a revision. It must be asked after each command,
+// since it takes all but the last to make one revision at most.
 func (s *State) mayReach(revision int64) bool {
 	n := len(s.batch)
 	return s.Revision+int64(n) >= revision || n > 0 && linkwire.MayJumpRevision(s.batch[n-1].Data)
@@ -224,7 +230,8 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	return s, nil
 }
 
-// advance applies the commands of the pieces that s lacks, as long as wanted says so. wanted may flush s.
+// advance applies the commands of the pieces that s lacks, as long as wanted says so. wanted may
+// flush s.
 func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted func(next change) (bool, error)) error {
 	err := r.readPieces(ctx, pieces, func(e extent, content io.Reader) error {
 		have := s.index // the commands of one entry share its index, and are in one section

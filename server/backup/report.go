@@ -16,8 +16,9 @@ import (
 	"flotilla/server/survey"
 )
 
-// keyspaceStatus returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace. A replica
-// that knows no leader answers too, because a restore can tell only from this that the last objects are missing.
+// keyspaceStatus returns how far the backup of a keyspace has come, or nil unless there is a backup
+// and this node leads the keyspace. A replica that knows no leader answers too, because a restore
+// can tell only from this that the last objects are missing.
 func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	defer s.guard.Recover(g, "the status of the backup", nil)
 	if s.followSeries() == 0 {
@@ -60,10 +61,12 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	return f
 }
 
-// firstLateAfter takes the place of lateAfter while nothing fails and a keyspace awaits its first backup, which copies all of its data.
+// firstLateAfter takes the place of lateAfter while nothing fails and a keyspace awaits its first
+// backup, which copies all of its data.
 const firstLateAfter = 15 * time.Minute
 
-// laggingKeyspaces returns the names of the keyspaces led here whose backup is late, and the largest lag of all.
+// laggingKeyspaces returns the names of the keyspaces led here whose backup is late, and the
+// largest lag of all.
 func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 	for _, id := range s.tracker.openGroups() {
 		if f := s.keyspaceStatus(id); f != nil {

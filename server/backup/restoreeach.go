@@ -20,8 +20,8 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// A keyspace takes one of restoresAtOnce turns, and another for each turnBytes that it has in the bucket. So a large one has the scratch
-// space to itself.
+// A keyspace takes one of restoresAtOnce turns, and another for each turnBytes that it has in the
+// bucket. So a large one has the scratch space to itself.
 const restoresAtOnce, turnBytes = 16, 2 << 20
 
 // wantedCopy is a copy that a comparison has found, with the pieces that lead to it.
@@ -57,8 +57,8 @@ func (r *Reader) findWanted(ctx context.Context, copies []ops.BackupCopy) ([]wan
 	return wanted, err
 }
 
-// CheckCopies returns for each of the copies of keyspaces why RestoreCopies cannot succeed, as far as a listing and one object show that.
-// It is for `flotilla cluster recover`.
+// CheckCopies returns for each of the copies of keyspaces why RestoreCopies cannot succeed, as far
+// as a listing and one object show that. It is for `flotilla cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
 	wanted, err := r.findWanted(ctx, copies)
 	problems := make([]error, len(wanted))
@@ -77,9 +77,9 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 	return problems, err
 }
 
-// RestoreCopies rebuilds the copies of many keyspaces side by side, from one listing, and fetches each pack once. It passes each state to
-// use, with its RevisionBump, and closes it afterwards. It returns the error of each copy, which may be that of use. It is for
-// `flotilla cluster recover`.
+// RestoreCopies rebuilds the copies of many keyspaces side by side, from one listing, and fetches
+// each pack once. It passes each state to use, with its RevisionBump, and closes it afterwards. It
+// returns the error of each copy, which may be that of use. It is for `flotilla cluster recover`.
 func (r *Reader) RestoreCopies(
 	ctx context.Context,
 	copies []ops.BackupCopy,
@@ -148,7 +148,8 @@ func (r *Reader) restoreWanted(ctx context.Context, w wantedCopy, use func(*Stat
 	return use(s, revisions.BumpAbove(seen, s.Revision))
 }
 
-// NewestCatalog returns the last catalog that was saved. No older one takes the place of a damaged one, because that may lack revocations.
+// NewestCatalog returns the last catalog that was saved. No older one takes the place of a damaged
+// one, because that may lack revocations.
 func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	newest, err := r.newestSnapshots(ctx)
 	p, found := newest[wire.MetadataGroup]
@@ -159,8 +160,8 @@ func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	return c.View, err
 }
 
-// GroupKey returns the key of the last snapshot of a group of kv, or nil if that is not encrypted. Age gives each file a key of its own,
-// so a node that gets this one can open nothing else.
+// GroupKey returns the key of the last snapshot of a group of kv, or nil if that is not encrypted.
+// Age gives each file a key of its own, so a node that gets this one can open nothing else.
 func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
 	newest, err := r.newestSnapshots(ctx)
 	if _, found := newest[id]; err != nil || !found {
@@ -190,8 +191,9 @@ func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	return fileKey, err
 }
 
-// RestoreGroup replaces a group of kv that has lost its quorum by a new one that has its last snapshot. It refuses if a survivor has as
-// much. A node has no private key, so for an encrypted backup it needs the result of Reader.GroupKey.
+// RestoreGroup replaces a group of kv that has lost its quorum by a new one that has its last
+// snapshot. It refuses if a survivor has as much. A node has no private key, so for an encrypted
+// backup it needs the result of Reader.GroupKey.
 func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor wire.GroupID, err error) {
 	id := q.Group
 	refusal := func(why any) error {

@@ -13,8 +13,9 @@ import (
 
 const dayMillis = 24 * 60 * 60 * 1000
 
-// applyRetention deletes what no kept moment needs, and marks the groups that were deleted. It returns when the next object will be due if nothing
-// is shipped, or the zero time. view returns the present catalog.
+// applyRetention deletes what no kept moment needs, and marks the groups that were deleted. It
+// returns when the next object will be due if nothing is shipped, or the zero time. view returns
+// the present catalog.
 func applyRetention(
 	ctx context.Context,
 	t *target,
@@ -28,7 +29,8 @@ func applyRetention(
 	return next, err
 }
 
-// applyRetentionOnce continues if it cannot write a marker object, and then deletes all that does not depend on one.
+// applyRetentionOnce continues if it cannot write a marker object, and then deletes all that does
+// not depend on one.
 func applyRetentionOnce(
 	ctx context.Context,
 	t *target,
@@ -66,7 +68,8 @@ func applyRetentionOnce(
 			len(expired) < len(l.pieces) &&
 			expired[0].Kind == kindBase &&
 			len(l.ofKind(kindBegan)) == 0 {
-			// without it, the moments that go would seem to be those of an earlier keyspace of this name
+			// without it, the moments that go would seem to be those of an earlier keyspace of
+			// this name
 			began := expired[0].extent
 			began.Kind = kindBegan
 			if !putMarker(began) {
@@ -97,7 +100,8 @@ func putEmpty(ctx context.Context, t *target, e extent) error {
 	})
 }
 
-// safelyExpired returns the same as expired, but reads a base back before it lets the older ones go. A damaged one counts as absent.
+// safelyExpired returns the same as expired, but reads a base back before it lets the older ones
+// go. A damaged one counts as absent.
 func (l *keyspaceHistory) safelyExpired(
 	ctx context.Context,
 	t *target,
@@ -132,11 +136,14 @@ func (l *keyspaceHistory) safelyExpired(
 	return expired, due, nil
 }
 
-// expired returns the pieces that can go at the time now, in the order in which to delete them, and when more can. due is 0 for never.
+// expired returns the pieces that can go at the time now, in the order in which to delete them, and
+// when more can. due is 0 for never.
 //
-// The moments since now-keep need the last base before then, and all that follows it. A deleted group keeps that much until keep has passed
-// since its end. Of the snapshots of a group that is not a keyspace, the newest stays, and the last of each day within keep. So do the
-// catalogs on both sides of a deletion, because the earlier one has the last trust and settings of that keyspace.
+// The moments since now-keep need the last base before then, and all that follows it. A deleted
+// group keeps that much until keep has passed since its end. Of the snapshots of a group that is
+// not a keyspace, the newest stays, and the last of each day within keep. So do the catalogs on
+// both sides of a deletion, because the earlier one has the last trust and settings of that
+// keyspace.
 func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	dueAt := func(at int64) {
 		if at > now && (due == 0 || at < due) {
@@ -155,8 +162,8 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 		}
 	}
 
-	// A keyspace stays for keep after its end was marked. That follows the deletion within one sorting and one run of the retention, so
-	// within half of keep, and within a few hours.
+	// A keyspace stays for keep after its end was marked. That follows the deletion within one
+	// sorting and one run of the retention, so within half of keep, and within a few hours.
 	snapshots := l.ofKind(kindSnapshot)
 	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
@@ -190,8 +197,8 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 	return expired, due
 }
 
-// isBackdated reports whether a base is dated clearly before something that precedes it. Its clock was
-// behind then, and it may be of today. A time in the future is the wrong one of the two.
+// isBackdated reports whether a base is dated clearly before something that precedes it. Its clock
+// was behind then, and it may be of today. A time in the future is the wrong one of the two.
 func (l *keyspaceHistory) isBackdated(base piece, now int64) bool {
 	return slices.ContainsFunc(l.pieces, func(p piece) bool {
 		precedes := p.To <= base.To && (p.Kind == kindChanges || p.Kind == kindBase)

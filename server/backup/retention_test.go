@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Under turnover each saved catalog shows a deletion. It outlasts the keyspace that was deleted, but not by a day if the retention is short.
+// Under turnover each saved catalog shows a deletion. It outlasts the keyspace that was deleted,
+// but not by a day if the retention is short.
 func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 	const catalogs = 100
 	for keep, kept := range map[time.Duration]time.Duration{
@@ -22,7 +23,8 @@ func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 				extent: extent{Kind: kindSnapshot, To: wire.Index(i), Revision: i, Last: i * step},
 			})
 		}
-		// The half that is younger stays, and so does the last catalog before it with its predecessor.
+		// The half that is younger stays, and so does the last catalog before it with its
+		// predecessor.
 		expired, _ := l.expired(false, catalogs*step-1, keep.Milliseconds())
 		if len(expired) != catalogs/2-2 {
 			t.Errorf("with a retention of %v, %d of %d catalogs go; want those older than %v",

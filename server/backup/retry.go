@@ -15,17 +15,20 @@ import (
 )
 
 const (
-	// A request that fails is repeated for outageTimeout after the last progress, with a backoff from minBackoff to maxBackoff.
+	// A request that fails is repeated for outageTimeout after the last progress, with a backoff
+	// from minBackoff to maxBackoff.
 	outageTimeout          = 30 * time.Second
 	minBackoff, maxBackoff = 50 * time.Millisecond, 4 * time.Second
 	// stallTimeout is how long a download may bring no byte before it counts as broken.
 	stallTimeout = 30 * time.Second
 )
 
-// errUndelivered marks an object that the bucket has not delivered. That says nothing about its content.
+// errUndelivered marks an object that the bucket has not delivered. That says nothing about its
+// content.
 var errUndelivered = errors.New("it cannot be downloaded from the bucket")
 
-// retryingBucket is a bucket whose downloads and listings resume after a failure. A recovery makes so many requests that some will.
+// retryingBucket is a bucket whose downloads and listings resume after a failure. A recovery makes
+// so many requests that some will.
 type retryingBucket struct{ bucket.Bucket }
 
 // outage is a series of failures without progress between them.
@@ -45,7 +48,8 @@ func (o *outage) shouldRetry(ctx context.Context, err error) bool {
 		syncutil.Sleep(ctx, o.backoff) == nil
 }
 
-// Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUndelivered, and that of ctx.
+// Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUndelivered,
+// and that of ctx.
 func (b retryingBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	return &download{ctx: ctx, from: b.Bucket, key: key, offset: offset, end: offset + length}, nil
 }
@@ -122,7 +126,8 @@ func (d *download) Close() (err error) {
 	return err
 }
 
-// List yields a folder's objects only when it has them all, so a listing that begins again can skip whole folders.
+// List yields a folder's objects only when it has them all, so a listing that begins again can skip
+// whole folders.
 func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		var failing outage

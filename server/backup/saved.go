@@ -19,8 +19,9 @@ import (
 // spoolReserve is how many times the stored bytes of the largest keyspace a spool leaves free.
 const spoolReserve = 4
 
-// Saved is AssembleAt for flotilla's own restore, which compares the groups with other sources and needs no archive. It reads the listings,
-// the catalog and the groups that are no keyspaces. A keyspace is read when it is opened. Closing the result closes r.
+// Saved is AssembleAt for flotilla's own restore, which compares the groups with other sources and
+// needs no archive. It reads the listings, the catalog and the groups that are no keyspaces. A
+// keyspace is read when it is opened. Closing the result closes r.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	var p *plan
 	err := reread(ctx, func() (err error) {
@@ -142,8 +143,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	}
 }
 
-// lastTerm returns the term of the last command of the chain that ends at an index. It is 0 if only a base has that command, or if it cannot
-// be read.
+// lastTerm returns the term of the last command of the chain that ends at an index. It is 0 if only
+// a base has that command, or if it cannot be read.
 func (r *Reader) lastTerm(ctx context.Context, l *keyspaceHistory, end wire.Index) (term wire.Term) {
 	chains := l.chains() // these reach back through later bases
 	i := slices.IndexFunc(chains, func(c chain) bool { return c.end.To == end })

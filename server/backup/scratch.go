@@ -20,10 +20,12 @@ import (
 const (
 	// scratchReserve is the space that package mvcc leaves free on any disk.
 	scratchReserve = 48 << 20
-	// recordBytes is what a record takes in a keyspace's file beside its key and value, with its entry in the index.
+	// recordBytes is what a record takes in a keyspace's file beside its key and value, with its
+	// entry in the index.
 	recordBytes = 128
-	// The backup knows only compressed sizes. Data is assumed to fit without measuring if there is space for usualRatio times those, and for
-	// extremeRatio times up to ampleBytes. So a large keyspace is downloaded twice only where space is short.
+	// The backup knows only compressed sizes. Data is assumed to fit without measuring if there is
+	// space for usualRatio times those, and for extremeRatio times up to ampleBytes. So a large
+	// keyspace is downloaded twice only where space is short.
 	usualRatio, extremeRatio, ampleBytes = 16, 4096, 16 << 30
 )
 
@@ -47,11 +49,12 @@ func wrapScratchError(err error) error {
 	return err
 }
 
-// footprint is the bytes that keyspaces take: the largest while it is replayed, and all of them in an archive.
+// footprint is the bytes that keyspaces take: the largest while it is replayed, and all of them in
+// an archive.
 type footprint struct{ scratch, archive int64 }
 
-// checkSpace refuses to begin unless each chain fits into the scratch space at m, and all of them into archiveDir if that is given.
-// It returns the scratch space that they need.
+// checkSpace refuses to begin unless each chain fits into the scratch space at m, and all of them
+// into archiveDir if that is given. It returns the scratch space that they need.
 func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
 	probe, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
@@ -127,7 +130,8 @@ func storedBytes(pieces []piece) (n int64) {
 	return n
 }
 
-// measure reads a base and its changes without storing them. It stops at a piece that cannot be used, which the replay deals with.
+// measure reads a base and its changes without storing them. It stops at a piece that cannot be
+// used, which the replay deals with.
 func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
 	f, base := footprint{scratch: scratchReserve}, int64(0)
 	add := func(data []byte) {

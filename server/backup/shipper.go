@@ -22,20 +22,23 @@ import (
 )
 
 const (
-	// shipInterval is the time between two packs of a node. The loss of all nodes costs about that many seconds of writes.
+	// shipInterval is the time between two packs of a node. The loss of all nodes costs about that
+	// many seconds of writes.
 	shipInterval = 5 * time.Second
 	// pollInterval is how often a node checks whether a round should come early.
 	pollInterval = shipInterval / 10
 	// lateAfter is the lag from which status says that a keyspace's backup is behind.
 	lateAfter = time.Minute
-	// closeTimeout is how long Close tries to ship the last changes, and then how long it waits for a directory that hangs.
+	// closeTimeout is how long Close tries to ship the last changes, and then how long it waits for
+	// a directory that hangs.
 	closeTimeout = 2 * time.Second
 	// panicLabel names the work of this package in the report of a panic.
 	panicLabel = "the backup"
 )
 
-// Shipper carries out the continuous backup at one node. It does nothing while the cluster has none. It only reads what is committed, so a
-// bucket that is slow or down delays no write. Its methods are safe for concurrent use.
+// Shipper carries out the continuous backup at one node. It does nothing while the cluster has
+// none. It only reads what is committed, so a bucket that is slow or down delays no write. Its
+// methods are safe for concurrent use.
 type Shipper struct {
 	node  *keyspaces.Node
 	host  *flotilla.Host
@@ -44,32 +47,37 @@ type Shipper struct {
 	guard *guard.Guard
 
 	tracker tracker
-	// series is the tracker's, and 0 without a backup. following is held while it changes, and guards the settings that it belongs to.
+	// series is the tracker's, and 0 without a backup. following is held while it changes, and
+	// guards the settings that it belongs to.
 	series    atomic.Uint64
 	followed  catalog.Backup
 	following sync.Mutex
-	// firstSeries is the one that the node has started with, and everFollowed has all that it knows of as its keys.
+	// firstSeries is the one that the node has started with, and everFollowed has all that it knows
+	// of as its keys.
 	firstSeries  uint64
 	everFollowed sync.Map
-	// replacedEarlier has the keyspaces that were replaced before the series began. named has when this node saw a restored keyspace get its
-	// name, in Unix milliseconds. following guards both.
+	// replacedEarlier has the keyspaces that were replaced before the series began. named has when
+	// this node saw a restored keyspace get its name, in Unix milliseconds. following guards both.
 	replacedEarlier map[flotilla.GroupID]bool
 	named           map[flotilla.GroupID]int64
-	// shipments counts the packs and bases of all nodes that this one knows of, and requests its own requests to the bucket.
+	// shipments counts the packs and bases of all nodes that this one knows of, and requests its
+	// own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
 	// reconciled holds the last reconciliation that this node knows of.
 	reconciled atomic.Value
 
-	// Owned by the goroutine of the rounds: where they ship to, and in which catalog and when they last looked for new keyspaces.
+	// Owned by the goroutine of the rounds: where they ship to, and in which catalog and when they
+	// last looked for new keyspaces.
 	target *target
 	seen   *catalog.View
 	seenAt int64
-	// waiting says that the last round could not ship yet, for a transient reason. left has the keyspaces with a backlog
-	// that it has left to another leader.
+	// waiting says that the last round could not ship yet, for a transient reason. left has the
+	// keyspaces with a backlog that it has left to another leader.
 	waiting      bool
 	ledElsewhere []flotilla.GroupID
-	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage finds it again.
+	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage
+	// finds it again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
 	jobs         jobs
@@ -96,7 +104,8 @@ type target struct {
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
-	// audits is notified of damage, unless it is nil. forkMarked says that the marker object of a fork is stored.
+	// audits is notified of damage, unless it is nil. forkMarked says that the marker object of a
+	// fork is stored.
 	audits     *audits
 	forkMarked bool
 	// registered says that registerFirst has nothing left to do.
@@ -109,8 +118,8 @@ func (t *target) writer() objectWriter {
 	return objectWriter{recipients: t.recipients, index: index{Cluster: t.cluster}}
 }
 
-// Start begins to follow the backup of the cluster that node belongs to. dir is the node's data directory, and log may be nil. Call it at
-// every node, right after keyspaces.Node.Start.
+// Start begins to follow the backup of the cluster that node belongs to. dir is the node's data
+// directory, and log may be nil. Call it at every node, right after keyspaces.Node.Start.
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s := &Shipper{
 		node:  node,
@@ -160,8 +169,8 @@ func (t keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revi
 	}
 }
 
-// Shipped asks for the whole log of a keyspace whose position this node has yet to learn, as after a crash or while another node
-// writes the first base.
+// Shipped asks for the whole log of a keyspace whose position this node has yet to learn, as after
+// a crash or while another node writes the first base.
 func (t keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 	if index, known := t.tracker.neededAfter(g); known {
 		return max(index, 1) - 1, true // the last entry that was shipped gives the parent hash
@@ -172,7 +181,8 @@ func (t keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 
-// followSeries has the tracker begin another series if the settings name one, and returns the present one.
+// followSeries has the tracker begin another series if the settings name one, and returns the
+// present one.
 func (s *Shipper) followSeries() uint64 {
 	s.following.Lock()
 	defer s.following.Unlock()
@@ -198,8 +208,8 @@ func (s *Shipper) followSeries() uint64 {
 	return now.Series
 }
 
-// recoverReplacedEarlier corrects replacedEarlier after a restart, at which the series did not begin. A keyspace has had its name during
-// the series if an earlier one of that name was shipped.
+// recoverReplacedEarlier corrects replacedEarlier after a restart, at which the series did not
+// begin. A keyspace has had its name during the series if an earlier one of that name was shipped.
 func (s *Shipper) recoverReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
@@ -210,7 +220,8 @@ func (s *Shipper) recoverReplacedEarlier() {
 	})
 }
 
-// watchCatalog records what the next round would see too late: when a restored keyspace gets its name, and that one is deleted.
+// watchCatalog records what the next round would see too late: when a restored keyspace gets its
+// name, and that one is deleted.
 func (s *Shipper) watchCatalog() {
 	was := s.host.View()
 	for view := range s.host.Topology(s.ctx) {
@@ -241,8 +252,8 @@ func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
 	return s.named[g]
 }
 
-// hadRealName reports whether a keyspace that was set aside has had a real name during the series. Any other must get no base, which
-// would pass for the state of the name's present owner.
+// hadRealName reports whether a keyspace that was set aside has had a real name during the series.
+// Any other must get no base, which would pass for the state of the name's present owner.
 func (s *Shipper) hadRealName(g *catalog.Group) bool {
 	s.following.Lock()
 	defer s.following.Unlock()
@@ -273,8 +284,9 @@ func (s *Shipper) Abandon() {
 	}
 }
 
-// run does a round every shipInterval, and at once if the last has left something over. A round comes early after a start, and when this
-// node takes over a keyspace with a backlog. Otherwise the changes from before a failure would wait for a second interval.
+// run does a round every shipInterval, and at once if the last has left something over. A round
+// comes early after a start, and when this node takes over a keyspace with a backlog. Otherwise the
+// changes from before a failure would wait for a second interval.
 func (s *Shipper) run() {
 	defer s.cancel()
 	defer func() { s.target.close() }()
@@ -368,7 +380,8 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 	return s.shipPack(ctx, s.target, view)
 }
 
-// findNew has the next pack check the keyspaces that have changed in the catalog. A new one needs a base even if it is never written to.
+// findNew has the next pack check the keyspaces that have changed in the catalog. A new one needs a
+// base even if it is never written to.
 func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
 	for g := range view.ChangedSince(s.seen) {

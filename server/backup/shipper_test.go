@@ -16,7 +16,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// randomCommand returns a put, a delete, or a change of leases or users. The last two make no revision.
+// randomCommand returns a put, a delete, or a change of leases or users. The last two make no
+// revision.
 func randomCommand(r *rand.Rand) []byte {
 	key, lease := fmt.Sprint("k", r.IntN(12)), 1+r.Int64N(3)
 	switch r.IntN(10) {
@@ -37,7 +38,8 @@ func randomCommand(r *rand.Rand) []byte {
 	return put(key, strings.Repeat("v", r.IntN(200)), 0)
 }
 
-// One node at a time is killed, and the bucket comes and goes, while packs are sorted and bases renewed. Every moment must be restorable.
+// One node at a time is killed, and the bucket comes and goes, while packs are sorted and bases
+// renewed. Every moment must be restorable.
 func TestEveryMomentCanBeRestored(t *testing.T) {
 	for seed := range uint64(testenv.Rounds(10)) {
 		simulate(t, 3, func(t *testing.T, c *cluster) {
@@ -80,7 +82,8 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 	}
 }
 
-// A node that was down applies commands long after they took effect. If it is the one to ship them, they still get their real times.
+// A node that was down applies commands long after they took effect. If it is the one to ship them,
+// they still get their real times.
 func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
@@ -257,7 +260,8 @@ func TestConfigureRefuses(t *testing.T) {
 	})
 }
 
-// Until its first base, the backup has nothing of a keyspace. The one that had the name before must not be restored in its place.
+// Until its first base, the backup has nothing of a keyspace. The one that had the name before must
+// not be restored in its place.
 func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

@@ -12,9 +12,10 @@ import (
 // spoolShare is the part of the free scratch space that a spool may take.
 const spoolShare = 4
 
-// spool keeps whole packs in a temporary file while all keyspaces are read. A pack has a section of each busy keyspace, so without it
-// the requests would be packs times keyspaces. It only saves requests: what it cannot give is fetched from the bucket. A nil spool has
-// nothing. It is safe for concurrent use.
+// spool keeps whole packs in a temporary file while all keyspaces are read. A pack has a section of
+// each busy keyspace, so without it the requests would be packs times keyspaces. It only saves
+// requests: what it cannot give is fetched from the bucket. A nil spool has nothing. It is safe for
+// concurrent use.
 type spool struct {
 	file  *os.File
 	mu    sync.Mutex
@@ -30,7 +31,8 @@ type spooled struct {
 	whole  bool
 }
 
-// beginSpool gives the reader a spool if there are several chains to read. It leaves reserved bytes of the scratch space free.
+// beginSpool gives the reader a spool if there are several chains to read. It leaves reserved bytes
+// of the scratch space free.
 func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	if len(chains) < 2 {
 		return func() {}

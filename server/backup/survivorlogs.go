@@ -18,26 +18,30 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// All that the backup has was committed. But a log that reaches as far need not have it: a deposed leader keeps the entries that nobody
-// else has got. And a log that is not known to be committed that far usually has it, because a replica forgets its commit index in a
-// crash. So the entries themselves are compared.
+// All that the backup has was committed. But a log that reaches as far need not have it: a deposed
+// leader keeps the entries that nobody else has got. And a log that is not known to be committed
+// that far usually has it, because a replica forgets its commit index in a crash. So the entries
+// themselves are compared.
 
 // entriesService describes one entry in each of some logs of a node.
 var entriesService = peerrpc.NewService(
 	"backup.entries", peerrpc.Record[logEntries](&codec), peerrpc.Record[logEntries](&codec),
 )
 
-// logEntries is the request and the reply of entriesService. A reply leaves out the groups without a replica.
+// logEntries is the request and the reply of entriesService. A reply leaves out the groups without
+// a replica.
 type logEntries struct{ Of []logEntry }
 
-// logEntry describes the entry Index of a group's log, and that log. A request has only these two fields.
+// logEntry describes the entry Index of a group's log, and that log. A request has only these
+// two fields.
 type logEntry struct {
 	Group flotilla.GroupID
 	Index flotilla.Index
 
 	Commit, Last flotilla.Index
 	LastTerm     flotilla.Term
-	// Hash and Time are those of the entry's last command, if it has one and is not known to be committed.
+	// Hash and Time are those of the entry's last command, if it has one and is not known to be
+	// committed.
 	Hash [16]byte
 	Time int64
 }
@@ -70,11 +74,13 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 	return reply, nil
 }
 
-// claim is the end of a group's history in the backup. The survivors must have it, or else the backup is ahead of them.
+// claim is the end of a group's history in the backup. The survivors must have it, or else the
+// backup is ahead of them.
 type claim struct {
 	remains
 	from *Reader
-	// last is the last piece, if there is one. upTo is how far the group was shipped, which is further if objects are missing.
+	// last is the last piece, if there is one. upTo is how far the group was shipped, which is
+	// further if objects are missing.
 	last piece
 	upTo flotilla.Index
 
@@ -146,7 +152,8 @@ func (x *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 	case log.Hash == parentHash{}:
 		return false
 	case log.Commit+1 == x.last.To:
-		// a term begins with an empty entry, so two commands that follow the same entry are the same
+		// a term begins with an empty entry, so two commands that follow the same entry are
+		// the same
 		return true
 	}
 
@@ -157,7 +164,8 @@ func (x *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 	return x.last.Kind == kindChanges && x.last.Last == log.Time
 }
 
-// peek passes the beginning of a piece's content to use. Nothing checks it, because the checksum would need the whole piece.
+// peek passes the beginning of a piece's content to use. Nothing checks it, because the checksum
+// would need the whole piece.
 func (r *Reader) peek(ctx context.Context, p piece, use func(io.Reader)) error {
 	err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
 		use(content)

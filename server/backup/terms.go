@@ -23,16 +23,19 @@ type Terms struct {
 	Revoked []catalog.Revocation
 	// Shared are the trusted CAs that also had clients of other keyspaces.
 	Shared []catalog.Authority
-	// Routes has the records that a cluster needs before it trusts one of Shared for the first time. They keep the clients of the other
-	// keyspaces out of this one, and revoke nothing. A CA that hundreds of keyspaces shared has no entry.
+	// Routes has the records that a cluster needs before it trusts one of Shared for the first
+	// time. They keep the clients of the other keyspaces out of this one, and revoke nothing. A CA
+	// that hundreds of keyspaces shared has no entry.
 	Routes map[catalog.Authority][]catalog.Revocation
 	// Tenant is the keyspace's tenant id, by which links know it.
 	Tenant uint64
 }
 
-// Terms returns the last saved access rules and settings of the keyspace that was the group id, as State.Group names it. They are never those
-// of an earlier moment, because trust that was withdrawn since must not come back. For the same reason no older catalog is used in place of a
-// damaged one. If the name has passed to another group, the terms admit only the clients that both admit. Errors are as those of Restore.
+// Terms returns the last saved access rules and settings of the keyspace that was the group id, as
+// State.Group names it. They are never those of an earlier moment, because trust that was withdrawn
+// since must not come back. For the same reason no older catalog is used in place of a damaged one.
+// If the name has passed to another group, the terms admit only the clients that both admit. Errors
+// are as those of Restore.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (t Terms, err error) {
 	err = reread(ctx, func() error {
 		all, err := r.allSnapshots(ctx)
@@ -78,7 +81,8 @@ func (r *Reader) terms(
 	return t, nil
 }
 
-// lastTerms returns the Terms in the last catalog in which the group id, or what has replaced it, has the name.
+// lastTerms returns the Terms in the last catalog in which the group id, or what has replaced it,
+// has the name.
 func (r *Reader) lastTerms(
 	ctx context.Context,
 	catalogs []piece,

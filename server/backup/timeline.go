@@ -10,15 +10,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The log has the true order of the commands, and their times come from the clocks of its leaders. Where the times fall, a clock was
-// ahead before or behind afterwards, and nothing says which. The times can then not place the moments that either case would touch.
+// The log has the true order of the commands, and their times come from the clocks of its leaders.
+// Where the times fall, a clock was ahead before or behind afterwards, and nothing says which. The
+// times can then not place the moments that either case would touch.
 
 const (
-	// ordinarySkew is how far the times may fall, in milliseconds, without a clock counting as wrong.
+	// ordinarySkew is how far the times may fall, in milliseconds, without a clock counting
+	// as wrong.
 	ordinarySkew = 5_000
-	// futureSkew is the same for a time that is ahead of this machine's clock, which may be a workstation's.
+	// futureSkew is the same for a time that is ahead of this machine's clock, which may be a
+	// workstation's.
 	futureSkew = 60_000
-	// noticedWithin says for how long a clock is assumed to have been wrong at most, as a multiple of its error: a day for an hour.
+	// noticedWithin says for how long a clock is assumed to have been wrong at most, as a multiple
+	// of its error: a day for an hour.
 	noticedWithin = 24
 )
 
@@ -34,11 +38,12 @@ type stretch struct {
 	unread bool
 }
 
-// timeline has the times of one group in the order of its log. It takes them from the commands that it is given, and from the extents
-// of the pieces before and after those.
+// timeline has the times of one group in the order of its log. It takes them from the commands that
+// it is given, and from the extents of the pieces before and after those.
 type timeline struct {
 	stretches []stretch
-	// pending are the pieces that it has not passed yet, and reached is the index up to which it has the times.
+	// pending are the pieces that it has not passed yet, and reached is the index up to which it
+	// has the times.
 	pending  []piece
 	reached  wire.Index
 	revision int64
@@ -67,15 +72,16 @@ func (t *timeline) add(at int64) {
 	}
 }
 
-// addBound records a time that may be much later than the commands around it, such as that of a base from a replica that was cut off.
-// It counts only if it is too early.
+// addBound records a time that may be much later than the commands around it, such as that of a
+// base from a replica that was cut off. It counts only if it is too early.
 func (t *timeline) addBound(at int64) {
 	if n := len(t.stretches); n > 0 && at < t.stretches[n-1].last-ordinarySkew {
 		t.add(at)
 	}
 }
 
-// addCommand records the next command. One without its leader's time has that of a replica, which may have been behind.
+// addCommand records the next command. One without its leader's time has that of a replica, which
+// may have been behind.
 func (t *timeline) addCommand(c change) {
 	t.pass(c.Index-1, true)
 	if _, found := mvccwire.ReadTime(c.Data); found {
@@ -86,7 +92,8 @@ func (t *timeline) addCommand(c change) {
 	t.reached = c.Index
 }
 
-// pass takes the pieces that end by an index. read says that addCommand has got the commands of theirs that it still needs.
+// pass takes the pieces that end by an index. read says that addCommand has got the commands of
+// theirs that it still needs.
 func (t *timeline) pass(index wire.Index, read bool) {
 	for ; len(t.pending) > 0 && t.pending[0].To <= index; t.pending = t.pending[1:] {
 		switch p := t.pending[0]; {
@@ -121,7 +128,8 @@ func (t *timeline) addChanges(e extent) {
 
 // fall is a place at which the times go back. All its times are in Unix milliseconds.
 type fall struct {
-	// after is the last index before it, and since one before all commands whose times are in doubt.
+	// after is the last index before it, and since one before all commands whose times are
+	// in doubt.
 	after, since wire.Index
 	high, low    int64
 	// The moments in doubt are those from the time from, and before the time until.
@@ -130,7 +138,8 @@ type fall struct {
 	toNow bool
 }
 
-// falls passes the remaining pieces, and returns all falls. The present follows the last command, so a time in the future is one too.
+// falls passes the remaining pieces, and returns all falls. The present follows the last command,
+// so a time in the future is one too.
 func (t *timeline) falls() (falls []fall) {
 	t.pass(wire.MaxNumber, false)
 	for i := 1; i < len(t.stretches); i++ {
@@ -146,8 +155,9 @@ func (t *timeline) falls() (falls []fall) {
 	return falls
 }
 
-// fallBetween finds the moments that a fall puts in doubt. Besides those that the times have passed twice, these are the ones back
-// to where a clock may have jumped ahead, and on to where one may have caught up. Such a jump looks like a pause as long as the fall.
+// fallBetween finds the moments that a fall puts in doubt. Besides those that the times have passed
+// twice, these are the ones back to where a clock may have jumped ahead, and on to where one may
+// have caught up. Such a jump looks like a pause as long as the fall.
 func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
 	size := high - low
@@ -207,7 +217,8 @@ func (f fall) String() string {
 		formatTime(f.high), formatTime(f.low))
 }
 
-// describe says in a sentence which moments the times cannot place. It is empty if they are in order.
+// describe says in a sentence which moments the times cannot place. It is empty if they are
+// in order.
 func (t *timeline) describe(first, last wire.Index) string {
 	falls := slices.DeleteFunc(t.falls(), func(f fall) bool {
 		return f.after < first || f.after > last

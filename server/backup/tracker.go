@@ -13,40 +13,48 @@ import (
 const (
 	// appliedPointMillis is how far apart the commands that share one point may be.
 	appliedPointMillis = 100
-	// maxAppliedPoints bounds the applied points of a group. During a long outage of the bucket they are thinned out.
+	// maxAppliedPoints bounds the applied points of a group. During a long outage of the bucket
+	// they are thinned out.
 	maxAppliedPoints = 1024
 )
 
-// position says how far the backup of one group has come. It travels between nodes, so its fields keep their order.
+// position says how far the backup of one group has come. It travels between nodes, so its fields
+// keep their order.
 type position struct {
 	Group flotilla.GroupID
 	// Name is the one under which a keyspace is shipped.
 	Name     string `max:"name"`
 	Index    flotilla.Index
 	Revision int64
-	// Shipped is when Index was reached, and BaseAt the time of the newest base, in Unix milliseconds.
+	// Shipped is when Index was reached, and BaseAt the time of the newest base, in Unix
+	// milliseconds.
 	Shipped, BaseAt int64
 	// SinceBase is the size of the commands after that base.
 	SinceBase int64
 }
 
-// appliedPoint records that the commands after the previous point, up to index, were applied between first and last, and have led to revision.
+// appliedPoint records that the commands after the previous point, up to index, were applied
+// between first and last, and have led to revision.
 type appliedPoint struct {
 	index       flotilla.Index
 	revision    int64
 	first, last int64
 }
 
-// tracker is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica records what
-// it applies until it learns that this is shipped. So any replica can continue when it becomes the leader.
+// tracker is what one node knows of the backup's progress. Every node has the positions of all
+// groups, and every replica records what it applies until it learns that this is shipped. So any
+// replica can continue when it becomes the leader.
 //
-// A position only rises, and only for what is in the bucket. If it is outdated, commands are shipped twice, which is harmless.
+// A position only rises, and only for what is in the bucket. If it is outdated, commands are
+// shipped twice, which is harmless.
 type tracker struct {
 	mu sync.Mutex
-	// series identifies the present run of the backup, as the settings name it. Positions of another one mean nothing.
+	// series identifies the present run of the backup, as the settings name it. Positions of
+	// another one mean nothing.
 	series    uint64
 	positions map[flotilla.GroupID]position
-	// open has the groups with a local replica that may have something to ship, and their applied points, oldest first.
+	// open has the groups with a local replica that may have something to ship, and their applied
+	// points, oldest first.
 	open map[flotilla.GroupID]*backlog
 	// changes counts the changes of positions.
 	changes uint64
@@ -54,12 +62,14 @@ type tracker struct {
 
 // backlog is what a replica has beyond its group's position.
 type backlog struct {
-	// since is when the oldest command that is not shipped was applied, or when the replica was found to lack a base.
+	// since is when the oldest command that is not shipped was applied, or when the replica was
+	// found to lack a base.
 	since         int64
 	appliedPoints []appliedPoint
 	// caughtUp says that all has been shipped, so that the next command sets since.
 	caughtUp bool
-	// pendingBase is the index of a base that is being uploaded and will be the position, if hasPendingBase is set.
+	// pendingBase is the index of a base that is being uploaded and will be the position, if
+	// hasPendingBase is set.
 	pendingBase    flotilla.Index
 	hasPendingBase bool
 	// askedAt is when the leader last asked this replica to ship in its place.
@@ -81,7 +91,8 @@ func (l *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
 	return l.open[g]
 }
 
-// markOpen makes the next round check a group. If that has no base, it may have lacked one from the time since.
+// markOpen makes the next round check a group. If that has no base, it may have lacked one from the
+// time since.
 func (l *tracker) markOpen(g flotilla.GroupID, since int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -132,7 +143,8 @@ func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 	b.appliedPoints = append(b.appliedPoints, appliedPoint{index, revision, now, now})
 }
 
-// thinned joins neighbouring applied points until about half are left. No joined point is much longer than the others.
+// thinned joins neighbouring applied points until about half are left. No joined point is much
+// longer than the others.
 func thinned(appliedPoints []appliedPoint) []appliedPoint {
 	longest := (appliedPoints[len(appliedPoints)-1].last - appliedPoints[0].first) / (maxAppliedPoints / 4)
 	kept := appliedPoints[:1]
@@ -147,8 +159,9 @@ func thinned(appliedPoints []appliedPoint) []appliedPoint {
 	return kept
 }
 
-// timeOf returns the time of a command: that at which its leader proposed it, or at which the local replica applied it, if that is earlier.
-// The second counts if the leader's clock was ahead, or if the leader did not know of the backup yet and gave it no time.
+// timeOf returns the time of a command: that at which its leader proposed it, or at which the local
+// replica applied it, if that is earlier. The second counts if the leader's clock was ahead, or if
+// the leader did not know of the backup yet and gave it no time.
 func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
 	i := sort.Search(len(appliedPoints), func(i int) bool {
 		return appliedPoints[i].index >= c.Index
@@ -211,7 +224,8 @@ func (l *tracker) snapshot(g flotilla.GroupID) (p position, known bool, appliedP
 	return p, known, appliedPoints
 }
 
-// position returns the position of a group, and since when its local replica has had something to ship, or 0.
+// position returns the position of a group, and since when its local replica has had something to
+// ship, or 0.
 func (l *tracker) position(g flotilla.GroupID) (p position, known bool, since int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

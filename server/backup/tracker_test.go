@@ -6,7 +6,8 @@ import (
 	"flotilla"
 )
 
-// During a long outage of the bucket the times of commands get coarser, but each stays inside its applied point.
+// During a long outage of the bucket the times of commands get coarser, but each stays inside its
+// applied point.
 func TestThinnedAppliedPointsCoverEveryCommand(t *testing.T) {
 	var appliedPoints []appliedPoint
 	for i := range int64(maxAppliedPoints) {

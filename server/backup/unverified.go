@@ -13,19 +13,21 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// maxClockSkew exceeds the difference between the clocks of any two nodes. A command that is that much later than its piece is a different
-// command, whenever the node started.
+// maxClockSkew exceeds the difference between the clocks of any two nodes. A command that is that
+// much later than its piece is a different command, whenever the node started.
 const maxClockSkew = time.Hour
 
-// unverifiedPiece is the last piece of a group in the folder, which has yet to be checked against the log. It has the time at which the
-// node started or resumed, in Unix milliseconds. Positions are stored only now and then, so after a crash of all nodes it is usual that
-// none remembers that piece.
+// unverifiedPiece is the last piece of a group in the folder, which has yet to be checked against
+// the log. It has the time at which the node started or resumed, in Unix milliseconds. Positions
+// are stored only now and then, so after a crash of all nodes it is usual that none remembers
+// that piece.
 type unverifiedPiece struct {
 	Last      extent
 	StartedAt int64
 }
 
-// verifyPieces checks the unverified pieces against the local replicas. It drops those that match, and describes the first fork that it finds.
+// verifyPieces checks the unverified pieces against the local replicas. It drops those that match,
+// and describes the first fork that it finds.
 func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unverifiedPiece) (fork string) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
@@ -63,7 +65,8 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 	return ""
 }
 
-// confirmCatalog reports whether the local catalog has every change that was acknowledged before the call.
+// confirmCatalog reports whether the local catalog has every change that was acknowledged before
+// the call.
 func (s *Shipper) confirmCatalog(ctx context.Context) bool {
 	if !s.catalogHasLeader() {
 		return false
@@ -74,7 +77,8 @@ func (s *Shipper) confirmCatalog(ctx context.Context) bool {
 	return err == nil
 }
 
-// hasCompacted reports whether the local log begins after a position. That happens if a later one was not stored before a crash.
+// hasCompacted reports whether the local log begins after a position. That happens if a later one
+// was not stored before a crash.
 func (s *Shipper) hasCompacted(at position) bool {
 	_, _, err := s.host.Group(at.Group).Commands(at.Index, at.Index+1, 1)
 	return errors.Is(err, flotilla.ErrCompacted)
@@ -91,7 +95,8 @@ func (s *Shipper) isBefore(e extent) bool {
 	return r.Commit < e.To
 }
 
-// hasAllCommitted reports whether the local leader has applied all that its group had committed before the call.
+// hasAllCommitted reports whether the local leader has applied all that its group had committed
+// before the call.
 func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	g := s.host.Group(e.Group)
 	if e.Name == "" { // no query suits every machine, but an export is linearizable too
@@ -118,7 +123,8 @@ func (w *firstWrite) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// wasOverwritten reports whether the log reaches the end of a piece from before the node started with commands that were proposed afterwards.
+// wasOverwritten reports whether the log reaches the end of a piece from before the node started
+// with commands that were proposed afterwards.
 func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
 	const lookBack = 16 // the last entries may be those of elections
 	for index := d.Last.To; index > 0 && index+lookBack > d.Last.To; index-- {
@@ -130,8 +136,9 @@ func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
 	return false
 }
 
-// hasFewerCommands reports whether the log has too few commands between a position and the end of a piece, and none as late as that. The
-// entries of elections have then taken the places of the lost ones.
+// hasFewerCommands reports whether the log has too few commands between a position and the end of a
+// piece, and none as late as that. The entries of elections have then taken the places of the
+// lost ones.
 func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
 	return err == nil &&
@@ -143,8 +150,9 @@ func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 		})
 }
 
-// resume has a keyspace whose last position all nodes have lost continue from its last piece, so that a crash leaves no gap. If it had
-// no position at all, it gets a base too, because the keys may have changed.
+// resume has a keyspace whose last position all nodes have lost continue from its last piece, so
+// that a crash leaves no gap. If it had no position at all, it gets a base too, because the keys
+// may have changed.
 func (s *Shipper) resume(t *target, e extent) {
 	r, _ := s.host.Replica(e.Group)
 	g, _ := s.host.View().FindGroup(e.Group)
@@ -160,7 +168,8 @@ func (s *Shipper) resume(t *target, e extent) {
 	}
 }
 
-// allTimed reports whether each command has its leader's time. Those from while there was no backup have none, and would count from too late.
+// allTimed reports whether each command has its leader's time. Those from while there was no backup
+// have none, and would count from too late.
 func allTimed(commands []flotilla.Command) bool {
 	return !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
 		_, found := mvccwire.ReadTime(c.Data)

@@ -15,7 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstSaveTimeout is how long after the catalog a group that is not a keyspace may get its first snapshot. A node saves few at a time.
+// firstSaveTimeout is how long after the catalog a group that is not a keyspace may get its first
+// snapshot. A node saves few at a time.
 const firstSaveTimeout = 10 * time.Minute
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
@@ -24,19 +25,24 @@ var ErrDiffers = errors.New("the hashes differ")
 // Verdict is the result of verifying one span, or one object that belongs to none.
 type Verdict struct {
 	Span
-	// Compared counts the later bases whose hash the replay has reached. Live says that it has also reached that of the running keyspace.
+	// Compared counts the later bases whose hash the replay has reached. Live says that it has also
+	// reached that of the running keyspace.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
-	// Clock says which moments of the span a wrong clock has put in doubt. It is empty if the times are in order.
+	// Clock says which moments of the span a wrong clock has put in doubt. It is empty if the times
+	// are in order.
 	Clock string `json:"clock,omitzero"`
-	// Err is nil if the span is intact. It is an *ObjectError, ErrDiffers, ErrNoMoment for what is missing, or that of the bucket.
+	// Err is nil if the span is intact. It is an *ObjectError, ErrDiffers, ErrNoMoment for what is
+	// missing, or that of the bucket.
 	Err error `json:"-"`
 }
 
-// Verify restores every span of the keyspace with that name, or of all if it is empty, from its beginning to its end. On the way it
-// compares the hash of the state with that of each later base, and with the one in live for that group, if the backup reaches it. It calls
-// report for each span, and for each keyspace of the saved catalog that is missing. Without a name it also reads the newest snapshot of
-// each other group, and reports a missing catalog. It ends with an error if the bucket or the scratch space fails.
+// Verify restores every span of the keyspace with that name, or of all if it is empty, from its
+// beginning to its end. On the way it compares the hash of the state with that of each later base,
+// and with the one in live for that group, if the backup reaches it. It calls report for each span,
+// and for each keyspace of the saved catalog that is missing. Without a name it also reads the
+// newest snapshot of each other group, and reports a missing catalog. It ends with an error if the
+// bucket or the scratch space fails.
 func (r *Reader) Verify(
 	ctx context.Context,
 	name string,
@@ -46,7 +52,8 @@ func (r *Reader) Verify(
 	return (&verification{Reader: r, name: name, live: live, report: report}).run(ctx)
 }
 
-// VerifyLatest is Verify for what a recovery of the latest state reads: the newest base of each keyspace that exists, and its changes.
+// VerifyLatest is Verify for what a recovery of the latest state reads: the newest base of each
+// keyspace that exists, and its changes.
 func (r *Reader) VerifyLatest(
 	ctx context.Context,
 	name string,
@@ -119,7 +126,8 @@ func (x *verification) run(ctx context.Context) error {
 	return nil
 }
 
-// verifyGroups reads the catalog. Without a name it returns the results for all groups that are not keyspaces.
+// verifyGroups reads the catalog. Without a name it returns the results for all groups that are not
+// keyspaces.
 func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ error) {
 	snapshots, err := x.awaitCatalog(ctx)
 	if err != nil {
@@ -161,7 +169,8 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 	return results, nil
 }
 
-// awaitCatalog returns the newest snapshots. A cluster that runs gets a few rounds to save its first catalog.
+// awaitCatalog returns the newest snapshots. A cluster that runs gets a few rounds to save its
+// first catalog.
 func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece, error) {
 	for began := time.Now(); ; {
 		snapshots, err := x.newestSnapshots(ctx)
@@ -175,7 +184,8 @@ func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece
 	}
 }
 
-// awaitHistories lists the keyspaces. If the catalog was saved just now, it gives the new ones a few rounds for their first bases.
+// awaitHistories lists the keyspaces. If the catalog was saved just now, it gives the new ones a
+// few rounds for their first bases.
 func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, error) {
 	for {
 		histories, err := x.histories(ctx, x.name)
@@ -214,7 +224,8 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 	return results
 }
 
-// current returns the last history of each name. A deleted one counts only if it was asked for by name.
+// current returns the last history of each name. A deleted one counts only if it was asked for
+// by name.
 func (x *verification) current(histories []*keyspaceHistory) (current []*keyspaceHistory) {
 	for i, l := range histories {
 		e := l.pieces[0].extent
@@ -226,7 +237,8 @@ func (x *verification) current(histories []*keyspaceHistory) (current []*keyspac
 	return current
 }
 
-// reportHistory reports the results for l. It returns an error that would affect the other keyspaces too.
+// reportHistory reports the results for l. It returns an error that would affect the other
+// keyspaces too.
 func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) error {
 	var results []Verdict
 	err := reread(ctx, func() error {
@@ -302,7 +314,8 @@ func (r *Reader) verifyHistory(
 	for i, c := range chains {
 		v := Verdict{Span: spans[i]}
 		v.Err = r.verifyChain(ctx, l, c, live, &v)
-		// A gap before a base is the trace of an outage. Changes are shipped only where they follow something, so theirs is a loss.
+		// A gap before a base is the trace of an outage. Changes are shipped only where they follow
+		// something, so theirs is a loss.
 		if v.Err == nil && c.afterGap != nil && c.afterGap.Kind == kindChanges {
 			v.Err = c.gapError()
 		}
@@ -311,7 +324,8 @@ func (r *Reader) verifyHistory(
 	return results
 }
 
-// checkpoint is a hash that the state must have at an index. base is nil for that of the running keyspace.
+// checkpoint is a hash that the state must have at an index. base is nil for that of the running
+// keyspace.
 type checkpoint struct {
 	index flotilla.Index
 	base  *piece
@@ -367,7 +381,8 @@ func (r *Reader) verifyChain(
 	return compareBefore(wire.MaxNumber)
 }
 
-// compare checks s against a checkpoint. The running keyspace may be beyond the end of the backup, and then differs with good reason.
+// compare checks s against a checkpoint. The running keyspace may be beyond the end of the backup,
+// and then differs with good reason.
 func (r *Reader) compare(
 	ctx context.Context,
 	s *State,
@@ -401,8 +416,8 @@ func (r *Reader) compare(
 	return err
 }
 
-// rebase has s continue in a new file that is made from a base. The old one has all that was written, so over a whole span it would outgrow
-// any scratch space.
+// rebase has s continue in a new file that is made from a base. The old one has all that was
+// written, so over a whole span it would outgrow any scratch space.
 func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	err := s.Close()
 	s.store = nil
@@ -418,7 +433,8 @@ func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	return err
 }
 
-// stages returns a chain from each base of l to the next, which is what a verification has in the scratch space at once.
+// stages returns a chain from each base of l to the next, which is what a verification has in the
+// scratch space at once.
 func (l *keyspaceHistory) stages() (stages []chain) {
 	bases := l.ofKind(kindBase)
 	changes := l.ofKind(kindChanges)

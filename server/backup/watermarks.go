@@ -16,18 +16,21 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// watermark says how far the backup of a keyspace is known to be complete. The pieces alone cannot tell an idle keyspace from one whose
-// last changes were never shipped, or are lost.
+// watermark says how far the backup of a keyspace is known to be complete. The pieces alone cannot
+// tell an idle keyspace from one whose last changes were never shipped, or are lost.
 type watermark struct {
 	Group flotilla.GroupID
-	// The folder has had the keyspace up to the index To. No later command was acknowledged by the time Until.
+	// The folder has had the keyspace up to the index To. No later command was acknowledged by the
+	// time Until.
 	To    flotilla.Index
 	Until int64
-	// Seen is when an audit last found all that its newest state needs. Both times are in Unix milliseconds, or 0.
+	// Seen is when an audit last found all that its newest state needs. Both times are in Unix
+	// milliseconds, or 0.
 	Seen int64
 }
 
-// watermarks has the watermark of each keyspace. The folder may have several such objects, which are merged. An audit replaces them by one.
+// watermarks has the watermark of each keyspace. The folder may have several such objects, which
+// are merged. An audit replaces them by one.
 type watermarks map[flotilla.GroupID]watermark
 
 // storedWatermarks is the content of an object of watermarks. Its SHA-256 follows it.
@@ -44,7 +47,8 @@ func (r watermarks) add(x watermark) {
 	r[x.Group] = watermark{x.Group, max(old.To, x.To), max(old.Until, x.Until), max(old.Seen, x.Seen)}
 }
 
-// asOf drops the times that are in the future. They come from a clock that was ahead, and would outlast all later ones.
+// asOf drops the times that are in the future. They come from a clock that was ahead, and would
+// outlast all later ones.
 func (x watermark) asOf(now int64) watermark {
 	if isFuture(x.Until, now) {
 		x.Until = 0
@@ -55,8 +59,8 @@ func (x watermark) asOf(now int64) watermark {
 	return x
 }
 
-// readWatermarks returns the merged watermarks of the folder, and the keys of their objects. An object that is damaged or gone adds nothing, so
-// less counts as complete.
+// readWatermarks returns the merged watermarks of the folder, and the keys of their objects. An
+// object that is damaged or gone adds nothing, so less counts as complete.
 func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum watermarks, keys []string, _ error) {
 	sum = watermarks{}
 	for o, err := range b.List(ctx, watermarksFolder(c)) {
@@ -101,7 +105,8 @@ func (s *Shipper) putWatermarks(ctx context.Context, t *target, r watermarks) er
 	return t.bucket.Put(ctx, watermarksFolder(t.cluster)+name, bytes.NewReader(append(body, sum[:]...)))
 }
 
-// loadWatermarks learns when the keyspaces were last found complete. If that fails, the next audit finds out.
+// loadWatermarks learns when the keyspaces were last found complete. If that fails, the next audit
+// finds out.
 func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
@@ -111,8 +116,8 @@ func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	}
 }
 
-// completeUntil returns up to when the end of a chain is known to be the keyspace's state. It fails if the folder has had more. The watermarks
-// must have been read before the chain was listed.
+// completeUntil returns up to when the end of a chain is known to be the keyspace's state. It fails
+// if the folder has had more. The watermarks must have been read before the chain was listed.
 func (r watermarks) completeUntil(c chain) (time.Time, error) {
 	x := r[c.base.Group]
 	if x.To > c.end.To {

@@ -49,7 +49,8 @@ const (
 	everything             = mayReach | mayLogIn | change | readKeys | writeKeys | inspect | administer | fence
 )
 
-// methodRequests has a request for every method, and what it needs. Each targets what seedSecret has created. <x> stands for x in base64.
+// methodRequests has a request for every method, and what it needs. Each targets what seedSecret
+// has created. <x> stands for x in base64.
 var methodRequests = map[string]struct {
 	needs permissions
 	body  string
@@ -160,7 +161,8 @@ type testCaller struct {
 	allowed         permissions
 }
 
-// overGRPC returns a function that makes a call, and returns its first message or its error as text.
+// overGRPC returns a function that makes a call, and returns its first message or its error
+// as text.
 func (v testCaller) overGRPC(t *testing.T) func(etcd.Method, string) string {
 	conn := v.endpoint.dial(t, v.keyspace+"."+etcdtest.Domain)
 	return func(m etcd.Method, body string) string {
@@ -231,8 +233,9 @@ func stateOf(t *testing.T, owner *grpc.ClientConn) string {
 	return fmt.Sprint(hash.Hash, hash.Header.Revision, auth.Enabled, auth.AuthRevision, len(leases.Leases))
 }
 
-// everyCaller returns the rows of the tables in docs/reference/access.md, at one node. The keyspaces "on" and "other" have Auth on, "open"
-// is marked as open, and "off" is neither. "on" and "off" trust the same CA.
+// everyCaller returns the rows of the tables in docs/reference/access.md, at one node. The
+// keyspaces "on" and "other" have Auth on, "open" is marked as open, and "off" is neither. "on" and
+// "off" trust the same CA.
 func everyCaller(
 	t *testing.T,
 	c *etcdtest.Cluster,
@@ -300,7 +303,8 @@ func everyCaller(
 	}
 
 	for i := range all {
-		// that port trusts every local process with the cluster, and users guard only their keyspace
+		// that port trusts every local process with the cluster, and users guard only their
+		// keyspace
 		if all[i].endpoint == loopback {
 			all[i].allowed |= readSite
 		}
@@ -341,7 +345,8 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 			}
 			return all
 		}
-		// gRPC goes through the node that has no replica of "on", and JSON through the one that has.
+		// gRPC goes through the node that has no replica of "on", and JSON through the one
+		// that has.
 		var tries []func(allowed bool)
 		for _, v := range everyCaller(t, c, 3-c.Leader("on"), ca, tokens) {
 			tries = append(tries, v.tryAll(t, "gRPC", v.overGRPC(t)))

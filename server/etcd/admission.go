@@ -16,22 +16,26 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// Every connection is counted somewhere. One that belongs to a role or a keyspace counts in the limits on connections, and is never
-// evicted. An anonymous connection has yet to show that it belongs anywhere: it has no certificate, or is being rejected. Anyone can open
-// those, so they have a pool and a memory account of their own, and a new one always gets in by evicting another.
+// Every connection is counted somewhere. One that belongs to a role or a keyspace counts in the
+// limits on connections, and is never evicted. An anonymous connection has yet to show that it
+// belongs anywhere: it has no certificate, or is being rejected. Anyone can open those, so they
+// have a pool and a memory account of their own, and a new one always gets in by evicting another.
 const (
 	// maxAnonymous is the size of that pool, unless files or memory are short.
 	maxAnonymous = 1024
-	// anonymousTurnoverTime is the time in which new connections of gRPC may replace a full pool, and the longest that one of them waits.
-	// It is below the five seconds that clients usually allow for connecting.
+	// anonymousTurnoverTime is the time in which new connections of gRPC may replace a full pool,
+	// and the longest that one of them waits. It is below the five seconds that clients usually
+	// allow for connecting.
 	anonymousTurnoverTime = 3 * time.Second
-	// anonymousGroup is the id under which the memory of anonymous connections is counted. No group has it.
+	// anonymousGroup is the id under which the memory of anonymous connections is counted. No group
+	// has it.
 	anonymousGroup flotilla.GroupID = wire.MaxNumber
 )
 
 // limitScope says in which limits a connection counts. It is under listener.mu.
 type limitScope struct {
-	// sharesLimit says that it counts in Limits.KeyspaceConnections, with all others of the same keyspace.
+	// sharesLimit says that it counts in Limits.KeyspaceConnections, with all others of the same
+	// keyspace.
 	sharesLimit bool
 	keyspace    string
 	memory      *budget.Reservation
@@ -123,7 +127,8 @@ func (l *listener) countAssigned(c *conn, keyspace string, refusal error) {
 	}
 }
 
-// reserveMemory counts a connection in the account of a group, which becomes that of the connection.
+// reserveMemory counts a connection in the account of a group, which becomes that of the
+// connection.
 func (l *listener) reserveMemory(c *conn, id flotilla.GroupID) (*budget.Reservation, error) {
 	if l.memory == nil {
 		return nil, nil
@@ -164,9 +169,10 @@ type anonymousConn struct {
 	memory *budget.Reservation
 }
 
-// evictionDelay returns how long a new connection of gRPC waits before it evicts another. A client of gRPC connects to every node,
-// and reconnects at once. Without the wait, more clients than the pool holds would keep the node busy with handshakes, and cut
-// off its own logins. A machine that has few connections does not wait behind the flood of another.
+// evictionDelay returns how long a new connection of gRPC waits before it evicts another. A client
+// of gRPC connects to every node, and reconnects at once. Without the wait, more clients than the
+// pool holds would keep the node busy with handshakes, and cut off its own logins. A machine that
+// has few connections does not wait behind the flood of another.
 func (l *listener) evictionDelay(from netip.Prefix) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -184,7 +190,8 @@ func (l *listener) evictionDelay(from netip.Prefix) time.Duration {
 	return delay
 }
 
-// countAnonymous returns the number of anonymous connections of each machine, and the highest of those. l.mu is held.
+// countAnonymous returns the number of anonymous connections of each machine, and the highest of
+// those. l.mu is held.
 func (l *listener) countAnonymous() (counts map[netip.Prefix]int, highest int) {
 	counts = map[netip.Prefix]int{}
 	for _, s := range l.anonymous {
@@ -210,7 +217,8 @@ func (l *listener) admitAnonymous(c *conn) error {
 	return err
 }
 
-// evictAnonymous closes the oldest anonymous connection of the machine that has most. So a flood from one does not affect a login from another.
+// evictAnonymous closes the oldest anonymous connection of the machine that has most. So a flood
+// from one does not affect a login from another.
 func (l *listener) evictAnonymous() {
 	counts, highest := l.countAnonymous()
 	c := l.anonymous[slices.IndexFunc(l.anonymous, func(s anonymousConn) bool {
@@ -231,8 +239,9 @@ func originOfAddr(from net.Addr) (origin netip.Prefix) {
 	return origin
 }
 
-// assignToKeyspace makes a connection without rights count in the limits of the first keyspace that lets it in, by token, by trust or by being
-// open. It is then no longer anonymous. The error is a gRPC status.
+// assignToKeyspace makes a connection without rights count in the limits of the first keyspace that
+// lets it in, by token, by trust or by being open. It is then no longer anonymous. The error is a
+// gRPC status.
 func (c *conn) assignToKeyspace(k *keyspace) error {
 	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.assigned.Load() {
 		return nil

@@ -18,10 +18,12 @@ import (
 	"flotilla/server/audit"
 )
 
-// This file makes the lines of the audit log. It picks single fields out of a request, so no value or password can get into one.
+// This file makes the lines of the audit log. It picks single fields out of a request, so no value
+// or password can get into one.
 
 const (
-	// maxAuditedKeys and maxAuditedKeyBytes bound the keys of one line. The first is the default limit of a transaction.
+	// maxAuditedKeys and maxAuditedKeyBytes bound the keys of one line. The first is the default
+	// limit of a transaction.
 	maxAuditedKeys     = 128
 	maxAuditedKeyBytes = 256
 )
@@ -29,7 +31,8 @@ const (
 // scrapeAction is the action of a request for /metrics.
 const scrapeAction = "GET /metrics"
 
-// auditedWrites names the commands that are logged as writes. Renewals of leases are left out: they change no key, and are many.
+// auditedWrites names the commands that are logged as writes. Renewals of leases are left out: they
+// change no key, and are many.
 var auditedWrites = map[mvccwire.Op]string{
 	mvccwire.OpPut:         "Put",
 	mvccwire.OpDeleteRange: "DeleteRange",
@@ -116,7 +119,8 @@ func (c *call) auditEnd(m *method, err error) {
 	}
 }
 
-// auditLogin logs a login. The name is given only if it is a user's, because people type passwords into the wrong field.
+// auditLogin logs a login. The name is given only if it is a user's, because people type passwords
+// into the wrong field.
 func (c *call) auditLogin(action string, k *keyspace, user string, state authState, err error) {
 	e := audit.Event{Kind: audit.Login, Action: action, Keyspace: k.name}
 	if state.Found {
@@ -185,8 +189,9 @@ func (c *call) auditWrite(command, result []byte, err error) {
 	c.audit(e, err)
 }
 
-// appendTxnKeys appends the keys that a transaction has written. Its response says which branch ran at each depth. If it was not
-// answered, the keys are those of both branches. mvcc.Check has bounded the depth.
+// appendTxnKeys appends the keys that a transaction has written. Its response says which branch ran
+// at each depth. If it was not answered, the keys are those of both branches. mvcc.Check has
+// bounded the depth.
 func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audit.Key {
 	var numbers [etcdfield.TxnResponseSucceeded + 1]int64
 	_ = mvccwire.Decode(response, numbers[:], nil) // the keyspace has encoded it
@@ -220,7 +225,8 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 	return keys
 }
 
-// operationOf returns the field that is set in a RequestOp or ResponseOp. If there are several, the last counts, as in the keyspace.
+// operationOf returns the field that is set in a RequestOp or ResponseOp. If there are several, the
+// last counts, as in the keyspace.
 func operationOf(op []byte) (field int, message []byte) {
 	for f := (mvccwire.Fields{Rest: op}); f.Next(); {
 		if f.Bytes != nil && f.Number <= etcdfield.RequestOpRequestTxn {
@@ -230,7 +236,8 @@ func operationOf(op []byte) (field int, message []byte) {
 	return field, message
 }
 
-// appendKey appends the key of a PutRequest or the range of a DeleteRangeRequest. Both have their key in the same field.
+// appendKey appends the key of a PutRequest or the range of a DeleteRangeRequest. Both have their
+// key in the same field.
 func appendKey(keys []audit.Key, op string, request []byte) []audit.Key {
 	var fields [etcdfield.DeleteRangeRequestRangeEnd + 1][]byte
 	_ = mvccwire.Decode(request, nil, fields[:]) // the line has the error

@@ -48,7 +48,8 @@ var authAPI = []method{
 	authQuery("RoleList", "role/list", mvccwire.RoleList, nil),
 }
 
-// errWouldLockOut refuses an AuthDisable that its caller could not undo. etcd's API has no way to warn or to ask.
+// errWouldLockOut refuses an AuthDisable that its caller could not undo. etcd's API has no way to
+// warn or to ask.
 var errWouldLockOut = status.Error(codes.FailedPrecondition,
 	"flotilla: Auth stays on, because switching it off would lock out you and every other client that has only a password: "+
 		"do it with a client certificate, or have the operator run `flotilla keyspace open` first, which then lets anyone in")
@@ -61,10 +62,11 @@ func authMethod(name, path string) method {
 	return m
 }
 
-// authCommand returns a method that changes users or roles. hash, if not nil, replaces the request's password by its hash.
+// authCommand returns a method that changes users or roles. hash, if not nil, replaces the
+// request's password by its hash.
 //
-// The keyspace checks the caller when it applies the command. It is asked first too, so that only an administrator can have a
-// password hashed, or have the cluster rise to upgrade level 3.
+// The keyspace checks the caller when it applies the command. It is asked first too, so that only
+// an administrator can have a password hashed, or have the cluster rise to upgrade level 3.
 func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []byte) ([]byte, error)) method {
 	m := authMethod(name, path)
 	m.writes, m.secret = true, hash != nil
@@ -92,11 +94,13 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 	return m
 }
 
-// mayHaveOldNodes reports whether the cluster may have a node of version 0.2, which knows neither users nor roles.
+// mayHaveOldNodes reports whether the cluster may have a node of version 0.2, which knows neither
+// users nor roles.
 func (c *call) mayHaveOldNodes() bool { return c.server.host.View().Level() < level.Tenants }
 
-// firstAuthCommand proposes a command of the Auth service in a cluster that has to rise to level 3 for it. A rise cannot be undone,
-// so a command that fails or changes nothing is answered without the log.
+// firstAuthCommand proposes a command of the Auth service in a cluster that has to rise to level 3
+// for it. A rise cannot be undone, so a command that fails or changes nothing is answered without
+// the log.
 func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	if err := c.mayWrite(mvccwire.Request(mvccwire.OpAuth, message)); err != nil {
 		return mvccwire.Answer{}, err
@@ -125,7 +129,8 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	return c.propose(mvccwire.OpAuth, message)
 }
 
-// authQuery returns a method that reads users or roles. ifNone is its error, if any, in a keyspace that has none.
+// authQuery returns a method that reads users or roles. ifNone is its error, if any, in a keyspace
+// that has none.
 func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method {
 	m := authMethod(name, path)
 	m.unary = func(c *call, request []byte) (encoded, error) {
@@ -167,7 +172,8 @@ func (c *call) hashNewUser(request []byte) (_ []byte, err error) {
 	return proto.Marshal(hashed)
 }
 
-// hashNewPassword takes a client's own hash as it is, as etcd does, unless no login could be checked against it in time.
+// hashNewPassword takes a client's own hash as it is, as etcd does, unless no login could be
+// checked against it in time.
 func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
 	var r pb.AuthUserChangePasswordRequest
 	if err := decode(request, &r); err != nil {

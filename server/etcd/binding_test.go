@@ -48,7 +48,8 @@ func startNamed(t *testing.T, names ...string) namedKeyspaces {
 	return namedKeyspaces{c, t, c.Node(1).Host.Admin()}
 }
 
-// wantKeyspace checks which keyspace a new client reaches. An empty host is the node's address, and an empty keyspace is a refusal.
+// wantKeyspace checks which keyspace a new client reaches. An empty host is the node's address, and
+// an empty keyspace is a refusal.
 func (c namedKeyspaces) wantKeyspace(conf *tls.Config, host, login, keyspace string) {
 	c.t.Helper()
 	var got access
@@ -216,7 +217,8 @@ func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
 	})
 }
 
-// Without a leader of group 0, a node cannot tell whether a keyspace was created beyond a partition.
+// Without a leader of group 0, a node cannot tell whether a keyspace was created beyond a
+// partition.
 func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{

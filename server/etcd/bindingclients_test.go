@@ -22,12 +22,14 @@ import (
 	"flotilla/server/etcd"
 )
 
-// This file has the clients of TestCrossings and TestClientsKeepTheirKeyspaceAndRights. They know nothing of the model.
+// This file has the clients of TestCrossings and TestClientsKeepTheirKeyspaceAndRights. They know
+// nothing of the model.
 
 // nameKey holds the name of its keyspace, and the user app may read it.
 const nameKey = "app/name"
 
-// access is the keyspace that a client reaches, and what it may do there. The zero value is a refusal.
+// access is the keyspace that a client reaches, and what it may do there. The zero value is a
+// refusal.
 type access struct {
 	keyspace         string
 	writes, readsAll bool
@@ -133,7 +135,8 @@ func webSocketConn(_ *testing.T, d endpoint, host string) *clientConn {
 	}
 }
 
-// logIn gets a token for a name that stands for the user app. Like etcd's clients, it continues without one if Auth is off.
+// logIn gets a token for a name that stands for the user app. Like etcd's clients, it continues
+// without one if Auth is off.
 func (l *clientConn) logIn(name string) error {
 	if name == "" {
 		return nil

@@ -24,19 +24,23 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// What one response of the browser holds at most, so that it stays below a MiB whatever the keyspace has.
+// What one response of the browser holds at most, so that it stays below a MiB whatever the
+// keyspace has.
 const (
 	browsedKeys       = 50
 	browsedVersions   = 10
 	browsedKeyBytes   = 4 << 10
 	browsedValueBytes = 32 << 10
-	// maxBrowsing bounds the requests in progress. Each decodes one response outside the memory budget.
+	// maxBrowsing bounds the requests in progress. Each decodes one response outside the
+	// memory budget.
 	maxBrowsing = 4
-	// tokenHeader has the token of a login. Authorization is taken by the token of the node's HTTP port.
+	// tokenHeader has the token of a login. Authorization is taken by the token of the node's
+	// HTTP port.
 	tokenHeader = "Keyspace-Token"
 )
 
-// browsedKey is one version of a key. Key and Value are cut short if they are shorter than their sizes say.
+// browsedKey is one version of a key. Key and Value are cut short if they are shorter than their
+// sizes say.
 type browsedKey struct {
 	Key            []byte `json:"key"`
 	KeyBytes       int    `json:"key_bytes"`
@@ -53,16 +57,19 @@ type browserPage struct {
 	// Revision is the one that was read.
 	Revision int64        `json:"revision"`
 	Keys     []browsedKey `json:"keys"`
-	// Count is the number of keys from this page on, and Next the parameter "from" of the next page.
+	// Count is the number of keys from this page on, and Next the parameter "from" of the
+	// next page.
 	Count int64  `json:"count,omitzero"`
 	Next  []byte `json:"next,omitzero"`
-	// Older is the parameter "revision" of the versions before these. Compacted says that there were some, and that they are gone.
+	// Older is the parameter "revision" of the versions before these. Compacted says that there
+	// were some, and that they are gone.
 	Older     int64 `json:"older,omitzero"`
 	Compacted bool  `json:"compacted,omitzero"`
 }
 
-// Browse serves the status page's read-only browser of keys. It is meant for server.Config.Browse, and routes by the path values
-// "keyspace" and "what". Its caller may read exactly what it could read at the etcd port; see admitHTTPCaller.
+// Browse serves the status page's read-only browser of keys. It is meant for server.Config.Browse,
+// and routes by the path values "keyspace" and "what". Its caller may read exactly what it could
+// read at the etcd port; see admitHTTPCaller.
 func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 	answer, err := s.browse(r)
 	if err == nil {
@@ -149,8 +156,9 @@ func (caller *httpCaller) login(body io.Reader) (any, error) {
 	return map[string]string{"token": answer.Token}, err
 }
 
-// diagnosis returns the diagnosis with its keys, if the HTTP caller may read every key. It makes no call of etcd's API, because an open
-// page would then keep the keyspace awake and be one of its busiest clients.
+// diagnosis returns the diagnosis with its keys, if the HTTP caller may read every key. It makes no
+// call of etcd's API, because an open page would then keep the keyspace awake and be one of its
+// busiest clients.
 func (caller *httpCaller) diagnosis() (_ any, err error) {
 	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token}
 	c.keyspace, err = c.choose()
@@ -229,7 +237,8 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 	return page, nil
 }
 
-// askRange reads linearizably. A standby refuses that, as does a fenced keyspace for keys with a lease. They show what they have.
+// askRange reads linearizably. A standby refuses that, as does a fenced keyspace for keys with a
+// lease. They show what they have.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) ||
@@ -256,7 +265,8 @@ func browsedKeyOf(kv *mvccpb.KeyValue) browsedKey {
 	return k
 }
 
-// prefixEnd returns the end of the range of all keys that begin with prefix. As in etcd, a zero byte stands for no end.
+// prefixEnd returns the end of the range of all keys that begin with prefix. As in etcd, a zero
+// byte stands for no end.
 func prefixEnd(prefix []byte) []byte {
 	for i, b := range slices.Backward(prefix) {
 		if b < 0xff {

@@ -38,7 +38,8 @@ type browserResponse struct {
 	Space          ops.Space
 }
 
-// browse asks as a local caller of the HTTP port, unless an edit changes that. A body makes the request a POST.
+// browse asks as a local caller of the HTTP port, unless an edit changes that. A body makes the
+// request a POST.
 func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (response browserResponse) {
 	r := httptest.NewRequest(
 		map[bool]string{true: "GET", false: "POST"}[body == ""],

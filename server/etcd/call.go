@@ -18,8 +18,8 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// Anybody who can connect can make calls that count for no keyspace, such as logins. These bound how many a connection without
-// rights may have, and the size and the delay of their message.
+// Anybody who can connect can make calls that count for no keyspace, such as logins. These bound
+// how many a connection without rights may have, and the size and the delay of their message.
 const (
 	maxUnassignedCalls = 64
 	maxUnassignedBytes = 64 << 10
@@ -29,19 +29,23 @@ const (
 // panicLabelRequest names the work for a call in the report of a panic.
 const panicLabelRequest = "a request"
 
-// transport carries the messages of one call. A blocked recv or send ends once call.serve has returned.
+// transport carries the messages of one call. A blocked recv or send ends once call.serve has
+// returned.
 type transport interface {
 	// recv reads a message once admit has agreed.
 	recv(admit admitFunc) ([]byte, error)
-	// send calls released, unless that is nil, when the message is written or lost. It may do so more than once.
+	// send calls released, unless that is nil, when the message is written or lost. It may do so
+	// more than once.
 	send(message encoded, released func()) error
 }
 
-// call is one request or stream of a client, over gRPC or JSON. The transport creates it, and serve admits it and runs its handler.
+// call is one request or stream of a client, over gRPC or JSON. The transport creates it, and serve
+// admits it and runs its handler.
 type call struct {
 	// What the transport knows when the call arrives.
 
-	// ctx ends when the client leaves. If the method is long-lived, it also ends with the keyspace, the server and a required leader.
+	// ctx ends when the client leaves. If the method is long-lived, it also ends with the keyspace,
+	// the server and a required leader.
 	ctx       context.Context
 	server    *Server
 	conn      *conn
@@ -49,21 +53,25 @@ type call struct {
 	window    *window
 	// hostHeader is the host and port that the client asked for, in the header Host or :authority.
 	hostHeader string
-	// pathKeyspace is the keyspace that a link has named before the method, or "". It counts in place of the host name.
+	// pathKeyspace is the keyspace that a link has named before the method, or "". It counts in
+	// place of the host name.
 	pathKeyspace string
 	// token is what the client has sent as its token, if anything.
 	token string
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
 	needsLeader bool
 
-	// For which keyspace, and as whom. serve settles this before the handler runs, so no handler reaches a keyspace unchecked.
+	// For which keyspace, and as whom. serve settles this before the handler runs, so no handler
+	// reaches a keyspace unchecked.
 
 	keyspace *keyspace
 	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
 	caller *mvccwire.Caller
-	// loginError is why a method with beforeLogin runs without a keyspace. It tells the client to log in.
+	// loginError is why a method with beforeLogin runs without a keyspace. It tells the client to
+	// log in.
 	loginError error
-	// refusalCause is why the caller is not let in. It is for the log, since an anonymous caller gets another error.
+	// refusalCause is why the caller is not let in. It is for the log, since an anonymous caller
+	// gets another error.
 	refusalCause error
 	// requestedKeyspace is the name of the keyspace that the call is for, also if it is not let in.
 	requestedKeyspace string
@@ -82,17 +90,21 @@ type call struct {
 	needsSlot bool
 	// audited says that a unary handler has put the call into the audit log.
 	audited bool
-	// isDiagnostic says that the call reports on the node, so it takes any state that a cut-off replica has.
+	// isDiagnostic says that the call reports on the node, so it takes any state that a cut-off
+	// replica has.
 	isDiagnostic bool
-	// answeredBySource says that the source which the keyspace follows has answered a query about leases.
+	// answeredBySource says that the source which the keyspace follows has answered a query
+	// about leases.
 	answeredBySource bool
 	// stopwatch says where the call's time goes, and keysRead how many keys it has read.
 	stopwatch diagnose.Stopwatch
 	keysRead  atomic.Int64
 
-	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on with a response.
+	// What the call counts in the budget and the limits. When the handler returns, run gives back
+	// all that was not passed on with a response.
 
-	// memory has the client's current message. responseMemory has what the latest read or write has returned.
+	// memory has the client's current message. responseMemory has what the latest read or write has
+	// returned.
 	memory         *budget.Reservation
 	responseMemory atomic.Pointer[budget.Reservation]
 	// received is the size of the request that recvRequest has counted.
@@ -105,8 +117,8 @@ type call struct {
 	refusedBy atomic.Pointer[activity.Limit]
 }
 
-// withContext returns a copy of c with another context, for requests that the server makes on behalf of the same client.
-// The caller must call its releaseResponse.
+// withContext returns a copy of c with another context, for requests that the server makes on
+// behalf of the same client. The caller must call its releaseResponse.
 func (c *call) withContext(ctx context.Context) *call {
 	return &call{
 		ctx:         ctx,
@@ -269,7 +281,8 @@ func (c *call) run(m *method) error {
 	return c.sendResponse(response, c.unread())
 }
 
-// serveLongLived runs m in a goroutine of its own, because only the return of gRPC's handler unblocks recv and send.
+// serveLongLived runs m in a goroutine of its own, because only the return of gRPC's handler
+// unblocks recv and send.
 func (c *call) serveLongLived(m *method) error {
 	k := c.keyspace
 	ctx, cancel := context.WithCancelCause(c.ctx)

@@ -14,8 +14,9 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// certificateFor returns the certificate that a client is shown. That is the operator's, if there is one, unless only the node's
-// can satisfy the client. A client that dials an address sends no name.
+// certificateFor returns the certificate that a client is shown. That is the operator's, if there
+// is one, unless only the node's can satisfy the client. A client that dials an address sends
+// no name.
 func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.Certificate {
 	if c.Certificate == nil {
 		return node
@@ -45,13 +46,14 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// renewalOverdue reports whether a server certificate expires soon. It may be short-lived, so that also takes its last quarter.
+// renewalOverdue reports whether a server certificate expires soon. It may be short-lived, so that
+// also takes its last quarter.
 func renewalOverdue(leaf *x509.Certificate) bool {
 	return time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4)
 }
 
-// Findings says what keeps clients from verifying the certificate that they are shown, now or soon, whose own certificate is
-// due for renewal, and whose access is set up wrongly.
+// Findings says what keeps clients from verifying the certificate that they are shown, now or soon,
+// whose own certificate is due for renewal, and whose access is set up wrongly.
 func (s *Server) Findings() (found []protocol.Finding) {
 	self := s.host.NodeID()
 	if s.cfg.Plain {

@@ -10,20 +10,23 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// TLS shows a certificate only in the handshake. etcd's Go client reads its files again for each handshake, but keeps a connection for
-// months, so a kube-apiserver whose files were renewed in time would look like one that is about to be locked out. A connection is closed
-// anyway when its certificate expires. This file moves that disconnect to an idle moment before the warning, so the warning is about a
-// client that has come back with the old certificate.
+// TLS shows a certificate only in the handshake. etcd's Go client reads its files again for each
+// handshake, but keeps a connection for months, so a kube-apiserver whose files were renewed in
+// time would look like one that is about to be locked out. A connection is closed anyway when its
+// certificate expires. This file moves that disconnect to an idle moment before the warning, so the
+// warning is about a client that has come back with the old certificate.
 
 const (
-	// idleTime is how long a connection must have had no request, so that its last response has left.
+	// idleTime is how long a connection must have had no request, so that its last response
+	// has left.
 	idleTime = 250 * time.Millisecond
-	// recheckDivisor places the disconnect: it precedes the warning by at most this part of the warning's length. That is still after the
-	// usual renewal at two thirds of the lifetime.
+	// recheckDivisor places the disconnect: it precedes the warning by at most this part of the
+	// warning's length. That is still after the usual renewal at two thirds of the lifetime.
 	recheckDivisor = 8
 )
 
-// scheduleRecheck has a connection of gRPC closed once before its certificate is due for a warning. One that is never idle stays.
+// scheduleRecheck has a connection of gRPC closed once before its certificate is due for a warning.
+// One that is never idle stays.
 func (c *conn) scheduleRecheck() {
 	if c.certificate == nil {
 		return

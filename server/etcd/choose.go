@@ -17,14 +17,16 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// This file decides the keyspace and the identity of every call. docs/reference/access.md has the rules as tables.
-// What the caller may then do is for the keyspace to say, where it applies or answers the request.
+// This file decides the keyspace and the identity of every call. docs/reference/access.md has the
+// rules as tables. What the caller may then do is for the keyspace to say, where it applies or
+// answers the request.
 //
-// An anonymous caller has no certificate and is not on a plain loopback port. Such callers get the same refusal whether a
-// keyspace is missing or closed to them.
+// An anonymous caller has no certificate and is not on a plain loopback port. Such callers get the
+// same refusal whether a keyspace is missing or closed to them.
 
-// unverifiedLogin stands for a caller whose token is not flotilla's, has ended or has no proof. As in etcd, the keyspace ignores such
-// a token while Auth is off. While Auth is on, it tells the client to log in again.
+// unverifiedLogin stands for a caller whose token is not flotilla's, has ended or has no proof. As
+// in etcd, the keyspace ignores such a token while Auth is off. While Auth is on, it tells the
+// client to log in again.
 var unverifiedLogin = mvccwire.Caller{Login: 1}
 
 // choose returns the keyspace of a call other than a login, and sets c.caller.
@@ -94,15 +96,16 @@ func (c *conn) isAnonymous() bool { return c.credential.kind == noCertificate }
 // loginTarget is where a login leads.
 type loginTarget struct {
 	keyspace *keyspace
-	// shortName is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name may be that of a user too.
+	// shortName is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name
+	// may be that of a user too.
 	shortName string
-	// namesOtherKeyspace says that the name ends in @KEYSPACE for another keyspace than the certificate's or the host's. So it can only be
-	// a user's.
+	// namesOtherKeyspace says that the name ends in @KEYSPACE for another keyspace than the
+	// certificate's or the host's. So it can only be a user's.
 	namesOtherKeyspace bool
 }
 
-// chooseForLogin returns where a login with this name leads. An anonymous caller who names a wrong keyspace is led to c.keyspace, which
-// stands for none, and there fails like a wrong password.
+// chooseForLogin returns where a login with this name leads. An anonymous caller who names a wrong
+// keyspace is led to c.keyspace, which stands for none, and there fails like a wrong password.
 func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	var named string
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
@@ -138,8 +141,8 @@ func isMismatch(err error) bool {
 		errors.Is(err, errNoBoundKeyspace)
 }
 
-// keyspaceFor gathers the facts for selectKeyspace, and opens the keyspace that it selects. login comes from a token or a login,
-// and may be empty.
+// keyspaceFor gathers the facts for selectKeyspace, and opens the keyspace that it selects. login
+// comes from a token or a login, and may be empty.
 func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	conn := c.conn
 	s := selectors{
@@ -189,12 +192,14 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	return c.find(chosen.name)
 }
 
-// admittedTo reports whether the caller may use k without a password while its Auth is off. k has come from keyspaceFor.
+// admittedTo reports whether the caller may use k without a password while its Auth is off. k has
+// come from keyspaceFor.
 func (c *call) admittedTo(k *keyspace) bool {
 	return !c.conn.isAnonymous() || c.conn.admitIfOpen(k.id, c.ctx.Done())
 }
 
-// cachedKeyspace is Server.keyspaceOf, without its lock if the connection has used the keyspace last.
+// cachedKeyspace is Server.keyspaceOf, without its lock if the connection has used the
+// keyspace last.
 func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, error) {
 	if last := c.conn.lastKeyspace.Load(); last != nil && last.id == id && last.name == name {
 		return last, nil
@@ -207,8 +212,9 @@ func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, erro
 // find returns the keyspace of this name, even if another node has only just created it.
 func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.acceptsStaleNames()) }
 
-// acceptsStaleNames reports whether the call can do without group 0 to learn that a keyspace is missing. A tenant is told to try again,
-// since its keyspace may be new. But a health check must go on to the node, and an anonymous caller must not learn which names exist.
+// acceptsStaleNames reports whether the call can do without group 0 to learn that a keyspace is
+// missing. A tenant is told to try again, since its keyspace may be new. But a health check must go
+// on to the node, and an anonymous caller must not learn which names exist.
 func (c *call) acceptsStaleNames() bool { return c.isDiagnostic || c.conn.isAnonymous() }
 
 // lookUp is find. With bestEffort, the newest catalog in reach decides while group 0 has no leader.

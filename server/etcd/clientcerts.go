@@ -18,9 +18,11 @@ import (
 )
 
 const (
-	// ownBackdate is how long before their issue package pki lets certificates begin. It is not a part of their lifetime.
+	// ownBackdate is how long before their issue package pki lets certificates begin. It is not a
+	// part of their lifetime.
 	ownBackdate = time.Hour
-	// labelledExpiries bounds the keyspaces that have a series for the expiry of a client certificate.
+	// labelledExpiries bounds the keyspaces that have a series for the expiry of a client
+	// certificate.
 	labelledExpiries = 100
 )
 
@@ -55,7 +57,8 @@ func (l *listener) recordCertificate(c *conn) {
 	c.certificate = use
 }
 
-// certificateUse returns c.certificate with the keyspace that c has used last, or else with that in whose limits it counts.
+// certificateUse returns c.certificate with the keyspace that c has used last, or else with that in
+// whose limits it counts.
 func (c *conn) certificateUse(p limitScope) diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = p.keyspace
@@ -65,15 +68,17 @@ func (c *conn) certificateUse(p limitScope) diagnose.Use {
 	return use
 }
 
-// recordClosed remembers the certificate of a connection that no longer counts in the limits. Nobody needs to renew one that was revoked.
+// recordClosed remembers the certificate of a connection that no longer counts in the limits.
+// Nobody needs to renew one that was revoked.
 func (l *listener) recordClosed(c *conn, p limitScope) {
 	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
 		l.certificates.Closed(c.certificateUse(p))
 	}
 }
 
-// expiringCertificates returns the client certificates in use that expire soon, the earliest first. It looks at connections and not
-// at requests, so it also finds a client that has been idle for weeks.
+// expiringCertificates returns the client certificates in use that expire soon, the earliest first.
+// It looks at connections and not at requests, so it also finds a client that has been idle
+// for weeks.
 func (l *listener) expiringCertificates() []diagnose.Certificate {
 	l.mu.Lock()
 	open := make([]diagnose.Use, 0, len(l.admitted))
@@ -90,7 +95,8 @@ func (l *listener) expiringCertificates() []diagnose.Certificate {
 	})
 }
 
-// overdueCertificates returns the earliest overdue certificate of each keyspace, the earliest first, and the number of all.
+// overdueCertificates returns the earliest overdue certificate of each keyspace, the earliest
+// first, and the number of all.
 func (l *listener) overdueCertificates() (earliest []diagnose.Certificate, count int) {
 	listed := map[string]bool{}
 	for _, c := range l.expiringCertificates() {
@@ -105,8 +111,8 @@ func (l *listener) overdueCertificates() (earliest []diagnose.Certificate, count
 	return earliest, count
 }
 
-// clientCertificateFindings returns at most one finding. It names no user and no address, because more roles may read the status
-// than may see a keyspace's clients.
+// clientCertificateFindings returns at most one finding. It names no user and no address, because
+// more roles may read the status than may see a keyspace's clients.
 func (s *Server) clientCertificateFindings() []protocol.Finding {
 	earliest, count := s.listener.overdueCertificates()
 	if count == 0 {
@@ -138,7 +144,8 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 	return []protocol.Finding{emit.OnNode(self, findings.ClientCertificate, text, next)}
 }
 
-// Collector returns the node's metrics of slow requests, and of client certificates that are due for renewal.
+// Collector returns the node's metrics of slow requests, and of client certificates that are due
+// for renewal.
 func (s *Server) Collector() prometheus.Collector {
 	return &clientCollector{
 		server: s,

@@ -16,18 +16,23 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// This file feeds package diagnose, which keeps the busiest clients and the slow requests of each keyspace.
+// This file feeds package diagnose, which keeps the busiest clients and the slow requests of each
+// keyspace.
 
 const (
 	// recordsGroup is the id under which the memory of those records is counted. No group has it.
 	recordsGroup = anonymousGroup - 1
-	// recordsMemoryDivisor limits them to this part of what one keyspace may hold, which is about half of the budget.
+	// recordsMemoryDivisor limits them to this part of what one keyspace may hold, which is about
+	// half of the budget.
 	recordsMemoryDivisor = 8
-	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps the table's lock away from most watch events.
+	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps
+	// the table's lock away from most watch events.
 	streamBatch = 4 << 10
-	// hashGrace is added to the threshold of a request with a password, because bcrypt is slow by design.
+	// hashGrace is added to the threshold of a request with a password, because bcrypt is slow
+	// by design.
 	hashGrace = time.Second
-	// deadlineSlack allows for a client whose deadline passes a moment before the server's copy of it, so that it cancels the call.
+	// deadlineSlack allows for a client whose deadline passes a moment before the server's copy of
+	// it, so that it cancels the call.
 	deadlineSlack = 5 * time.Millisecond
 )
 
@@ -98,8 +103,8 @@ func (t *countingTransport) describe(r *diagnose.Request) {
 	r.Login = t.login
 }
 
-// recordMessage counts a message that has arrived on a call that blocks by design. Such a call may last for days, so its client
-// cannot wait for the end to be counted.
+// recordMessage counts a message that has arrived on a call that blocks by design. Such a call may
+// last for days, so its client cannot wait for the end to be counted.
 func (t *countingTransport) recordMessage(size int) {
 	counts := diagnose.Counts{Other: 1, ReceivedBytes: int64(size)}
 	if t.method.kind == watchKind {
@@ -173,7 +178,8 @@ func (s *Server) recordSlow(k *keyspace, r *diagnose.Request, timing *diagnose.T
 	k.clients.Slow(r, timing, failure)
 }
 
-// timedOut reports whether a call has ended with err because the client's deadline or the server's has passed.
+// timedOut reports whether a call has ended with err because the client's deadline or the server's
+// has passed.
 func (c *call) timedOut(err error) bool {
 	if err == nil {
 		return false
@@ -182,7 +188,8 @@ func (c *call) timedOut(err error) bool {
 	return has && time.Until(deadline) < deadlineSlack || c.ctx.Err() == nil && errors.Is(err, rpctypes.ErrGRPCTimeout)
 }
 
-// failureOf returns the text of etcd's fixed errors, and only the code of others, because those may quote the request.
+// failureOf returns the text of etcd's fixed errors, and only the code of others, because those may
+// quote the request.
 func (c *call) failureOf(err error) string {
 	switch s := status.Convert(err); {
 	case err == nil:
@@ -196,7 +203,8 @@ func (c *call) failureOf(err error) string {
 	}
 }
 
-// download is a large response on its way to the client. gRPC only queues a response, so it may leave before or after its call ends.
+// download is a large response on its way to the client. gRPC only queues a response, so it may
+// leave before or after its call ends.
 type download struct {
 	mu       sync.Mutex
 	finished bool

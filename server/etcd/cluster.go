@@ -12,8 +12,9 @@ import (
 	"flotilla/catalog"
 )
 
-// memberList names the nodes that serve etcd's API. None is called a learner, because all take every request. A voter that does not
-// serve it is left out: clients rely on a client URL for every started member.
+// memberList names the nodes that serve etcd's API. None is called a learner, because all take
+// every request. A voter that does not serve it is left out: clients rely on a client URL for every
+// started member.
 func (c *call) memberList(message []byte) (encoded, error) {
 	var request pb.MemberListRequest
 	if err := decode(message, &request); err != nil {
@@ -32,7 +33,8 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	return encode(&pb.MemberListResponse{Header: c.header(0), Members: c.members()})
 }
 
-// membersBeforeLogin tells an anonymous caller where to dial, and nothing of any keyspace. Patroni asks before it logs in.
+// membersBeforeLogin tells an anonymous caller where to dial, and nothing of any keyspace. Patroni
+// asks before it logs in.
 func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error) {
 	if request.Linearizable || !c.conn.isAnonymous() {
 		return nil, c.loginNeeded()
@@ -70,8 +72,9 @@ func (c *call) members() (members []*pb.Member) {
 	return members
 }
 
-// clientURLs returns where this client finds its keyspace at a node. Clients replace their endpoints with these, so one that
-// chose its keyspace by host name must never get a node's bare address.
+// clientURLs returns where this client finds its keyspace at a node. Clients replace their
+// endpoints with these, so one that chose its keyspace by host name must never get a node's bare
+// address.
 func (c *call) clientURLs(node flotilla.NodeID) []string {
 	s := c.server
 	u, dialled := s.advertised(node), c.dialled()

@@ -14,7 +14,8 @@ import (
 // inflaterMemory is the state of a gzip reader, rounded up.
 const inflaterMemory = 64 << 10
 
-// inflate returns the message that a client has sent compressed. Its size is known only after reading, so memory is taken step by step.
+// inflate returns the message that a client has sent compressed. Its size is known only after
+// reading, so memory is taken step by step.
 func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte, error) {
 	compressor := encoding.GetCompressor(name)
 	if compressor == nil {

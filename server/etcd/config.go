@@ -25,75 +25,91 @@ const DefaultSlowRequest = 100 * time.Millisecond
 
 // Config says how a Server serves. The zero value serves TLS within DefaultLimits.
 type Config struct {
-	// Plain serves without TLS, so that every process of the machine reaches every keyspace. It needs a loopback listener.
+	// Plain serves without TLS, so that every process of the machine reaches every keyspace. It
+	// needs a loopback listener.
 	Plain bool
-	// UnsafePlain serves without TLS on any listener. Keys, passwords and tokens cross the network in the clear. Its callers count as
-	// having no certificate, so they reach only keyspaces that have Auth on or are marked as open.
+	// UnsafePlain serves without TLS on any listener. Keys, passwords and tokens cross the network
+	// in the clear. Its callers count as having no certificate, so they reach only keyspaces that
+	// have Auth on or are marked as open.
 	UnsafePlain bool
-	// Passwords lets clients connect over TLS without a certificate. They too reach only such keyspaces.
+	// Passwords lets clients connect over TLS without a certificate. They too reach only such
+	// keyspaces.
 	Passwords bool
-	// Certificate, if set, is shown to clients in place of the node's, unless they dial a host that only the node's covers.
+	// Certificate, if set, is shown to clients in place of the node's, unless they dial a host that
+	// only the node's covers.
 	Certificate *pki.ServerCertificate
-	// CertificateDir, if set, has server certificates of single keyspaces, as KEYSPACE.crt and KEYSPACE.key. A client that dials a host name
-	// of one is shown that certificate, and reaches that keyspace.
+	// CertificateDir, if set, has server certificates of single keyspaces, as KEYSPACE.crt and
+	// KEYSPACE.key. A client that dials a host name of one is shown that certificate, and reaches
+	// that keyspace.
 	CertificateDir string
 	// Limits bound what clients may ask for.
 	Limits Limits
-	// ElectionTimeout is that of the host, by default one second. The waits for a leader and for an outcome follow from it.
+	// ElectionTimeout is that of the host, by default one second. The waits for a leader and for an
+	// outcome follow from it.
 	ElectionTimeout time.Duration
-	// ProgressInterval is the time between notifications to an idle watch that asks for them, by default DefaultProgressInterval.
-	// As in etcd, it is at least 100 ms.
+	// ProgressInterval is the time between notifications to an idle watch that asks for them, by
+	// default DefaultProgressInterval. As in etcd, it is at least 100 ms.
 	ProgressInterval time.Duration
-	// Wrote, if set, is called with the outcome of each proposal, as server.Server.Wrote wants it. It must not block.
+	// Wrote, if set, is called with the outcome of each proposal, as server.Server.Wrote wants it.
+	// It must not block.
 	Wrote func(began time.Time, err error)
-	// Read, if set, is called with the duration of each read of keys, and Refused with the limit that has refused something of a keyspace.
-	// The methods of server.Server with these names fit. They must not block.
+	// Read, if set, is called with the duration of each read of keys, and Refused with the limit
+	// that has refused something of a keyspace. The methods of server.Server with these names fit.
+	// They must not block.
 	Read    func(took time.Duration)
 	Refused func(limit string)
-	// Logger logs slow requests, refused connections, and clients whose access is set up wrongly. If it is nil, nothing is logged.
+	// Logger logs slow requests, refused connections, and clients whose access is set up wrongly.
+	// If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Audit, if set, records logins, changes of users, snapshots, refusals, and the writes of keyspaces that ask for it.
+	// Audit, if set, records logins, changes of users, snapshots, refusals, and the writes of
+	// keyspaces that ask for it.
 	Audit *audit.Log
-	// CutOffAfter is how long the node serves without contact with the cluster, as in server.Config.
+	// CutOffAfter is how long the node serves without contact with the cluster, as in
+	// server.Config.
 	CutOffAfter time.Duration
-	// SlowRequest is the duration from which a request is recorded and logged as slow, by default DefaultSlowRequest.
+	// SlowRequest is the duration from which a request is recorded and logged as slow, by default
+	// DefaultSlowRequest.
 	SlowRequest time.Duration
 	// LogNoKeys leaves the keys of slow requests out of the log.
 	LogNoKeys bool
-	// Links forwards the requests of keyspaces that follow a source. The flotilla program sets it. If it is nil, they are refused.
+	// Links forwards the requests of keyspaces that follow a source. The flotilla program sets it.
+	// If it is nil, they are refused.
 	Links *link.Manager
 }
 
-// Limits bound what one node does for its clients. A zero field has the value of DefaultLimits.
-// The clients of a keyspace share its limits, so a tenant gains nothing from more connections or certificates.
-// One connection may use half of KeyspaceRequests, KeyspaceStreams and KeyspaceBytes.
+// Limits bound what one node does for its clients. A zero field has the value of DefaultLimits. The
+// clients of a keyspace share its limits, so a tenant gains nothing from more connections or
+// certificates. One connection may use half of KeyspaceRequests, KeyspaceStreams and KeyspaceBytes.
 // The upper half of Calls and Bytes is kept for keyspaces that use little.
 type Limits struct {
 	// RequestBytes is the size of one request, at most MaxRequestBytes.
 	RequestBytes int
 	// TxnOps is the number of comparisons of a transaction, and of operations in each branch.
 	TxnOps int
-	// Connections is the number of all connections. It is lowered to three eighths of the limit on open files, and
-	// KeyspaceConnections then to half of that.
+	// Connections is the number of all connections. It is lowered to three eighths of the limit on
+	// open files, and KeyspaceConnections then to half of that.
 	Connections int
 	// Calls is the number of all requests in progress, and again of all streams.
 	Calls int
 	// Bytes is the size of all requests in progress, and again of all unread responses.
 	Bytes int
-	// KeyspaceConnections is the number of connections of one keyspace: those with its certificates, and those that it has let in otherwise.
+	// KeyspaceConnections is the number of connections of one keyspace: those with its
+	// certificates, and those that it has let in otherwise.
 	KeyspaceConnections int
 	// KeyspaceRequests is the number of one keyspace's requests in progress.
 	KeyspaceRequests int
 	// KeyspaceStreams is the number of one keyspace's streams, waiting locks and campaigns.
 	KeyspaceStreams int
-	// KeyspaceWatches is the number of one keyspace's watches. Each KiB of a watch's keys counts as one more.
+	// KeyspaceWatches is the number of one keyspace's watches. Each KiB of a watch's keys counts as
+	// one more.
 	KeyspaceWatches int
-	// KeyspaceBytes is the size of one keyspace's requests in progress. It also bounds the responses that its clients have yet to read.
+	// KeyspaceBytes is the size of one keyspace's requests in progress. It also bounds the
+	// responses that its clients have yet to read.
 	KeyspaceBytes int
-	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that this node proposes at a time.
-	// Further ones wait in order.
-	// It caps the rate of every keyspace at this many for each commit time. By default a keyspace is throttled only while
-	// it competes with others for the processors.
+	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that
+	// this node proposes at a time. Further ones wait in order. It caps the rate of every keyspace
+	// at this many for each commit time. By default a keyspace is throttled only while it competes
+	// with others for the processors.
 	KeyspaceWrites int
 }
 
@@ -161,8 +177,9 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// fitFiles lowers the limits on connections for a process that may open that many files. Connections get three eighths of them,
-// handshakes one, and anonymous connections a sixteenth. The rest is for the keyspaces' files, the log, snapshots and health checks.
+// fitFiles lowers the limits on connections for a process that may open that many files.
+// Connections get three eighths of them, handshakes one, and anonymous connections a sixteenth. The
+// rest is for the keyspaces' files, the log, snapshots and health checks.
 func (l *Limits) fitFiles(files int) {
 	if upperBound := max(files/8*3, 2); l.Connections > upperBound {
 		l.Connections = upperBound
@@ -170,11 +187,13 @@ func (l *Limits) fitFiles(files int) {
 	}
 }
 
-// messageBytes is the largest message that is read. As in etcd, a request somewhat above RequestBytes is read and then refused.
+// messageBytes is the largest message that is read. As in etcd, a request somewhat above
+// RequestBytes is read and then refused.
 func (c *Config) messageBytes() int { return c.Limits.RequestBytes + 512<<10 }
 
 // requestTimeout bounds one proposal or query: time for a slow disk and two elections, as in etcd.
 func (c *Config) requestTimeout() time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
 
-// leaderWait is how long a keyspace may be leaderless before clients that require a leader are told.
+// leaderWait is how long a keyspace may be leaderless before clients that require a leader
+// are told.
 func (c *Config) leaderWait() time.Duration { return 3 * c.ElectionTimeout }

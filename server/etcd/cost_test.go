@@ -49,7 +49,8 @@ func TestKeepAlivesInTurnShareAGoroutine(t *testing.T) {
 	})
 }
 
-// controlFrames counts the frames with which gRPC's client measures the link, and those with which it widens its windows.
+// controlFrames counts the frames with which gRPC's client measures the link, and those with which
+// it widens its windows.
 type controlFrames struct {
 	net.Conn
 	pings, widenings atomic.Int64
@@ -84,7 +85,8 @@ func TestSmallAnswersCauseFewPings(t *testing.T) {
 		mustValue(kv.Range(ctx, get))
 	}
 
-	// An acknowledgement that follows a response in the same write is not held, and so causes one more ping.
+	// An acknowledgement that follows a response in the same write is not held, and so causes one
+	// more ping.
 	if pings := seen.pings.Load(); pings == 0 || pings > reads/4 {
 		t.Errorf("%d small answers caused %d pings", reads, pings)
 	}

@@ -22,11 +22,14 @@ import (
 type credentialKind uint8
 
 const (
-	// noCertificate is a caller without a certificate, anywhere but on a plain loopback port. It has no rights.
+	// noCertificate is a caller without a certificate, anywhere but on a plain loopback port. It
+	// has no rights.
 	noCertificate credentialKind = iota
-	// foreignCertificate is a certificate of a CA that a keyspace trusts. It has no rights; see conn.trustedBy.
+	// foreignCertificate is a certificate of a CA that a keyspace trusts. It has no rights; see
+	// conn.trustedBy.
 	foreignCertificate
-	// ownCertificate is a certificate of this cluster, or one that an issuer of a keyspace has made for it. conn.rights are those that it names.
+	// ownCertificate is a certificate of this cluster, or one that an issuer of a keyspace has made
+	// for it. conn.rights are those that it names.
 	ownCertificate
 	// plainLoopback is a caller on a plain loopback port. It has all rights.
 	plainLoopback
@@ -35,15 +38,18 @@ const (
 // credential is what a connection has presented. It never changes.
 type credential struct {
 	kind credentialKind
-	// commonName and chain are those of a foreignCertificate. The name may be empty. The chain begins with the holder's certificate.
+	// commonName and chain are those of a foreignCertificate. The name may be empty. The chain
+	// begins with the holder's certificate.
 	commonName string
 	chain      []*x509.Certificate
-	// issuer is set for an ownCertificate that another cluster has made, and issuerEnds is when its CA expires.
+	// issuer is set for an ownCertificate that another cluster has made, and issuerEnds is when its
+	// CA expires.
 	issuer     catalog.Issuer
 	issuerEnds time.Time
 }
 
-// maxChain bounds the certificates that a client may present, because each costs checks of signatures.
+// maxChain bounds the certificates that a client may present, because each costs checks of
+// signatures.
 const maxChain = 8
 
 // Why a caller is rejected. No text tells which keyspaces exist.
@@ -53,7 +59,8 @@ var (
 	errLongChain = fmt.Errorf("the client's certificate comes with more than %d others", maxChain-1)
 )
 
-// handshake runs TLS on c, and sets its credential. A client that completes the handshake but may not come in gets c.refusal.
+// handshake runs TLS on c, and sets its credential. A client that completes the handshake but may
+// not come in gets c.refusal.
 func (l *listener) handshake(ctx context.Context, c *conn) error {
 	secure := tls.Server(c.raw, &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -94,7 +101,8 @@ func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certifi
 	l.recordCertificate(c)
 }
 
-// configFor returns the configuration of one handshake. It takes the node's own, and lets c.identify verify the client.
+// configFor returns the configuration of one handshake. It takes the node's own, and lets
+// c.identify verify the client.
 func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, error) {
 	conf, err := l.tls.GetConfigForClient(hello)
 	if err != nil {
@@ -102,7 +110,8 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	}
 
 	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
-	// Clients do not send a certificate whose issuer is not in ClientCAs, and a list of all would tell anonymous callers who the tenants are.
+	// Clients do not send a certificate whose issuer is not in ClientCAs, and a list of all would
+	// tell anonymous callers who the tenants are.
 	conf.ClientAuth = tls.RequestClientCert
 	conf.ClientCAs = nil
 	node := conf.Certificates[0].Leaf
@@ -121,10 +130,12 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	return conf, nil
 }
 
-// identify sets the credential of a client that presents a certificate. An error fails the handshake.
+// identify sets the credential of a client that presents a certificate. An error fails the
+// handshake.
 //
-// Only verifyOwn and the issuers of a keyspace grant rights, so a foreign certificate gains nothing by imitating our names. And a certificate that our
-// CA has issued with a flotilla name is never foreign, so trust in that CA or its parent widens no role.
+// Only verifyOwn and the issuers of a keyspace grant rights, so a foreign certificate gains nothing
+// by imitating our names. And a certificate that our CA has issued with a flotilla name is never
+// foreign, so trust in that CA or its parent widens no role.
 func (c *conn) identify(
 	state tls.ConnectionState,
 	node *x509.Certificate,
@@ -159,7 +170,8 @@ func (c *conn) identify(
 		chain:      chain,
 	}
 	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
-		// While the cluster's CA is rotated, other nodes may accept it. Clients go on to those only after a failed handshake.
+		// While the cluster's CA is rotated, other nodes may accept it. Clients go on to those only
+		// after a failed handshake.
 		c.refusal = err
 		return err
 	}
@@ -199,7 +211,8 @@ func refusePlainHTTP(raw net.Conn) {
 	linger(raw)
 }
 
-// linger reads what the client still sends, because a close with unread bytes resets the connection, which can lose the response.
+// linger reads what the client still sends, because a close with unread bytes resets the
+// connection, which can lose the response.
 func linger(raw net.Conn) {
 	_ = raw.SetDeadline(time.Now().Add(time.Second))
 	_, _ = io.CopyN(io.Discard, raw, 1<<20)

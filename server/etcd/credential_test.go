@@ -33,7 +33,8 @@ func withURI(uri string) func(*x509.Certificate) {
 	return func(c *x509.Certificate) { c.URIs = []*url.URL{mustValue(url.Parse(uri))} }
 }
 
-// This runs on real sockets, because the alert of a failed handshake must reach the client before TCP closes.
+// This runs on real sockets, because the alert of a failed handshake must reach the client before
+// TCP closes.
 func TestTLS12NeedsStrongCiphers(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true, TLS: true})
@@ -99,7 +100,8 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 			}
 		}
 
-		// Another node may know this CA already, so the client must not take this one for a working connection.
+		// Another node may know this CA already, so the client must not take this one for a working
+		// connection.
 		rotated := mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClient("test", time.Hour)).Credentials())
 		wantCode(
 			t,

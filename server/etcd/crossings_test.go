@@ -2,9 +2,10 @@
 
 package etcd_test
 
-// TestCrossings draws administrative operations, faults and recoveries in any order, and holds the cluster against a model after each.
-// Some seeds have two sites. Each site has its own cluster, backup and model, and every step can happen at either.
-// TestClientsKeepTheirKeyspaceAndRights runs the same model with the steps about rights alone, and tries every client after each.
+// TestCrossings draws administrative operations, faults and recoveries in any order, and holds the
+// cluster against a model after each. Some seeds have two sites. Each site has its own cluster,
+// backup and model, and every step can happen at either. TestClientsKeepTheirKeyspaceAndRights runs
+// the same model with the steps about rights alone, and tries every client after each.
 //
 //	crossings_test.go         the tests, and how steps are drawn
 //	crossingsmodel_test.go    the model, and the ways to the cluster
@@ -101,7 +102,8 @@ func TestEveryOperationIsInTheCrossings(t *testing.T) {
 	}
 }
 
-// eachSeed runs the seeds that the flags name, or else the default number of this tier. It returns how many those are.
+// eachSeed runs the seeds that the flags name, or else the default number of this tier. It returns
+// how many those are.
 func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) uint64 {
 	seeds := *crossingSeeds
 	if seeds == 0 {
@@ -120,8 +122,8 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 	return seeds
 }
 
-// A seed fixes what is drawn. The nodes choose their own election timeouts, and some steps apply only to what has a quorum, so a
-// repetition can take another way.
+// A seed fixes what is drawn. The nodes choose their own election timeouts, and some steps apply
+// only to what has a quorum, so a repetition can take another way.
 func TestCrossings(t *testing.T) {
 	taken := map[string]int{}
 	seeds := eachSeed(t, 8, 200, func(t *testing.T, seed uint64) {
@@ -142,9 +144,9 @@ func TestCrossings(t *testing.T) {
 	}
 }
 
-// The model gives each client one keyspace name when the client is made. What the client may do follows from that keyspace alone, so
-// any influence of another keyspace fails the test. Only --move-clients may give a client another name.
-// Odd seeds run at the upgrade level of version 0.3.
+// The model gives each client one keyspace name when the client is made. What the client may do
+// follows from that keyspace alone, so any influence of another keyspace fails the test. Only
+// --move-clients may give a client another name. Odd seeds run at the upgrade level of version 0.3.
 func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
 	eachSeed(t, 1, 5, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, 1, true)
@@ -209,8 +211,8 @@ func (w *crossing) takeIfApplies(name string) bool {
 	return len(all) > 0
 }
 
-// take carries out a step, and checks all sites. Each step has random numbers of its own, so one that needs more of them in a
-// repetition does not change the rest.
+// take carries out a step, and checks all sites. Each step has random numbers of its own, so one
+// that needs more of them in a repetition does not change the rest.
 func (w *crossing) take(step crossingStep, k *tenant) {
 	w.history = append(w.history, w.prefix()+step.name)
 	w.note("")

@@ -33,13 +33,15 @@ const (
 	writeLease = 7
 	// putTimeout is long for a put that succeeds.
 	putTimeout = time.Second
-	// applyDelay is a few round trips between nodes, after which all replicas have applied what one has.
+	// applyDelay is a few round trips between nodes, after which all replicas have applied what
+	// one has.
 	applyDelay = 10 * time.Millisecond
 	// shipRound is a little more than the time between two packs of a node.
 	shipRound = 5100 * time.Millisecond
 )
 
-// check holds each site that runs against its model. It also writes to every keyspace that takes writes.
+// check holds each site that runs against its model. It also writes to every keyspace that
+// takes writes.
 func (w *crossing) check() {
 	sites := filtered(w.sites, (*crossing).runs)
 	atEach := func(check func(*crossing)) {
@@ -102,8 +104,9 @@ func (w *crossing) awaitCatalog() {
 	time.Sleep(applyDelay) // the nodes act on the new catalog
 }
 
-// checkService asks a node for the status, and then writes to each keyspace there. The error says where the two disagree, or that a keyspace
-// with a quorum takes no write. Either may pass, as during an election. What can never be right ends the seed at once.
+// checkService asks a node for the status, and then writes to each keyspace there. The error says
+// where the two disagree, or that a keyspace with a quorum takes no write. Either may pass, as
+// during an election. What can never be right ends the seed at once.
 func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
 	st, err := w.operatorAt(id).Survey(w.ctx())
 	if err != nil {
@@ -157,7 +160,8 @@ func takesWrites(st *client.Status, name string) (bool, string) {
 	if state != protocol.GroupShort && state != protocol.GroupLagging {
 		return state == protocol.GroupOK, state
 	}
-	// These two say only that some replica is missing or behind, and leave a suspension or a fence to its finding.
+	// These two say only that some replica is missing or behind, and leave a suspension or a fence
+	// to its finding.
 	return !slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
 		refuses := f.Code == findings.KeyspaceSuspended.Code || f.Code == findings.KeyspaceFenced.Code
 		return refuses && slices.Contains(strings.Fields(strings.ReplaceAll(f.Text, ",", "")), name)
@@ -222,7 +226,8 @@ func (w *crossing) checkKeys(id flotilla.NodeID, k *tenant) error {
 	return nil
 }
 
-// compare fails unless keys have every acknowledged write up to a revision, and nothing that was never written or is known to be lost.
+// compare fails unless keys have every acknowledged write up to a revision, and nothing that was
+// never written or is known to be lost.
 func (c *content) compare(keys map[string]int64, upTo int64) error {
 	var lacks, surplus []string
 	for key, revision := range c.writes {
@@ -276,7 +281,8 @@ func (w *crossing) kvKeys() (keys []string) {
 	return keys
 }
 
-// propertyOf names a property of a keyspace, or of the cluster if keyspace is empty. The name "" stands for all.
+// propertyOf names a property of a keyspace, or of the cluster if keyspace is empty. The name ""
+// stands for all.
 type propertyOf struct{ keyspace, name string }
 
 // seenCatalog is the cluster's properties after a step.
@@ -284,13 +290,15 @@ type seenCatalog struct {
 	index  flotilla.Index
 	groups map[string]flotilla.GroupID
 	values map[propertyOf]string
-	// states are the newest that were seen, since a keyspace without a quorum does not tell its own.
+	// states are the newest that were seen, since a keyspace without a quorum does not tell
+	// its own.
 	states map[flotilla.GroupID]storedState
 	// savedIn is the life of the backup that has had time to save it, if any.
 	savedIn string
 }
 
-// ask allows the step to change these properties of a keyspace, or all if it names none. k is nil for those of the cluster.
+// ask allows the step to change these properties of a keyspace, or all if it names none. k is nil
+// for those of the cluster.
 func (w *crossing) ask(k *tenant, names ...string) {
 	keyspace := ""
 	if k != nil {
@@ -386,7 +394,8 @@ func writerOf(s *backup.State) func(io.Writer) error {
 	return func(to io.Writer) error { return errOf(s.WriteTo(to)) }
 }
 
-// checkBackup restores the newest moment of each keyspace. That must have all writes of one with a quorum, and of any other what it had before.
+// checkBackup restores the newest moment of each keyspace. That must have all writes of one with a
+// quorum, and of any other what it had before.
 func (w *crossing) checkBackup() (mayPass error) {
 	if err := w.noteLinks(); err != nil {
 		return err

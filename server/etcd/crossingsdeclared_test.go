@@ -17,7 +17,8 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// mirrorRound is a little more than the time between two comparisons of a declared standby with its source.
+// mirrorRound is a little more than the time between two comparisons of a declared standby with
+// its source.
 const mirrorRound = 3500 * time.Millisecond
 
 // canDeclare reports whether the site could be declared the standby of the other one now.
@@ -31,7 +32,8 @@ func (w *crossing) mustMirror() bool {
 	return w.canDeclare() && w.takesGroups() && w.reaches(w.view().Standby().Of)
 }
 
-// covers reports whether the site's declaration may act on a name, or may have done so since the last step.
+// covers reports whether the site's declaration may act on a name, or may have done so since the
+// last step.
 func (w *crossing) covers(name string) bool { return !w.declared.IsZero() && w.declared.Covers(name) }
 
 // awaitsCopy reports whether the declaration may give a free name a keyspace at any moment.
@@ -63,7 +65,8 @@ var declarationSteps = []crossingStep{
 	}, func(w *crossing, _ *tenant) { w.failOver(true) }},
 }
 
-// declare makes the site the standby of all keyspaces of the other one, or of all but one, as `flotilla apply` does.
+// declare makes the site the standby of all keyspaces of the other one, or of all but one, as
+// `flotilla apply` does.
 func (w *crossing) declare(*tenant) {
 	w.ask(nil, property.Standby)
 	wanted := catalog.Standby{
@@ -86,7 +89,8 @@ func (w *crossing) declare(*tenant) {
 	w.declared = plan.Declared
 }
 
-// failOver is switchOver for all standbys of the site at once. Without a declaration, it names the source by its URLs.
+// failOver is switchOver for all standbys of the site at once. Without a declaration, it names the
+// source by its URLs.
 func (w *crossing) failOver(sourceLost bool) {
 	choice, standbys, expected := failover.Choice{SourceLost: sourceLost}, w.standbys(), map[*tenant]expectedSwitch{}
 	if w.declared.IsZero() {
@@ -98,7 +102,8 @@ func (w *crossing) failOver(sourceLost bool) {
 	for _, k := range standbys {
 		w.ask(k, property.Link, usersProperty)
 		e := w.expectSwitch(k, request)
-		// A link that was made by hand may name none of the URLs, and the copy of a deleted keyspace is left out.
+		// A link that was made by hand may name none of the URLs, and the copy of a deleted
+		// keyspace is left out.
 		e.mustPass = e.mustPass &&
 			k.bond == sameTenant &&
 			(w.covers(k.name) || slices.Equal(w.stored(k.group).link.Endpoints, choice.Following))
@@ -141,10 +146,12 @@ func (w *crossing) canFailOver() bool {
 		})
 }
 
-// acceptsSource reports whether the declaration knows the other site as it is. A site that was restored may need an operator's consent.
+// acceptsSource reports whether the declaration knows the other site as it is. A site that was
+// restored may need an operator's consent.
 func (w *crossing) acceptsSource() bool { return w.view().Standby().Life == w.other.view().Life() }
 
-// noteDeclared takes into the model that the declaration has made a standby of a free name, or of a keyspace that may be fenced.
+// noteDeclared takes into the model that the declaration has made a standby of a free name, or of a
+// keyspace that may be fenced.
 func (w *crossing) noteDeclared(k *tenant) {
 	group, _ := w.view().Keyspace(k.name)
 	if !w.covers(k.name) || group <= max(k.group, k.former) || k.follows || k.exists() && k.fence == unfenced {
@@ -164,8 +171,8 @@ func (w *crossing) noteDeclared(k *tenant) {
 	w.interrupt(func(*modelClient) bool { return true })
 }
 
-// awaitMirror gives the declaration time to act on the last step, and takes the revocations and the bindings of CAs into the model.
-// The clients then show whether those are in force.
+// awaitMirror gives the declaration time to act on the last step, and takes the revocations and the
+// bindings of CAs into the model. The clients then show whether those are in force.
 func (w *crossing) awaitMirror() {
 	if d := w.view().Standby(); !d.IsZero() {
 		w.declared = d
@@ -181,7 +188,8 @@ func (w *crossing) awaitMirror() {
 	}
 }
 
-// checkDeclaration fails while a keyspace of the other site that takes writes has no copy here, or one with other terms.
+// checkDeclaration fails while a keyspace of the other site that takes writes has no copy here, or
+// one with other terms.
 func (w *crossing) checkDeclaration() error {
 	mayPass := errors.Join(w.noteLinks(), w.other.noteLinks())
 	if !w.mustMirror() {

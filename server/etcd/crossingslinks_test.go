@@ -15,19 +15,24 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// A link joins two keyspaces with the same name, one at each site. The model calls each the twin of the other.
+// A link joins two keyspaces with the same name, one at each site. The model calls each the twin of
+// the other.
 
 // bond is what the model knows about the twin of a keyspace that has a link, or had one.
 type bond int
 
 const (
-	// unknownBond demands nothing but a true status. The twin may or may not be the tenant that the link was made to.
+	// unknownBond demands nothing but a true status. The twin may or may not be the tenant that the
+	// link was made to.
 	unknownBond bond = iota
-	// sameTenant says that the twin is that tenant, however often it was restored or recovered. The link must follow or fence it.
+	// sameTenant says that the twin is that tenant, however often it was restored or recovered. The
+	// link must follow or fence it.
 	sameTenant
-	// tenantDeleted says that the tenant was deleted there. The link must keep its copy, and leave a new keyspace of that name alone.
+	// tenantDeleted says that the tenant was deleted there. The link must keep its copy, and leave
+	// a new keyspace of that name alone.
 	tenantDeleted
-	// reversed says that the twin has begun to follow this keyspace. The link must leave it alone, and may end by itself.
+	// reversed says that the twin has begun to follow this keyspace. The link must leave it alone,
+	// and may end by itself.
 	reversed
 )
 
@@ -36,12 +41,14 @@ type fenceState int
 
 const (
 	unfenced fenceState = iota
-	// fencePossible says that the keyspace may be fenced at any moment, or that the model cannot tell whether it is.
+	// fencePossible says that the keyspace may be fenced at any moment, or that the model cannot
+	// tell whether it is.
 	fencePossible
 	fenced
 )
 
-// crossesLinks has the steps that are drawn more often for a keyspace that has a link or is the source of one, and how much more often.
+// crossesLinks has the steps that are drawn more often for a keyspace that has a link or is the
+// source of one, and how much more often.
 var crossesLinks = map[string]int{
 	"restore a file":                     10,
 	"restore from the backup":            3,
@@ -163,8 +170,9 @@ func (w *crossing) becameStandby(k *tenant, made ops.Followed, forward bool) {
 	w.named(k, made.Group, &content{follows: true, forwards: forward})
 }
 
-// goBack makes a fenced keyspace the standby of the one that has taken over. Where the nodes may not know that both are the same tenant,
-// they may refuse, and the operator deletes the fenced keyspace first.
+// goBack makes a fenced keyspace the standby of the one that has taken over. Where the nodes may
+// not know that both are the same tenant, they may refuse, and the operator deletes the fenced
+// keyspace first.
 func (w *crossing) goBack(k *tenant) {
 	w.ask(k, property.Link, property.Alarms, property.Quota, usersProperty)
 	forward := oneOf(w, false, true)
@@ -213,7 +221,8 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 // expectedSwitch is what the model knows before a switch.
 type expectedSwitch struct {
 	sourceLost, mustPass, mustFail bool
-	// inherited says that the link came with a restored cluster, so that a promotion fences nothing.
+	// inherited says that the link came with a restored cluster, so that a promotion fences
+	// nothing.
 	inherited bool
 }
 
@@ -225,7 +234,8 @@ func (w *crossing) expectSwitch(k *tenant, q ops.SwitchRequest) expectedSwitch {
 	link := w.stored(k.group).link
 	e := expectedSwitch{sourceLost: q.SourceLost, inherited: link.Cause == linkwire.CauseInherited}
 	if q.SourceLost {
-		// Members that the link does not name might be running, and only the operator can rule that out.
+		// Members that the link does not name might be running, and only the operator can rule
+		// that out.
 		ports, _ := source.CutKeyspace(link.Endpoints)
 		namesAll := len(ports) >= 3 && slices.Equal(ports, w.other.urls())
 		e.mustPass = w.sourceIsLost() && w.whole() && w.leads(k) && link.State == linkwire.Following &&
@@ -237,7 +247,8 @@ func (w *crossing) expectSwitch(k *tenant, q ops.SwitchRequest) expectedSwitch {
 	return e
 }
 
-// noteSwitch looks whether a standby has switched, and takes that into the model. refusal is what the command has said against it.
+// noteSwitch looks whether a standby has switched, and takes that into the model. refusal is what
+// the command has said against it.
 func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switched bool) {
 	w.eventually(crossingHeartbeat, func() error { return w.noteCopy(k) })
 	got, twin := w.stored(k.group), w.twin(k)
@@ -271,15 +282,16 @@ func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switc
 	return true
 }
 
-// noteReplaced records at the twin that a keyspace has got another state, by a restore or a recovery. recognizable says that it is still
-// the same tenant.
+// noteReplaced records at the twin that a keyspace has got another state, by a restore or a
+// recovery. recognizable says that it is still the same tenant.
 func (w *crossing) noteReplaced(k *tenant, recognizable bool) {
 	if twin := w.twin(k); !recognizable || !w.knowsTenants && twin.bond == sameTenant {
 		twin.bond = unknownBond
 	}
 }
 
-// carryLink gives the content c, with which a restore has replaced k, the link and the fence that must have stayed.
+// carryLink gives the content c, with which a restore has replaced k, the link and the fence that
+// must have stayed.
 func (w *crossing) carryLink(k *tenant, c *content) {
 	c.follows = false
 	c.forwards = false
@@ -295,7 +307,8 @@ func (w *crossing) carryLink(k *tenant, c *content) {
 	}
 }
 
-// accountLink is account for the link and the fence of a keyspace that a recovery has brought back. was is the model before.
+// accountLink is account for the link and the fence of a keyspace that a recovery has brought back.
+// was is the model before.
 func (w *crossing) accountLink(k *tenant, was content, keepsFence, clusterRestored bool) {
 	w.noteReplaced(k, true)
 	if k.follows != was.follows {

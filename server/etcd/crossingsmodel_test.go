@@ -52,15 +52,18 @@ var tenantNames = []string{"default", "prod", "staging"}
 // tenant is what the model knows of one name.
 type tenant struct {
 	name string
-	// While the name is free, group is 0, content is empty, and former is the group that had it last.
+	// While the name is free, group is 0, content is empty, and former is the group that had
+	// it last.
 	group, former flotilla.GroupID
 	*content
 	terms
-	// revision is the highest that a client has seen under this name, since it last got a keyspace that is no successor.
+	// revision is the highest that a client has seen under this name, since it last got a keyspace
+	// that is no successor.
 	revision int64
 	// forgotten says that the name is free, and that host names no longer stand for it.
 	forgotten bool
-	// saved are the terms that a restore from the backup must give back to the free name. It is nil if the model does not know them.
+	// saved are the terms that a restore from the backup must give back to the free name. It is nil
+	// if the model does not know them.
 	saved *terms
 	// bond is that to the other site's keyspace with this name.
 	bond bond
@@ -76,18 +79,21 @@ func (k *tenant) exists() bool { return k.group != 0 }
 
 // content is what the model knows of the state of one group.
 type content struct {
-	// writes has the revision of each key that was written, or 0 if the write was not acknowledged and has not been seen.
+	// writes has the revision of each key that was written, or 0 if the write was not acknowledged
+	// and has not been seen.
 	writes         map[string]int64
 	hasUsers, auth bool
 	quota          int64
-	// follows says that the keyspace is a standby, and forwards that it sends writes to its source. switched says that it has taken over,
-	// and that its link lasts.
+	// follows says that the keyspace is a standby, and forwards that it sends writes to its source.
+	// switched says that it has taken over, and that its link lasts.
 	follows, forwards, switched bool
 	// changed is the revision at which one of the fields above, other than writes, last changed.
 	changed int64
-	// labelled is the revision at which the keyspace got its name under nameKey, and the lease of the writes. It is 0 until then.
+	// labelled is the revision at which the keyspace got its name under nameKey, and the lease of
+	// the writes. It is 0 until then.
 	labelled int64
-	// heldFrom and held are the first and the last revision that were restored from the backup's life heldIn, since it last had a gap.
+	// heldFrom and held are the first and the last revision that were restored from the backup's
+	// life heldIn, since it last had a gap.
 	heldFrom, held int64
 	heldIn         string
 	// heldFence says that the keyspace was fenced at the revision held.
@@ -189,7 +195,8 @@ type crossingRun struct {
 	t      *testing.T
 	seed   uint64
 	random *rand.Rand
-	// rightsOnly selects two nodes without a backup, each keyspace at only one of them, and checks of all clients on all ways.
+	// rightsOnly selects two nodes without a backup, each keyspace at only one of them, and checks
+	// of all clients on all ways.
 	rightsOnly bool
 	history    []string
 	// program is the highest upgrade level that a node knows if it starts now.
@@ -203,7 +210,8 @@ type crossingRun struct {
 	wan   wan
 	// credentials is the directory under which the links have theirs.
 	credentials string
-	// knowsTenants says that the sites have begun at the upgrade level at which a link recognizes a source that was restored.
+	// knowsTenants says that the sites have begun at the upgrade level at which a link recognizes a
+	// source that was restored.
 	knowsTenants bool
 }
 
@@ -217,7 +225,8 @@ type crossing struct {
 	cluster *etcdtest.Cluster
 	// lastView is the catalog as it was when the site was lost.
 	lastView *catalog.View
-	// declared makes the site the standby of the other. A declaration that has ended stays here until the end of that step's check.
+	// declared makes the site the standby of the other. A declaration that has ended stays here
+	// until the end of that step's check.
 	declared catalog.Standby
 	nodes    map[flotilla.NodeID]nodeState
 	ways     map[flotilla.NodeID]*waysToNode
@@ -229,7 +238,8 @@ type crossing struct {
 	witness flotilla.NodeID
 
 	tenants []*tenant
-	// contents has every keyspace that there has been. A recovery can bring back one that was deleted or replaced.
+	// contents has every keyspace that there has been. A recovery can bring back one that was
+	// deleted or replaced.
 	contents map[flotilla.GroupID]*content
 	// kv has the keys of kv, each with the index that its group had applied after it.
 	kv map[string]int64
@@ -238,13 +248,15 @@ type crossing struct {
 	homes   [2]string
 	clients []*modelClient
 
-	// bucket is the directory of the backup, with its keys. backup is what the catalog said when it last had a quorum.
+	// bucket is the directory of the backup, with its keys. backup is what the catalog said when it
+	// last had a quorum.
 	bucket, identity, recipient string
 	bucketAway                  bool
 	backup                      catalog.Backup
 	life                        string
 
-	// catalogs has one entry for each step that ended with a quorum in group 0. asked has what may differ in the next one.
+	// catalogs has one entry for each step that ended with a quorum in group 0. asked has what may
+	// differ in the next one.
 	catalogs []seenCatalog
 	asked    map[propertyOf]bool
 }
@@ -261,8 +273,8 @@ func (p programContext) Context() context.Context {
 	return probe.With(p.TB.Context(), node)
 }
 
-// newCrossing starts a cluster of three or five nodes with a backup. In a quarter of the seeds the upgrade is not finalized.
-// A second site has three nodes, and begins as a standby.
+// newCrossing starts a cluster of three or five nodes with a backup. In a quarter of the seeds the
+// upgrade is not finalized. A second site has three nodes, and begins as a standby.
 func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossing {
 	// a bubble begins in 2000, and the clock gives revisions from 2025 on
 	time.Sleep(27 * 365 * 24 * time.Hour)
@@ -346,7 +358,8 @@ func (r *crossingRun) newSite(name string) *crossing {
 	return w
 }
 
-// options are those of the site's next cluster, which gets the addresses of its last. edit may change a node's configuration.
+// options are those of the site's next cluster, which gets the addresses of its last. edit may
+// change a node's configuration.
 func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Options {
 	o := etcdtest.Options{
 		Nodes:      nodes,
@@ -391,7 +404,8 @@ func (w *crossing) makeKeys(encrypted bool) {
 	}
 }
 
-// waysToNode are the test's connections to one running node, and the ports without TLS that it has opened there.
+// waysToNode are the test's connections to one running node, and the ports without TLS that it has
+// opened there.
 type waysToNode struct {
 	operator *client.Client
 	owners   map[string]*grpc.ClientConn
@@ -440,8 +454,8 @@ func (w *crossing) operatorAt(id flotilla.NodeID) *client.Client {
 
 func (w *crossing) operator() *client.Client { return w.operatorAt(w.anyNode()) }
 
-// importer returns a client for the operations that a drained node sends on. Beside a partition it could then end at a node that is cut
-// off, so it asks one that is not drained.
+// importer returns a client for the operations that a drained node sends on. Beside a partition it
+// could then end at a node that is cut off, so it asks one that is not drained.
 func (w *crossing) importer() *client.Client {
 	if len(w.draining()) > 0 && !w.partitioned() {
 		return w.nativeClient()
@@ -491,7 +505,8 @@ func (w *crossing) tenant(name string) *tenant {
 	return w.tenants[slices.IndexFunc(w.tenants, func(k *tenant) bool { return k.name == name })]
 }
 
-// view returns the newest catalog among the nodes that are up, or the last one of a site that is lost.
+// view returns the newest catalog among the nodes that are up, or the last one of a site that
+// is lost.
 func (w *crossing) view() (newest *catalog.View) {
 	if !w.runs() {
 		return w.lastView
@@ -504,7 +519,8 @@ func (w *crossing) view() (newest *catalog.View) {
 	return newest
 }
 
-// furthest returns the replica of a group that has applied most among the nodes that are up. Its node is nil if there is none.
+// furthest returns the replica of a group that has applied most among the nodes that are up. Its
+// node is nil if there is none.
 func (w *crossing) furthest(group flotilla.GroupID) (at *etcdtest.Node, best flotilla.GroupStatus) {
 	for _, id := range w.in(up) {
 		r, found := w.cluster.Node(id).Host.Replica(group)

@@ -14,8 +14,8 @@ import (
 	"flotilla"
 )
 
-// checkMetrics checks that a scrape shows the client's keyspace if that lets it in, and is refused otherwise. A scrape has no name, so the
-// quota tells whose figures they are.
+// checkMetrics checks that a scrape shows the client's keyspace if that lets it in, and is refused
+// otherwise. A scrape has no name, so the quota tells whose figures they are.
 func (w *crossing) checkMetrics(c *modelClient, id flotilla.NodeID) {
 	_, d := w.portFor(c, id)
 	r := mustValue(http.NewRequest(http.MethodGet, "http://"+cmp.Or(c.host, d.addr)+"/metrics", nil))
@@ -43,7 +43,8 @@ func (w *crossing) checkMetrics(c *modelClient, id flotilla.NodeID) {
 	}
 }
 
-// checkBrowser opens keyspaces in the browser of keys. The path names the keyspace there, as the host name does at the etcd port.
+// checkBrowser opens keyspaces in the browser of keys. The path names the keyspace there, as the
+// host name does at the etcd port.
 func (w *crossing) checkBrowser(c *modelClient, id flotilla.NodeID, keyspaces []*tenant) {
 	s, _ := w.portFor(c, id)
 	for _, k := range keyspaces {

@@ -15,13 +15,15 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// crossingRead is an operation that changes nothing. ask returns what a node says of a keyspace that works, and what it should say.
+// crossingRead is an operation that changes nothing. ask returns what a node says of a keyspace
+// that works, and what it should say.
 type crossingRead struct {
 	op  *ops.Op
 	ask func(*crossing, *client.Client, *tenant) (got, want any, _ error)
 }
 
-// checkOneRead draws one after each step, so that they meet every state. If it has changed a property, the next step shows that.
+// checkOneRead draws one after each step, so that they meet every state. If it has changed a
+// property, the next step shows that.
 func (w *crossing) checkOneRead() {
 	working := filtered(w.tenants, w.works)
 	if len(working) == 0 || w.rightsOnly {
@@ -137,5 +139,6 @@ var crossingReads = []crossingRead{
 	}},
 }
 
-// revokes reports whether r is a revocation, and no binding of a CA that the catalog keeps among those.
+// revokes reports whether r is a revocation, and no binding of a CA that the catalog keeps
+// among those.
 func revokes(r catalog.Revocation) bool { return !certauth.IsRecord(r) }

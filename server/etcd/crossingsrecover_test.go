@@ -56,11 +56,13 @@ var recoverySteps = []crossingStep{
 	}), (*crossing).startGoneNodes},
 }
 
-// remains is what a recovery has to work with. The model takes it from the nodes before the recovery, and not from what that reports.
+// remains is what a recovery has to work with. The model takes it from the nodes before the
+// recovery, and not from what that reports.
 type remains struct {
 	// catalog is the index up to which group 0 is kept.
 	catalog flotilla.Index
-	// applied has the highest revision of each keyspace among the survivors, and the highest index of each other group.
+	// applied has the highest revision of each keyspace among the survivors, and the highest index
+	// of each other group.
 	applied map[flotilla.GroupID]int64
 	// fenced has the keyspaces whose fence the survivors know of.
 	fenced map[flotilla.GroupID]bool
@@ -110,7 +112,8 @@ func (r remains) keepsFence(w *crossing, k *tenant) bool {
 
 func (w *crossing) recoverCluster(*tenant) {
 	left, kv, gone := w.survivors(), w.kvGroup(), w.in(down, listed, removed)
-	// The command takes a node that the survivors have never heard of for a mistake, and refuses it.
+	// The command takes a node that the survivors have never heard of for a mistake, and
+	// refuses it.
 	known := filtered(gone, func(id flotilla.NodeID) bool { return w.member(id).ID == id })
 	w.note("--gone %s", ops.NodeList(known))
 	w.dropNativeClient()
@@ -189,7 +192,8 @@ func (w *crossing) recoverKV(*tenant) {
 	w.accountKV(left.applied[kv])
 }
 
-// restoreCluster loses all nodes, and makes a new cluster from the backup or from the directories of the nodes that were up.
+// restoreCluster loses all nodes, and makes a new cluster from the backup or from the directories
+// of the nodes that were up.
 func (w *crossing) restoreCluster(fromDirectories bool) {
 	left, kv := w.survivors(), w.kvGroup()
 	request := clusterrestore.Request{Backup: w.backupSource(), AcceptLoss: true, WithoutBackup: w.bucketAway}
@@ -259,7 +263,8 @@ func (w *crossing) dropNativeClient() {
 
 // announcement is what a recovery has said.
 type announcement struct {
-	// keyspaces has those that it has named, and whether each is back. all says that it concerns every keyspace, and kv that group.
+	// keyspaces has those that it has named, and whether each is back. all says that it concerns
+	// every keyspace, and kv that group.
 	keyspaces map[string]bool
 	all, kv   bool
 	notes     []string
@@ -269,7 +274,8 @@ func (a announcement) says(words string) bool {
 	return slices.ContainsFunc(a.notes, func(n string) bool { return strings.Contains(n, words) })
 }
 
-// account holds the cluster after a recovery against what that had to work with and what it has said. It then takes the losses into the model.
+// account holds the cluster after a recovery against what that had to work with and what it has
+// said. It then takes the losses into the model.
 func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement) {
 	w.eventually(time.Second, func() error {
 		if !w.administrable() {
@@ -286,7 +292,8 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	}
 
 	possible, last := w.catalogs[kept:], w.catalogs[len(w.catalogs)-1]
-	// A recovery also repeats the restrictions that an earlier one has lost while it could not read the backup.
+	// A recovery also repeats the restrictions that an earlier one has lost while it could not read
+	// the backup.
 	changed := len(possible) > 1 || said.says("repeated from the backup's later catalog")
 	for _, k := range w.tenants {
 		was := *k
@@ -325,7 +332,8 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	w.catalogs = []seenCatalog{last}
 }
 
-// accountKeyspace is account for one name. known says that the catalog which was kept has the name's last keyspace, or its deletion.
+// accountKeyspace is account for one name. known says that the catalog which was kept has the
+// name's last keyspace, or its deletion.
 func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said announcement) {
 	floor, keepsFence, was := left.floor(w, k), left.keepsFence(w, k), *k.content
 	group, _ := w.view().Keyspace(k.name)
@@ -347,7 +355,8 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 		w.accountWrites(k, group, floor)
 		w.accountLink(k, was, keepsFence, said.all)
 	default:
-		// nothing is left of it, or the catalog has gone back to before it got its name or was deleted
+		// nothing is left of it, or the catalog has gone back to before it got its name or
+		// was deleted
 		w.asked[propertyOf{k.name, ""}] = true
 		w.noteReplaced(k, false)
 		*k = (tenant{
@@ -416,7 +425,8 @@ func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64)
 	k.group, k.content, w.contents[group] = group, &now, &now
 }
 
-// adoptTerms takes the access to a name from a catalog that has lost changes. If the backup had those, it must let nobody in again.
+// adoptTerms takes the access to a name from a catalog that has lost changes. If the backup had
+// those, it must let nobody in again.
 func (w *crossing) adoptTerms(k *tenant, was tenant, saved bool) {
 	k.terms, k.forgotten = w.termsOf(k.group), !certauth.IsKeyspaceName(w.view(), k.name)
 	widened := k.open && !was.open || was.suspended && !k.suspended || k.trusts[0] && !was.trusts[0] ||
@@ -440,7 +450,8 @@ func (w *crossing) termsOf(group flotilla.GroupID) (t terms) {
 	return t
 }
 
-// adoptRevocations is adoptTerms for the certificates, and for the keyspaces that the CAs are bound to.
+// adoptRevocations is adoptTerms for the certificates, and for the keyspaces that the CAs are
+// bound to.
 func (w *crossing) adoptRevocations(saved bool) {
 	view := w.view()
 	w.ask(nil, property.Revocations)
@@ -486,7 +497,8 @@ func (w *crossing) accountKV(floor int64) {
 	w.kv = now
 }
 
-// startGoneNodes starts the machines that the last recovery has shut out. They must acknowledge nothing beside a survivor that they know.
+// startGoneNodes starts the machines that the last recovery has shut out. They must acknowledge
+// nothing beside a survivor that they know.
 func (w *crossing) startGoneNodes(*tenant) {
 	w.note("%v", w.shutOut)
 	started := filtered(w.shutOut, func(id flotilla.NodeID) bool { return w.cluster.TryRestart(id) == nil })

@@ -92,7 +92,8 @@ func (w *crossing) addClient(c *modelClient) {
 	w.clients = append(w.clients, c)
 }
 
-// addAnyClient makes a client with the next kind of credential, and a random way to choose its keyspace.
+// addAnyClient makes a client with the next kind of credential, and a random way to choose its
+// keyspace.
 func (w *crossing) addAnyClient() {
 	kinds := []clientCredential{
 		ofAdministrator, ofTrustedCA, ofPlainText, ofReader, ofLoopback, ofTrustedCA, ofTenant, ofNobody, ofProxy,
@@ -149,7 +150,8 @@ func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, en
 	return s, endpoint{cluster: w.cluster, addr: s.Addr()}
 }
 
-// checkClients tries every client on every way in. Handshakes are dear, so TestCrossings tries two clients on one way each.
+// checkClients tries every client on every way in. Handshakes are dear, so TestCrossings tries two
+// clients on one way each.
 func (w *crossing) checkClients() {
 	const metrics, browser, ways = len(protocols), len(protocols) + 1, len(protocols) + 2
 	judged := func(k *tenant) bool {
@@ -179,8 +181,9 @@ func (w *crossing) checkClients() {
 	}
 }
 
-// checkConnection first uses the connection and the token that the client has. Those must never give more than is due, and may give
-// less only if a step may have interrupted the client. A new connection must give exactly what is due.
+// checkConnection first uses the connection and the token that the client has. Those must never
+// give more than is due, and may give less only if a step may have interrupted the client. A new
+// connection must give exactly what is due.
 func (w *crossing) checkConnection(c *modelClient, id flotilla.NodeID, way int) {
 	k := w.tenant(c.keyspace)
 	want := c.expected(k, k.auth)

@@ -22,7 +22,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// addSite starts a second cluster, which has a backup of its own and no keyspace. It shares the CA and the network of the first.
+// addSite starts a second cluster, which has a backup of its own and no keyspace. It shares the CA
+// and the network of the first.
 func (w *crossing) addSite() {
 	east := w.newSite("east")
 	w.name, w.other, east.other = "west", east, w
@@ -33,8 +34,8 @@ func (w *crossing) addSite() {
 	east.addClient(&modelClient{credential: ofAdministrator, keyspace: "prod", host: "prod.etcd.test"})
 }
 
-// beginStandby has the site follow two keyspaces by hand, or declares it a standby. The other site may hold its declaration for the way
-// back from the start. The result says which.
+// beginStandby has the site follow two keyspaces by hand, or declares it a standby. The other site
+// may hold its declaration for the way back from the start. The result says which.
 func (w *crossing) beginStandby() (history string) {
 	if w.canDeclare() && oneOf(w, false, true) {
 		for _, site := range []*crossing{w, w.other}[:oneOf(w, 1, 2)] {
@@ -50,8 +51,9 @@ func (w *crossing) beginStandby() (history string) {
 	return history
 }
 
-// reachLevel waits until the cluster that has started last is at the upgrade level of its program. By itself a new cluster goes only to
-// the highest level of this version, so any other is proposed, as an older version would have.
+// reachLevel waits until the cluster that has started last is at the upgrade level of its program.
+// By itself a new cluster goes only to the highest level of this version, so any other is proposed,
+// as an older version would have.
 func (w *crossing) reachLevel() {
 	started := filtered(w.probes, func(p *probe.Node) bool { return p.ProposeMeta != nil })
 	w.eventually(time.Second, func() error {
@@ -87,7 +89,8 @@ func (w *crossing) urls() (all []string) {
 	return all
 }
 
-// credentialsFor returns a directory with an administrator's certificate, whose host name selects a keyspace of either site.
+// credentialsFor returns a directory with an administrator's certificate, whose host name selects a
+// keyspace of either site.
 func (w *crossing) credentialsFor(keyspace string) string {
 	dir := filepath.Join(w.credentials, keyspace)
 	if _, err := os.Stat(dir); err != nil {
@@ -118,7 +121,8 @@ type wan struct {
 	conns []net.Conn
 }
 
-// dial is etcdtest.Options.DialSource. While the network is cut it hangs, as it would behind a firewall that drops packets.
+// dial is etcdtest.Options.DialSource. While the network is cut it hangs, as it would behind a
+// firewall that drops packets.
 func (n *wan) dial(ctx context.Context, _ flotilla.NodeID, addr string) (net.Conn, error) {
 	conn, err := n.connect(ctx, addr)
 	n.mu.Lock()
@@ -160,7 +164,8 @@ func (w *crossing) isSource() bool {
 	return slices.ContainsFunc(w.tenants, func(k *tenant) bool { return w.twin(k).follows })
 }
 
-// whileLost names the steps that can be drawn for a site while all its nodes are down. Every other step needs a running node.
+// whileLost names the steps that can be drawn for a site while all its nodes are down. Every other
+// step needs a running node.
 var whileLost = []string{"the site returns", "cluster restore --from the backup"}
 
 var siteSteps = []crossingStep{

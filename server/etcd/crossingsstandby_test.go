@@ -18,8 +18,8 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// noteLinks takes into the model what the links have done by themselves. The error says that a standby has lost something, which may
-// pass while its replicas apply their logs.
+// noteLinks takes into the model what the links have done by themselves. The error says that a
+// standby has lost something, which may pass while its replicas apply their logs.
 func (w *crossing) noteLinks() (mayPass error) {
 	for _, k := range w.tenants {
 		w.noteDeclared(k)
@@ -48,7 +48,8 @@ func (w *crossing) changesByItself(p propertyOf) bool {
 		p.name == property.Link && !k.follows && (k.bond == reversed || k.bond == unknownBond)
 }
 
-// noteFence accepts a fence only where the twin has a reason to raise one. From then on the fence must stay.
+// noteFence accepts a fence only where the twin has a reason to raise one. From then on the fence
+// must stay.
 func (w *crossing) noteFence(k *tenant) {
 	twin := w.twin(k)
 	due := twin.switched && (twin.bond == sameTenant || twin.bond == unknownBond) && !k.follows
@@ -65,8 +66,8 @@ func (w *crossing) noteFence(k *tenant) {
 	}
 }
 
-// noteCopy takes the content of a standby into the model. The standby may drop a write only if its source has dropped it, by a restore
-// or a recovery. A deletion of the source is no reason.
+// noteCopy takes the content of a standby into the model. The standby may drop a write only if its
+// source has dropped it, by a restore or a recovery. A deletion of the source is no reason.
 func (w *crossing) noteCopy(k *tenant) error {
 	group, _ := w.view().Keyspace(k.name)
 	if group == 0 && w.administrable() {
@@ -103,7 +104,8 @@ func (w *crossing) noteCopy(k *tenant) error {
 	return nil
 }
 
-// checkFences fails while a source takes writes although the keyspace that has taken over can reach it.
+// checkFences fails while a source takes writes although the keyspace that has taken over can
+// reach it.
 func (w *crossing) checkFences() error {
 	mayPass := errors.Join(w.noteLinks(), w.other.noteLinks())
 	for _, k := range filtered(w.tenants, w.mustFence) {
@@ -119,7 +121,8 @@ func (w *crossing) checkFences() error {
 	return mayPass
 }
 
-// checkRefuses ends the seed if a node takes a write or renews a lease of a keyspace whose twin does that.
+// checkRefuses ends the seed if a node takes a write or renews a lease of a keyspace whose twin
+// does that.
 func (w *crossing) checkRefuses(id flotilla.NodeID, k *tenant, putErr error) {
 	if putErr == nil {
 		w.failf("%s takes a write at node %d, although it follows (%t) or is fenced", k.name, id, k.follows)
@@ -150,8 +153,8 @@ func isCurrent(st *client.Status, name string) bool {
 	})
 }
 
-// checkStandbys writes through each standby that forwards. It fails while one that nothing hinders is not current, or while one is
-// called current whose source has no clients any more.
+// checkStandbys writes through each standby that forwards. It fails while one that nothing hinders
+// is not current, or while one is called current whose source has no clients any more.
 func (w *crossing) checkStandbys() error {
 	if len(w.standbys()) == 0 {
 		return nil
@@ -227,7 +230,8 @@ func (w *crossing) forward(k *tenant) error {
 	return nil
 }
 
-// checkCurrent runs when the last write is older than the error of the lag. So a standby that is called current gets no more time.
+// checkCurrent runs when the last write is older than the error of the lag. So a standby that is
+// called current gets no more time.
 func (w *crossing) checkCurrent() {
 	if len(w.standbys()) == 0 {
 		return

@@ -142,10 +142,12 @@ func (w *crossing) born(k *tenant, group flotilla.GroupID, c *content) {
 	w.named(k, group, c)
 }
 
-// restored gives a name a keyspace that continues its revisions. One that is replaced passes on what the catalog has of it.
+// restored gives a name a keyspace that continues its revisions. One that is replaced passes on
+// what the catalog has of it.
 func (w *crossing) restored(k *tenant, group flotilla.GroupID, c *content) {
 	w.ask(k, property.Quota, usersProperty)
-	// A connection may have streams in every keyspace that trusts its certificate, so it is closed when any of them stops.
+	// A connection may have streams in every keyspace that trusts its certificate, so it is closed
+	// when any of them stops.
 	w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA && k.trusts[c.ca] })
 	w.carryLink(k, c)
 	w.named(k, group, c)
@@ -176,7 +178,8 @@ func (w *crossing) setQuota(k *tenant) {
 	w.must(w.operator().SetKeyspaceQuota(w.ctx(), k.name, k.quota))
 }
 
-// restoreFile gives a name the state of a keyspace, or its export. An export is a snapshot of etcd, which has neither a quota nor alarms.
+// restoreFile gives a name the state of a keyspace, or its export. An export is a snapshot of etcd,
+// which has neither a quota nor alarms.
 func (w *crossing) restoreFile(k *tenant) {
 	from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
 	c, exported := from.copied(), w.works(k) && oneOf(w, false, true)
@@ -204,7 +207,8 @@ func (w *crossing) restoreFile(k *tenant) {
 	w.restored(k, made.Group, c)
 }
 
-// restoreFromBackup takes a keyspace back to its newest moment or to an earlier write, as the command line does.
+// restoreFromBackup takes a keyspace back to its newest moment or to an earlier write, as the
+// command line does.
 func (w *crossing) restoreFromBackup(k *tenant) {
 	was, moment := w.lastKeyspaceOf(k), backup.Moment{}
 	earlier := filtered(slices.Sorted(maps.Values(was.writes)), func(r int64) bool {
@@ -304,7 +308,8 @@ var rightsSteps = []crossingStep{
 	}},
 	{"auth on", nil, onTenant(3, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.switched && !k.auth }), (*crossing).switchAuth},
 	{"auth off", nil, onTenant(2, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.switched && k.auth }), (*crossing).switchAuth},
-	// Where the rule of version 0.3 gives the same binding, the catalog becomes as that version would have left it.
+	// Where the rule of version 0.3 gives the same binding, the catalog becomes as that version
+	// would have left it.
 	{"inherit", nil, onCluster(1, func(w *crossing) bool { return w.rightsOnly }), func(w *crossing, _ *tenant) {
 		ca := oneOf(w, 0, 1)
 		trusting := filtered(w.tenants, func(k *tenant) bool { return k.trusts[ca] })
@@ -454,7 +459,8 @@ func (w *crossing) setting(all ...string) (name, value string) {
 	return name, value
 }
 
-// unlessRefused ends the seed unless err is nil or one of these refusals. After a refusal nothing may have changed.
+// unlessRefused ends the seed unless err is nil or one of these refusals. After a refusal nothing
+// may have changed.
 func (w *crossing) unlessRefused(err error, refusals ...client.Class) (done bool) {
 	w.t.Helper()
 	if e, ok := errors.AsType[*client.Error](err); ok && slices.Contains(refusals, e.Class) {

@@ -1,65 +1,81 @@
-// Package etcd serves the keyspaces of a cluster over etcd's v3 API: gRPC, the JSON gateway and the health checks, on one port.
+// Package etcd serves the keyspaces of a cluster over etcd's v3 API: gRPC, the JSON gateway and the
+// health checks, on one port.
 //
-// A connection is authenticated and handed to gRPC or HTTP (listener.go). Either one finds the request's method (method.go) and
-// keyspace (choose.go), and begins a call within that keyspace's limits (call.go). The method's handler takes and returns protobuf
-// bytes, whatever the transport. The keyspace's machine does too, so a response reaches a gRPC client without being decoded.
+// A connection is authenticated and handed to gRPC or HTTP (listener.go). Either one finds the
+// request's method (method.go) and keyspace (choose.go), and begins a call within that keyspace's
+// limits (call.go). The method's handler takes and returns protobuf bytes, whatever the transport.
+// The keyspace's machine does too, so a response reaches a gRPC client without being decoded.
 //
 // # The path of a Put
 //
 // To the disk and back to the client:
 //
-//  1. Server.serveGRPC (grpc.go) or Server.serveJSON (gateway.go) finds the method. call.serve (call.go) chooses the keyspace and the
-//     caller, and applies the limits.
-//  2. The handler is call.kvPut (kv.go). Its call.serveOp checks the request with mvcc.Check, and call.write (write.go) adds the
-//     caller and waits for a slot.
-//  3. Node.Propose (server/keyspaces/propose.go) checks that the disks have space, and calls flotilla.Group.Propose. A node that does
-//     not lead the keyspace forwards the command to the leader.
-//  4. The leader's worker appends it to the Raft log (worker.propose in raft/multiraft/turn.go), and each replica's node syncs it
-//     (logWriter.commit in raft/multiraft/logwriter.go). It is committed once a majority of the voters has it on disk
-//     (advanceCommit in raft/commit.go). From here on it is durable.
-//  5. Every replica applies it in memory: machine.Apply (server/keyspaces/machine.go), Machine.applyBatch (mvcc/apply.go),
-//     draft.applyPut (mvcc/put.go). The leader's response returns through call.write, and the client has it.
-//  6. Later, as a rule within 90 seconds, Store.Tick (mvcc/tick.go) has Machine.flush (mvcc/flush.go) write it to the keyspace's own
-//     file. The package comment of mvcc says what a crash does before that.
+//  1. Server.serveGRPC (grpc.go) or Server.serveJSON (gateway.go) finds the method. call.serve
+//     (call.go) chooses the keyspace and the caller, and applies the limits.
+//  2. The handler is call.kvPut (kv.go). Its call.serveOp checks the request with mvcc.Check, and
+//     call.write (write.go) adds the caller and waits for a slot.
+//  3. Node.Propose (server/keyspaces/propose.go) checks that the disks have space, and calls
+//     flotilla.Group.Propose. A node that does not lead the keyspace forwards the command to
+//     the leader.
+//  4. The leader's worker appends it to the Raft log (worker.propose in raft/multiraft/turn.go),
+//     and each replica's node syncs it (logWriter.commit in raft/multiraft/logwriter.go). It is
+//     committed once a majority of the voters has it on disk (advanceCommit in raft/commit.go).
+//     From here on it is durable.
+//  5. Every replica applies it in memory: machine.Apply (server/keyspaces/machine.go),
+//     Machine.applyBatch (mvcc/apply.go), draft.applyPut (mvcc/put.go). The leader's response
+//     returns through call.write, and the client has it.
+//  6. Later, as a rule within 90 seconds, Store.Tick (mvcc/tick.go) has Machine.flush
+//     (mvcc/flush.go) write it to the keyspace's own file. The package comment of mvcc says what a
+//     crash does before that.
 //
 // To a watcher, from step 5 on and at any node:
 //
-//  7. Machine.applyBatch calls Store.notifyApplied (mvcc/observer.go), and that calls changeSignals.applied
-//     (server/keyspaces/changesignals.go). The signal carries no events, so no watcher can delay a write.
-//  8. The keyspace's Feed.follow (server/keyspaces/feed.go) wakes up, and reads the new events with Machine.Slice (mvcc/changes.go).
-//     At a node without a replica it gets them from another node.
-//  9. Hub.Publish (mvcc/watch/hub.go) queues them on each stream with a matching watch, and wakes that stream.
+//  7. Machine.applyBatch calls Store.notifyApplied (mvcc/observer.go), and that calls
+//     changeSignals.applied (server/keyspaces/changesignals.go). The signal carries no events, so
+//     no watcher can delay a write.
+//  8. The keyspace's Feed.follow (server/keyspaces/feed.go) wakes up, and reads the new events with
+//     Machine.Slice (mvcc/changes.go). At a node without a replica it gets them from another node.
+//  9. Hub.Publish (mvcc/watch/hub.go) queues them on each stream with a matching watch, and wakes
+//     that stream.
 //  10. watchCall.flush (watch.go) encodes the queue and sends it.
 //
 // # Where a login is checked
 //
-// The password is checked by call.checkPassword (login.go), at the node that gets the Authenticate call or a scrape of /metrics.
-// That node reads the user's hash from the keyspace, compares with bcrypt, and answers with a token that it signs with its TLS
-// key (token.go). Logins with the same password share the comparison (passwordchecks.go), also between nodes (passwordpeers.go).
+// The password is checked by call.checkPassword (login.go), at the node that gets the Authenticate
+// call or a scrape of /metrics. That node reads the user's hash from the keyspace, compares with
+// bcrypt, and answers with a token that it signs with its TLS key (token.go). Logins with the same
+// password share the comparison (passwordchecks.go), also between nodes (passwordpeers.go).
 //
-// The token is checked with each later call, by call.checkToken (login.go), which call.choose (choose.go) calls. Any node can verify
-// the signature. The result is a mvccwire.Caller, which goes to the keyspace with every command and query. A client certificate
-// takes the place of password and token, and is checked during the handshake, by conn.identify (credential.go).
+// The token is checked with each later call, by call.checkToken (login.go), which call.choose
+// (choose.go) calls. Any node can verify the signature. The result is a mvccwire.Caller, which goes
+// to the keyspace with every command and query. A client certificate takes the place of password
+// and token, and is checked during the handshake, by conn.identify (credential.go).
 //
-// The rights are checked by the keyspace itself, in mvcc/rights.go, on the same state that the request then reads or changes.
-// draft.identify refuses a login that has ended, as it does with a new password, and draft.permit checks the user's roles. For a
-// call that this package carries out itself, such as a watch, call.permit (permit.go) asks the keyspace first.
+// The rights are checked by the keyspace itself, in mvcc/rights.go, on the same state that the
+// request then reads or changes. draft.identify refuses a login that has ended, as it does with a
+// new password, and draft.permit checks the user's roles. For a call that this package carries out
+// itself, such as a watch, call.permit (permit.go) asks the keyspace first.
 //
 // # Who decides that a request waits for memory
 //
-// Each keyspace has an account in the node's memory budget. Reservation.fits (internal/util/budget/budget.go) decides whether it gets
-// more memory now, and Reservation.Take (reservation.go) is where a request waits if not; a large one also waits behind earlier ones of its
-// keyspace. Whether it waits at all depends on what the memory is for:
+// Each keyspace has an account in the node's memory budget. Reservation.fits
+// (internal/util/budget/budget.go) decides whether it gets more memory now, and Reservation.Take
+// (reservation.go) is where a request waits if not; a large one also waits behind earlier ones of
+// its keyspace. Whether it waits at all depends on what the memory is for:
 //
-//   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
-//     Calls have a reserve, which connections, streams and watches cannot use up (internal/util/budget/purpose.go).
-//   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
-//   - A query waits for the memory of its response at the replica that builds it, in memoryMeter.await (server/keyspaces/memorymeter.go),
-//     for five seconds at a time. If that replica is at another node, a large response waits again at the client's node before it is
+//   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory
+//     for the call itself. Calls have a reserve, which connections, streams and watches cannot use
+//     up (internal/util/budget/purpose.go).
+//   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a
+//     request's timeout.
+//   - A query waits for the memory of its response at the replica that builds it, in
+//     memoryMeter.await (server/keyspaces/memorymeter.go), for five seconds at a time. If that
+//     replica is at another node, a large response waits again at the client's node before it is
 //     fetched, in Exchange.Fetch (internal/cluster/peerrpc/chunks.go).
-//   - A stream that is already admitted waits for its next message (window.go) and its next events (server/keyspaces/feed.go), and
-//     may go a little beyond its keyspace's share.
-//   - A committed command never waits for the budget. If its response finds no memory, it takes effect and the response is dropped.
+//   - A stream that is already admitted waits for its next message (window.go) and its next events
+//     (server/keyspaces/feed.go), and may go a little beyond its keyspace's share.
+//   - A committed command never waits for the budget. If its response finds no memory, it takes
+//     effect and the response is dropped.
 //
 // # Files
 //

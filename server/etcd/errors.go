@@ -13,7 +13,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// statusOf returns the gRPC status that tells a client of err. Where etcd has such an error, code and text are etcd's.
+// statusOf returns the gRPC status that tells a client of err. Where etcd has such an error, code
+// and text are etcd's.
 func statusOf(err error) error {
 	if err == nil {
 		return nil
@@ -40,7 +41,8 @@ func statusOf(err error) error {
 	return status.Error(codes.Internal, "flotilla: "+err.Error())
 }
 
-// readError surfaces a refusal of memory, here or at the replica's node. A read has no outcome that could be unknown.
+// readError surfaces a refusal of memory, here or at the replica's node. A read has no outcome that
+// could be unknown.
 func readError(err error) error {
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
 		return refusal
@@ -80,7 +82,8 @@ func statusOfHost(e *flotilla.Error) error {
 	return status.Error(code, "flotilla: "+e.Error())
 }
 
-// errReplaced makes clients open their streams again. Those then find that their revisions are compacted.
+// errReplaced makes clients open their streams again. Those then find that their revisions are
+// compacted.
 var errReplaced = status.Error(codes.Unavailable, "flotilla: the keyspace has just been restored: try again")
 
 func noSuchKeyspace(name string) error {

@@ -17,7 +17,8 @@ type Proposer = func(context.Context, *flotilla.Group, []byte) (flotilla.Result,
 // SetProposer replaces the server's Proposer. Call it before the first request.
 func (s *Server) SetProposer(p Proposer) { s.propose = p }
 
-// BeforeEachHash has f called before a password is compared with its hash. Call it before the first login.
+// BeforeEachHash has f called before a password is compared with its hash. Call it before the
+// first login.
 func (s *Server) BeforeEachHash(f func()) {
 	compare := s.compareHash
 	s.compareHash = func(hash, password []byte) error {
@@ -26,7 +27,8 @@ func (s *Server) BeforeEachHash(f func()) {
 	}
 }
 
-// SkipDecoyHashes makes the logins of unknown users fail without the cost of a hash. Call it before the first login.
+// SkipDecoyHashes makes the logins of unknown users fail without the cost of a hash. Call it before
+// the first login.
 func (s *Server) SkipDecoyHashes() {
 	s.compareHash = func(hash, password []byte) error {
 		if string(hash) == decoyHash {
@@ -53,7 +55,8 @@ func (s *Server) SetEpochCheck(f func() error) {
 	s.administrable = f
 }
 
-// Method is a call that the server offers. Path and Request are zero if the gateway does not have it.
+// Method is a call that the server offers. Path and Request are zero if the gateway does not
+// have it.
 type Method struct {
 	Name, Path string
 	Request    proto.Message

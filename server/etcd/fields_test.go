@@ -25,7 +25,8 @@ import (
 
 var must = testenv.Must
 
-// etcdMessages returns the descriptors of etcd's messages: those of its API module, and an extract of those of its server module.
+// etcdMessages returns the descriptors of etcd's messages: those of its API module, and an extract
+// of those of its server module.
 func etcdMessages(t *testing.T) (messages []*descriptorpb.DescriptorProto) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/server.txtpb")
@@ -41,7 +42,8 @@ func etcdMessages(t *testing.T) (messages []*descriptorpb.DescriptorProto) {
 	return messages
 }
 
-// namedFields returns all that package etcdfield declares. It reads the source, so that no new name can escape the test.
+// namedFields returns all that package etcdfield declares. It reads the source, so that no new name
+// can escape the test.
 func namedFields(t *testing.T) *types.Scope {
 	t.Helper()
 	paths, _ := filepath.Glob("../../internal/format/etcdfield/*.go")

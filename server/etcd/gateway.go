@@ -27,9 +27,11 @@ import (
 const (
 	// bodyTimeout bounds the reading of a unary request.
 	bodyTimeout = 30 * time.Second
-	// jsonCopies is how many times the length of its text a request takes in memory, on its way to a command.
+	// jsonCopies is how many times the length of its text a request takes in memory, on its way to
+	// a command.
 	jsonCopies = 4
-	// jsonFlushBytes is the text that is written at a time, and maxJSONChunk bounds the buffer for a stream's message.
+	// jsonFlushBytes is the text that is written at a time, and maxJSONChunk bounds the buffer for
+	// a stream's message.
 	jsonFlushBytes = 64 << 10
 	maxJSONChunk   = 32 << 20
 )
@@ -205,8 +207,9 @@ func (t *jsonTransport) send(message encoded, released func()) error {
 	return t.write(out.text)
 }
 
-// jsonOutput gathers the text of one message, and passes it on in chunks of about jsonFlushBytes. Some clients of streams parse chunk
-// by chunk, so a stream's message stays in one piece as long as there is memory for it.
+// jsonOutput gathers the text of one message, and passes it on in chunks of about jsonFlushBytes.
+// Some clients of streams parse chunk by chunk, so a stream's message stays in one piece as long as
+// there is memory for it.
 type jsonOutput struct {
 	t           *jsonTransport
 	text        []byte
@@ -264,9 +267,10 @@ func (t *jsonTransport) finish(err error) {
 	}
 }
 
-// closeAfterReply ends the connection with the response, even if its header has left. "Connection: close" would have to be sent
-// in advance with every stream, and Python's client then releases the socket, so that nobody can shut it down to leave a watch.
-// net/http offers this only to a reader that passes its limit.
+// closeAfterReply ends the connection with the response, even if its header has left. "Connection:
+// close" would have to be sent in advance with every stream, and Python's client then releases the
+// socket, so that nobody can shut it down to leave a watch. net/http offers this only to a reader
+// that passes its limit.
 func closeAfterReply(w http.ResponseWriter) {
 	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))
 }
@@ -284,8 +288,8 @@ func errorBodyOf(err error) errorBody {
 	return errorBody{Code: s.Code(), Message: s.Message()}
 }
 
-// streamError is the last message of a stream that fails. Clients that were written for etcd 3.4 or 3.5 decide by the added fields
-// whether to try again.
+// streamError is the last message of a stream that fails. Clients that were written for etcd 3.4 or
+// 3.5 decide by the added fields whether to try again.
 type streamError struct {
 	errorBody
 	GRPCCode   codes.Code `json:"grpc_code"`

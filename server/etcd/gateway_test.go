@@ -81,7 +81,8 @@ func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
 	})
 }
 
-// This runs on real sockets, because HTTP/1 and gRPC must share a real port, and TCP must tell that a client has left.
+// This runs on real sockets, because HTTP/1 and gRPC must share a real port, and TCP must tell that
+// a client has left.
 func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{
@@ -111,7 +112,8 @@ func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	eventuallyEquals(t, nil, func() error { return errOf(idleStream(t.Context(), conn)) })
 }
 
-// This runs on real sockets, because TCP treats a connection that is closed with unread bytes differently.
+// This runs on real sockets, because TCP treats a connection that is closed with unread bytes
+// differently.
 func TestAStreamKeepsItsConnectionUnlessItsBodyIsLeftUnread(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true})

@@ -24,15 +24,17 @@ import (
 )
 
 const (
-	// Fixed windows avoid the pings with which gRPC measures the link. It widens a stream's window for a message that is being read.
+	// Fixed windows avoid the pings with which gRPC measures the link. It widens a stream's window
+	// for a message that is being read.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
-	// readBuffer stays with a connection, and one kube-apiserver has two hundred. Larger frames are read past it, and TLS has a
-	// buffer of its own.
+	// readBuffer stays with a connection, and one kube-apiserver has two hundred. Larger frames are
+	// read past it, and TLS has a buffer of its own.
 	readBuffer = 4 << 10
 	// maxHeaderBytes leaves space for tokens and tracing.
 	maxHeaderBytes = 16 << 10
-	// A client that is silent for pingAfter is pinged, and cut off after pingTimeout. It may itself ping every minPingInterval.
+	// A client that is silent for pingAfter is pinged, and cut off after pingTimeout. It may itself
+	// ping every minPingInterval.
 	pingAfter       = time.Minute
 	pingTimeout     = 20 * time.Second
 	minPingInterval = time.Second
@@ -61,7 +63,8 @@ func (s *Server) newGRPC() *grpc.Server {
 	)
 }
 
-// serveGRPC serves every method. Unlike a generated handler it can refuse a request before reading it.
+// serveGRPC serves every method. Unlike a generated handler it can refuse a request before
+// reading it.
 func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	path, _ := grpc.Method(ctx)
@@ -82,7 +85,8 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	}
 	defer t.window.close()
 	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {
-		// gRPC would answer in kind, and its compressed copy would wait for the client without being counted.
+		// gRPC would answer in kind, and its compressed copy would wait for the client without
+		// being counted.
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // every client takes that
 	}
 	if t.conn.peer.Load() == nil { // reading a header allocates
@@ -132,8 +136,9 @@ type grpcReceiver struct {
 	method *method
 }
 
-// messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only once all of it is in memory.
-// gRPC does not promise these methods, so TestARequestIsCountedBeforeItIsRead guards them.
+// messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only
+// once all of it is in memory. gRPC does not promise these methods, so
+// TestARequestIsCountedBeforeItIsRead guards them.
 type messageReader interface {
 	RecvCompress() string
 	ReadMessageHeader(header []byte) error
@@ -176,8 +181,9 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 	case err != nil || t.method.clientStreams:
 	case t.method.stream != nil:
 		err = t.awaitEnd(r)
-	// etcd answers a unary call without waiting for the end, so the window stays reserved. To learn of the end takes a goroutine,
-	// which is worth its time only when memory is in demand, or the call may wait for long.
+	// etcd answers a unary call without waiting for the end, so the window stays reserved. To learn
+	// of the end takes a goroutine, which is worth its time only when memory is in demand, or the
+	// call may wait for long.
 	case t.method.waits || !t.window.reservation.Account().Uncontended():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
@@ -199,7 +205,8 @@ func (t *grpcReceiver) awaitMessage(r messageReader) error {
 	return t.window.reserveAgain(t.ctx)
 }
 
-// awaitEnd reads the end of the client's stream, which usually follows its only message at once. gRPC takes no more bytes then.
+// awaitEnd reads the end of the client's stream, which usually follows its only message at once.
+// gRPC takes no more bytes then.
 func (t *grpcReceiver) awaitEnd(r messageReader) error {
 	switch err := r.ReadMessageHeader(t.header[:]); {
 	case err == nil:

@@ -28,8 +28,9 @@ func isGRPC(r *http.Request) bool {
 		strings.HasPrefix(r.Header.Get("Content-Type"), grpcContentType)
 }
 
-// serveGRPCOverHTTP serves a gRPC call on a connection that may also carry JSON; see conn.onlyGRPC. It does not use
-// grpc.Server.ServeHTTP, because that reads all that a client sends into memory, whether or not the call has been admitted.
+// serveGRPCOverHTTP serves a gRPC call on a connection that may also carry JSON; see conn.onlyGRPC.
+// It does not use grpc.Server.ServeHTTP, because that reads all that a client sends into memory,
+// whether or not the call has been admitted.
 func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	m := s.methods[r.URL.Path]
 	if m == nil {
@@ -62,8 +63,9 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = t.control.SetReadDeadline(time.Time{})
 		defer c.conn.longLived.Add(-1)
 		if c.conn.longLived.Add(1) >= maxHTTP2Streams {
-			// A gRPC library would now queue all further calls permanently. net/http turns this header into a GOAWAY, after which
-			// the open streams continue, and new calls take a new connection.
+			// A gRPC library would now queue all further calls permanently. net/http turns this
+			// header into a GOAWAY, after which the open streams continue, and new calls take a new
+			// connection.
 			w.Header().Set("Connection", "close")
 			_ = t.write() // the call notices a broken stream
 		}
@@ -82,7 +84,8 @@ var grpcTimeUnits = map[string]time.Duration{
 	"n": time.Nanosecond,
 }
 
-// parseGRPCTimeout reads a timeout like "250m". One that is malformed or too long for a Duration counts as none.
+// parseGRPCTimeout reads a timeout like "250m". One that is malformed or too long for a Duration
+// counts as none.
 func parseGRPCTimeout(text string) (_ time.Duration, ok bool) {
 	last := max(len(text)-1, 0)
 	n, err := strconv.ParseUint(text[:last], 10, 32)
@@ -90,7 +93,8 @@ func parseGRPCTimeout(text string) (_ time.Duration, ok bool) {
 	return time.Duration(n) * unit, err == nil && unit != 0 && time.Duration(n) <= math.MaxInt64/unit
 }
 
-// setGRPCStatus sets the outcome of a call: in the trailer if a message was sent, and otherwise in the header.
+// setGRPCStatus sets the outcome of a call: in the trailer if a message was sent, and otherwise in
+// the header.
 func setGRPCStatus(header http.Header, sent bool, err error) {
 	prefix, s := "", status.Convert(err)
 	if sent {

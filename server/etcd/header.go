@@ -11,8 +11,9 @@ import (
 	"flotilla/internal/format/etcdfield"
 )
 
-// Clients such as Patroni leave a member whose raft_term is below one that they have seen, so a header must name the real term:
-// that of the local replica, or of the one that answered for it. The keyspace's monotonic handle knows both.
+// Clients such as Patroni leave a member whose raft_term is below one that they have seen, so a
+// header must name the real term: that of the local replica, or of the one that answered for it.
+// The keyspace's monotonic handle knows both.
 
 func (c *call) header(revision int64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{
@@ -23,8 +24,9 @@ func (c *call) header(revision int64) *pb.ResponseHeader {
 	}
 }
 
-// learnTerm is for answers that come from no replica. Unless the one here serves, it asks another, so that their header does not
-// make this node look stale. If none answers in time, the node is stale.
+// learnTerm is for answers that come from no replica. Unless the one here serves, it asks another,
+// so that their header does not make this node look stale. If none answers in time, the node
+// is stale.
 func (c *call) learnTerm() {
 	if c.keyspace.group.Condition().Serves() {
 		return

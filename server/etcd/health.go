@@ -92,7 +92,8 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 	return slices.Compact(names), err
 }
 
-// probe reads the alarms of the client's keyspace. If the client names none and can reach none, it checks the node instead.
+// probe reads the alarms of the client's keyspace. If the client names none and can reach none, it
+// checks the node instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
 	c.needsLeader, c.isDiagnostic = !stale, true
@@ -117,8 +118,9 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	return nil, err
 }
 
-// reachesMajority reports whether group 0 answers a linearizable read, or else another group has a leader in reach. A load balancer
-// in front of clients with passwords has no login, so it may learn nothing of a keyspace, but it must stop using a node that is cut off.
+// reachesMajority reports whether group 0 answers a linearizable read, or else another group has a
+// leader in reach. A load balancer in front of clients with passwords has no login, so it may learn
+// nothing of a keyspace, but it must stop using a node that is cut off.
 func (s *Server) reachesMajority(ctx context.Context) bool {
 	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
@@ -130,8 +132,9 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 	return s.awaitsGroup0() && s.contact.Err() == nil
 }
 
-// logWorks goes by group 0, which has a replica on every node and shares the log with all others. After a start without a leader
-// that replica may continue replaying, because nobody commits the end of its log.
+// logWorks goes by group 0, which has a replica on every node and shares the log with all others.
+// After a start without a leader that replica may continue replaying, because nobody commits the
+// end of its log.
 func (s *Server) logWorks() bool {
 	c := s.host.Group(wire.MetadataGroup).Condition()
 	return c.Serves() || c == multiraft.Replaying && s.host.Health().Disk == nil

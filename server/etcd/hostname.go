@@ -15,10 +15,12 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// hostChoice is the keyspace that a host header has named on one connection, or "" if it names none.
+// hostChoice is the keyspace that a host header has named on one connection, or "" if it
+// names none.
 type hostChoice struct{ hostHeader, keyspace string }
 
-// namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace need not exist.
+// namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace
+// need not exist.
 func (c *call) namedByHost() (string, error) {
 	if name := cmp.Or(c.pathKeyspace, c.conn.certifiedFor); name != "" {
 		return name, nil
@@ -40,8 +42,9 @@ func (c *call) namedByHost() (string, error) {
 	return name, nil
 }
 
-// confirmHost catches up with group 0 before this node first ignores a dialled name. The name may be that of a keyspace which the node
-// does not know yet, and its clients would then land in the one that their CA is bound to.
+// confirmHost catches up with group 0 before this node first ignores a dialled name. The name may
+// be that of a keyspace which the node does not know yet, and its clients would then land in the
+// one that their CA is bound to.
 func (c *call) confirmHost(name string) error {
 	_, exists := c.server.host.View().Keyspace(name)
 	if exists || c.server.host.Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
@@ -50,8 +53,9 @@ func (c *call) confirmHost(name string) error {
 	return c.catchUpOnHost(name)
 }
 
-// catchUpOnHost makes sure that this node knows the keyspace of a dialled name, if there is one. If group 0 says that there is none,
-// the name is remembered as an alias of the cluster. For an alias, the newest catalog in reach will do while group 0 has no leader.
+// catchUpOnHost makes sure that this node knows the keyspace of a dialled name, if there is one. If
+// group 0 says that there is none, the name is remembered as an alias of the cluster. For an alias,
+// the newest catalog in reach will do while group 0 has no leader.
 func (c *call) catchUpOnHost(name string) error {
 	aliases := &c.server.host.Names().Aliases
 	bestEffort := c.acceptsStaleNames() || aliases.Has(name)
@@ -72,8 +76,9 @@ func (c *call) dialled() string {
 	return hostOf(c.conn.serverName)
 }
 
-// keyspaceIn returns the keyspace that a host name selects, or "". A name that is spelled out in the node's certificate may be that
-// of a load balancer, so it counts only if there is or was such a keyspace. Any other name always counts, because it may be mistyped.
+// keyspaceIn returns the keyspace that a host name selects, or "". A name that is spelled out in
+// the node's certificate may be that of a load balancer, so it counts only if there is or was such
+// a keyspace. Any other name always counts, because it may be mistyped.
 func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 	if !hostName.MatchString(host) ||
 		isAddress(host) ||
@@ -96,8 +101,9 @@ func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 // hostName matches what a user may have typed as the name of a host, in lower case.
 var hostName = regexp.MustCompile(`^[\pL\pN_-][\pL\pN_.-]*$`)
 
-// firstAddress returns the host and port in a host header. Some gRPC libraries put more there: etcdctl 3.4 a URL, gRPC's C core a
-// list of addresses, and etcd's client 3.5.0 its endpoints as "#initially=[A;B]".
+// firstAddress returns the host and port in a host header. Some gRPC libraries put more there:
+// etcdctl 3.4 a URL, gRPC's C core a list of addresses, and etcd's client 3.5.0 its endpoints as
+// "#initially=[A;B]".
 func firstAddress(header string) string {
 	if plain, err := url.PathUnescape(header); err == nil {
 		header = plain

@@ -120,8 +120,9 @@ func refuseRequest(w http.ResponseWriter, r *http.Request, err error) {
 	setGRPCStatus(w.Header(), false, err)
 }
 
-// fromWebPage reports whether a web page sent r. Only POST reaches keys, and browsers send an Origin with every POST.
-// No page is served here, so a page of the same origin is one whose name was rebound to this address.
+// fromWebPage reports whether a web page sent r. Only POST reaches keys, and browsers send an
+// Origin with every POST. No page is served here, so a page of the same origin is one whose name
+// was rebound to this address.
 func fromWebPage(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	return r.Header.Get("Origin") != "" || site != "" && site != "none"

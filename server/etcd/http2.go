@@ -6,10 +6,12 @@ import (
 )
 
 const (
-	// maxHTTP2Streams bounds the requests on one connection of the HTTP server. Proxies and HTTP clients open a further connection
-	// when one is full. gRPC's libraries have to be told to, which serveGRPCOverHTTP does.
+	// maxHTTP2Streams bounds the requests on one connection of the HTTP server. Proxies and HTTP
+	// clients open a further connection when one is full. gRPC's libraries have to be told to,
+	// which serveGRPCOverHTTP does.
 	maxHTTP2Streams = 250
-	// freeReplies is how many short replies may wait on a connection whatever other clients do, so that health checks get through.
+	// freeReplies is how many short replies may wait on a connection whatever other clients do, so
+	// that health checks get through.
 	freeReplies = 16
 )
 
@@ -27,9 +29,10 @@ func http2Limits() *http.HTTP2Config {
 	}
 }
 
-// limitUnread bounds what a client of HTTP/2 can leave in the server outside its calls. net/http sends a short reply, such as a
-// refusal, after the handler has returned, and keeps the request and its body until the client takes that reply. So the reply is
-// sent here, where it counts as a call without a keyspace. If that limit is reached, the stream is reset.
+// limitUnread bounds what a client of HTTP/2 can leave in the server outside its calls. net/http
+// sends a short reply, such as a refusal, after the handler has returned, and keeps the request and
+// its body until the client takes that reply. So the reply is sent here, where it counts as a call
+// without a keyspace. If that limit is reached, the stream is reset.
 func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {

@@ -36,9 +36,10 @@ type httpCaller struct {
 	keyspace, token string
 }
 
-// admitHTTPCaller admits the sender of r as if it had dialled the etcd port under a keyspace's host name. It has the certificate that it has
-// presented to the HTTP port, and the token of a login. The HTTP port's own token counts for nothing here. From then on its calls take the
-// same path as all others, with the same checks and limits. The caller must close the connection of the result.
+// admitHTTPCaller admits the sender of r as if it had dialled the etcd port under a keyspace's host
+// name. It has the certificate that it has presented to the HTTP port, and the token of a login.
+// The HTTP port's own token counts for nothing here. From then on its calls take the same path as
+// all others, with the same checks and limits. The caller must close the connection of the result.
 func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace string) (*httpCaller, error) {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
 	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
@@ -68,7 +69,8 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	return &httpCaller{c.ctx, s, c, keyspace, r.Header.Get(tokenHeader)}, nil
 }
 
-// identifyHTTPCaller is authenticateConn for a caller of the HTTP port. local says that the caller is on this machine.
+// identifyHTTPCaller is authenticateConn for a caller of the HTTP port. local says that the caller
+// is on this machine.
 func (l *listener) identifyHTTPCaller(c *conn, r *http.Request, local bool) error {
 	switch {
 	case l.cfg.UnsafePlain:
@@ -95,8 +97,9 @@ func (l *listener) identifyHTTPCaller(c *conn, r *http.Request, local bool) erro
 	return nil
 }
 
-// isDirect reports whether r was addressed to loopback and shows no sign of a proxy. A proxy on this machine may bring callers from
-// anywhere, and so may a web page whose name was rebound to loopback.
+// isDirect reports whether r was addressed to loopback and shows no sign of a proxy. A proxy on
+// this machine may bring callers from anywhere, and so may a web page whose name was rebound to
+// loopback.
 func isDirect(r *http.Request) bool {
 	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
 		if r.Header.Get(name) != "" {
@@ -155,7 +158,8 @@ func (e *memoryTransport) send(message encoded, released func()) error {
 	return decode(bytes.Join(message, nil), e.response)
 }
 
-// remoteConn stands for a connection of another server. The etcd port only asks where it comes from, and closes it.
+// remoteConn stands for a connection of another server. The etcd port only asks where it comes
+// from, and closes it.
 type remoteConn struct {
 	net.Conn
 	peer net.Addr

@@ -10,15 +10,17 @@ import (
 )
 
 const (
-	// writeTimeout bounds the writing of writeChunkBytes bytes, so a large message may take longer on a slow link.
+	// writeTimeout bounds the writing of writeChunkBytes bytes, so a large message may take longer
+	// on a slow link.
 	writeTimeout    = time.Minute
 	writeChunkBytes = 256 << 10
 	// lastWriteTimeout is what remains of writeTimeout once the call has ended.
 	lastWriteTimeout = time.Second
 )
 
-// httpReply writes the messages of a call that the HTTP server has received. The write deadline is set only during a write,
-// because over HTTP/2 it would also end a call that is merely quiet, such as a watch or a lock.
+// httpReply writes the messages of a call that the HTTP server has received. The write deadline is
+// set only during a write, because over HTTP/2 it would also end a call that is merely quiet, such
+// as a watch or a lock.
 type httpReply struct {
 	w       http.ResponseWriter
 	control *http.ResponseController

@@ -31,7 +31,8 @@ func (c datagramCounter) WriteTo(b []byte, to net.Addr) (int, error) {
 	return c.PacketConn.WriteTo(b, to)
 }
 
-// wakeUps counts the ends of waits for a timer or a channel, by the function of flotilla that waited. It needs the block profile.
+// wakeUps counts the ends of waits for a timer or a channel, by the function of flotilla that
+// waited. It needs the block profile.
 type wakeUps map[string]int64
 
 // during adds those of the next d.
@@ -109,7 +110,8 @@ func TestIdleNodesWakeOnlyOnSharedTicks(t *testing.T) {
 
 		time.Sleep(15 * time.Second) // the groups fall asleep
 		runtime.SetBlockProfileRate(1)
-		// Waits that began before the profile must end first. The count then starts just before a shared tick.
+		// Waits that began before the profile must end first. The count then starts just before a
+		// shared tick.
 		time.Sleep(time.Until(time.Now().Add(3*time.Second).Truncate(ticks.Interval)) - time.Microsecond)
 
 		// by then the responses to a shared tick's messages have come
@@ -130,7 +132,8 @@ func TestIdleNodesWakeOnlyOnSharedTicks(t *testing.T) {
 		if got, limit := on.total()/(nodes*sharedTicks), 11+workers; got > limit || got == 0 {
 			t.Errorf("%d wake-ups per node and tick, want 1 to %d", got, limit)
 		}
-		// There are six beacons, two heartbeats and two answers. At worst each travels alone, and eight datagrams acknowledge them.
+		// There are six beacons, two heartbeats and two answers. At worst each travels alone, and
+		// eight datagrams acknowledge them.
 		if got := sent.Load() / sharedTicks; got > 18 {
 			t.Errorf("%d datagrams per tick", got)
 		}

@@ -17,8 +17,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file writes the lines that `keyspace create`, `keyspace show` and a keyspace's page offer to paste. They follow from the
-// rules in selection.go and hostname.go. A certificate or a login chooses the keyspace wherever it can, because neither needs DNS.
+// This file writes the lines that `keyspace create`, `keyspace show` and a keyspace's page offer to
+// paste. They follow from the rules in selection.go and hostname.go. A certificate or a login
+// chooses the keyspace wherever it can, because neither needs DNS.
 
 // maxListedEndpoints keeps the lines short in a large cluster. Any node serves any keyspace.
 const maxListedEndpoints = 3
@@ -28,10 +29,11 @@ type route struct {
 	keyspace string
 	// endpoints are client URLs with the scheme of this port. There is at least one.
 	endpoints []url.URL
-	// tls says that the port has TLS, and anonymous that its callers without a certificate reach only keyspaces that are open or have Auth on.
-	// A plain port on loopback has neither.
+	// tls says that the port has TLS, and anonymous that its callers without a certificate reach
+	// only keyspaces that are open or have Auth on. A plain port on loopback has neither.
 	tls, anonymous bool
-	// otherCA says that clients are shown the operator's server certificate, which the cluster's CA does not verify.
+	// otherCA says that clients are shown the operator's server certificate, which the cluster's CA
+	// does not verify.
 	otherCA bool
 	// open, trustsCAs and suspended are the keyspace's, and so is auth unless authUnknown is set.
 	open, trustsCAs, suspended, auth, authUnknown bool
@@ -119,7 +121,8 @@ func (r route) snippets() (all []ops.Snippet) {
 	return append(all, r.inPlainText()...)
 }
 
-// withCertificate uses a certificate of the cluster, which reaches its keyspace under any host name, with Auth on or off.
+// withCertificate uses a certificate of the cluster, which reaches its keyspace under any host
+// name, with Auth on or off.
 func (r route) withCertificate() []ops.Snippet {
 	dir := r.keyspace
 	if dir == "ca" { // the tenant gets this directory, so it must not be the one with the CA's key
@@ -166,7 +169,8 @@ func (r route) withCertificate() []ops.Snippet {
 	}
 }
 
-// inPlainText uses a login. While Auth is off, any password will do, and the token only chooses the keyspace.
+// inPlainText uses a login. While Auth is off, any password will do, and the token only chooses the
+// keyspace.
 func (r route) inPlainText() []ops.Snippet {
 	var flags, fields, note string
 	switch user := "any@" + r.keyspace; {

@@ -14,11 +14,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// jsonSlice is the size up to which a message is translated in one go. That takes about seven times its size in memory.
+// jsonSlice is the size up to which a message is translated in one go. That takes about seven times
+// its size in memory.
 const jsonSlice = 32 << 10
 
-// writeJSONOf writes a protobuf message of the type of kind as compact JSON. It takes a large one apart, so its memory does not
-// follow the message. The items of a repeated field must follow each other, as in every message of this server.
+// writeJSONOf writes a protobuf message of the type of kind as compact JSON. It takes a large one
+// apart, so its memory does not follow the message. The items of a repeated field must follow each
+// other, as in every message of this server.
 func writeJSONOf(w io.Writer, kind protoreflect.Message, message encoded) error {
 	if message.size() <= jsonSlice {
 		text, err := translate(kind, slices.Concat(message...))

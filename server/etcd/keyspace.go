@@ -13,9 +13,11 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// keyspace is what the server keeps of one keyspace. If its name is deleted and created again, that is another keyspace.
+// keyspace is what the server keeps of one keyspace. If its name is deleted and created again, that
+// is another keyspace.
 type keyspace struct {
-	// Which keyspace it is. These never change. group is nil in the placeholder that noKeyspace returns.
+	// Which keyspace it is. These never change. group is nil in the placeholder that noKeyspace
+	// returns.
 
 	name      string
 	id        flotilla.GroupID
@@ -25,7 +27,8 @@ type keyspace struct {
 	ctx context.Context
 	end context.CancelCauseFunc
 
-	// What all its clients at this node share, so that more connections gain them nothing. Each is safe for concurrent use.
+	// What all its clients at this node share, so that more connections gain them nothing. Each is
+	// safe for concurrent use.
 
 	usage
 	tenant      *keyspaces.Tenant
@@ -41,11 +44,12 @@ type keyspace struct {
 
 	// Under Server.mu.
 
-	// strandedCtx is cancelled by cancelStranded when the node is found stuck in an old epoch (stranded.go). It is then nil until the next
-	// stream.
+	// strandedCtx is cancelled by cancelStranded when the node is found stuck in an old epoch
+	// (stranded.go). It is then nil until the next stream.
 	strandedCtx    context.Context
 	cancelStranded context.CancelFunc
-	// accessCtx is cancelled by cancelAccess when its clients are denied access. It is then nil until the next stream.
+	// accessCtx is cancelled by cancelAccess when its clients are denied access. It is then nil
+	// until the next stream.
 	accessCtx    context.Context
 	cancelAccess context.CancelCauseFunc
 }
@@ -115,7 +119,8 @@ func (s *Server) followDeletions(was *catalog.View) {
 	}
 }
 
-// endIfRenamed ends the keyspace of group id if that no longer has its name. The caller holds s.mu, and has taken view under it.
+// endIfRenamed ends the keyspace of group id if that no longer has its name. The caller holds s.mu,
+// and has taken view under it.
 func (s *Server) endIfRenamed(id flotilla.GroupID, view *catalog.View) {
 	k, name := s.keyspaces[id], view.NameOf(id)
 	if k == nil || k.name == name {

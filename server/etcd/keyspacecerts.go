@@ -16,11 +16,12 @@ import (
 	"flotilla/server/survey"
 )
 
-// keyspaceCertificates are the server certificates of Config.CertificateDir. They let a tenant keep the host name and the CA of the
-// etcd that it has left.
+// keyspaceCertificates are the server certificates of Config.CertificateDir. They let a tenant keep
+// the host name and the CA of the etcd that it has left.
 //
-// A host name in such a certificate leads to its keyspace. But the certificates were made for separate etcds, so they often list the
-// same names, and a guess would lead a client to another tenant. So a name that several keyspaces list belongs to none of them.
+// A host name in such a certificate leads to its keyspace. But the certificates were made for
+// separate etcds, so they often list the same names, and a guess would lead a client to another
+// tenant. So a name that several keyspaces list belongs to none of them.
 type keyspaceCertificates struct {
 	reloading sync.Mutex
 	current   atomic.Pointer[certificateSet] // nil without a directory
@@ -29,16 +30,19 @@ type keyspaceCertificates struct {
 // certificateSet is one reading of the directory. Only ambiguousHost changes afterwards.
 type certificateSet struct {
 	byKeyspace map[string]*tls.Certificate
-	// keyspacesByHost has the keyspaces that list a host name or a wildcard, which is in lower case.
+	// keyspacesByHost has the keyspaces that list a host name or a wildcard, which is in
+	// lower case.
 	keyspacesByHost map[string][]string
 	// loadErrors has an error for each pair of files that was refused.
 	loadErrors []error
-	// ambiguousHost is the last key of keyspacesByHost that a client has dialled although several keyspaces have it.
+	// ambiguousHost is the last key of keyspacesByHost that a client has dialled although several
+	// keyspaces have it.
 	ambiguousHost atomic.Pointer[string]
 }
 
-// ReloadCertificateDir reads Config.CertificateDir again, for new connections. It fails only if the directory cannot be read. One tenant's
-// bad files must not affect the others, so that keyspace keeps the certificate that it had, and Findings names the files.
+// ReloadCertificateDir reads Config.CertificateDir again, for new connections. It fails only if the
+// directory cannot be read. One tenant's bad files must not affect the others, so that keyspace
+// keeps the certificate that it had, and Findings names the files.
 func (s *Server) ReloadCertificateDir() error {
 	return s.listener.keyspaceCerts.reload(s.cfg.CertificateDir)
 }
@@ -100,8 +104,9 @@ func readKeyspaceCertificate(dir, keyspace string) (*tls.Certificate, error) {
 	return pair.Current(), nil
 }
 
-// choose returns the certificate for a client that dials host, and the keyspace whose own it is. If there is none, it returns
-// the certificate shared and "". A host that shared covers has other clients, so only the keyspace that it selects anyway may take it.
+// choose returns the certificate for a client that dials host, and the keyspace whose own it is. If
+// there is none, it returns the certificate shared and "". A host that shared covers has other
+// clients, so only the keyspace that it selects anyway may take it.
 func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *tls.Certificate, keyspace string) {
 	set := k.current.Load()
 	if set == nil || host == "" || host == "localhost" {

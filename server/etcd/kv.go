@@ -8,7 +8,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go. The package comment describes the whole path.
+// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go.
+// The package comment describes the whole path.
 func (c *call) kvPut(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpPut, request) }
 
 // kvRange serves etcd's Range.
@@ -21,8 +22,8 @@ func (c *call) kvDeleteRange(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpDeleteRange, request)
 }
 
-// kvTxn serves etcd's Txn. It drops any lock request tags (mvccwire.ClaimMark) that a client has sent, because replicas trust a tag
-// whatever the rights of its caller.
+// kvTxn serves etcd's Txn. It drops any lock request tags (mvccwire.ClaimMark) that a client has
+// sent, because replicas trust a tag whatever the rights of its caller.
 func (c *call) kvTxn(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpTxn, mvccwire.WithoutMarks(request))
 }
@@ -32,7 +33,8 @@ func (c *call) kvCompact(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpCompact, request)
 }
 
-// serveOp checks a request and passes it to the keyspace's machine: through the log if it may change something, and else as a query.
+// serveOp checks a request and passes it to the keyspace's machine: through the log if it may
+// change something, and else as a query.
 func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	if op == mvccwire.OpTxn && len(message) > minCounted {
 		if err := c.awaitMemory(countParts(message, 0) * partMemory); err != nil {

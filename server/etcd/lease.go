@@ -24,12 +24,14 @@ import (
 const (
 	// keepAliveWindow is the number of one stream's keep-alives that may be in progress.
 	keepAliveWindow = 1024
-	// renewalMemory is counted for a keep-alive until it is answered, and renewingMemory while it is carried out.
+	// renewalMemory is counted for a keep-alive until it is answered, and renewingMemory while it
+	// is carried out.
 	renewalMemory  = 512
 	renewingMemory = 8 << 10
 )
 
-// minTTL is the shortest lease in seconds. As in etcd, it is longer than one and a half election timeouts.
+// minTTL is the shortest lease in seconds. As in etcd, it is longer than one and a half election
+// timeouts.
 func (c *Config) minTTL() int64 { return int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())) }
 
 func newLeaseID() int64 { return 1 + rand.Int64N(math.MaxInt64) }
@@ -94,13 +96,16 @@ type renewal struct {
 	err      error
 	// counted is set while the renewal counts as a request of the keyspace; see countAsRequest.
 	counted *budget.Reservation
-	// done is closed when the outcome is there. It is nil if the renewal is left to the goroutine that answers it.
+	// done is closed when the outcome is there. It is nil if the renewal is left to the goroutine
+	// that answers it.
 	done chan struct{}
-	// answered is nil if the renewal's memory is reserved. Otherwise it is closed once the response is sent.
+	// answered is nil if the renewal's memory is reserved. Otherwise it is closed once the response
+	// is sent.
 	answered chan struct{}
 }
 
-// keepAlives is what the two goroutines of a stream share: one reads the requests, and one answers them.
+// keepAlives is what the two goroutines of a stream share: one reads the requests, and one
+// answers them.
 type keepAlives struct {
 	*call
 	renewals chan *renewal
@@ -110,7 +115,8 @@ type keepAlives struct {
 	queued *budget.Reservation
 }
 
-// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share the round trip to the leader.
+// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they
+// share the round trip to the leader.
 func (c *call) leaseKeepAlive() error {
 	k := &keepAlives{
 		call:     c,
@@ -164,7 +170,8 @@ func (k *keepAlives) beginNext() error {
 		r.answered = make(chan struct{})
 	}
 
-	// If the answering goroutine is idle, it renews the lease itself. A new one would first have to grow its stack.
+	// If the answering goroutine is idle, it renews the lease itself. A new one would first have to
+	// grow its stack.
 	if k.unanswered.Add(1) == 1 && k.countAsRequest(r) {
 		k.renewals <- r // it is empty
 		return nil
@@ -201,8 +208,9 @@ func (k *keepAlives) beginNext() error {
 	return nil
 }
 
-// countAsRequest counts r as a request if the keyspace's limit allows that, and reports whether it does. Only then may the stream's next
-// keep-alive be read meanwhile. Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
+// countAsRequest counts r as a request if the keyspace's limit allows that, and reports whether it
+// does. Only then may the stream's next keep-alive be read meanwhile. Keep-alives come in bursts.
+// They leave half of the limit to requests that would be refused.
 func (k *keepAlives) countAsRequest(r *renewal) bool {
 	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Reservation()
 	if r.answered != nil ||
@@ -243,8 +251,9 @@ func (k *keepAlives) finish(r *renewal) error {
 	}
 }
 
-// renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one leader, which may be about to be
-// replaced: the client's own deadline runs meanwhile. Each try gets twice the time of the last, so a slow leader still succeeds.
+// renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one
+// leader, which may be about to be replaced: the client's own deadline runs meanwhile. Each try
+// gets twice the time of the last, so a slow leader still succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	cfg, try := &c.server.cfg, c.withContext(c.ctx)
 	defer try.releaseResponse()
@@ -268,7 +277,8 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	}
 }
 
-// isTransient reports whether the same request may succeed at this node a moment after it has failed with err.
+// isTransient reports whether the same request may succeed at this node a moment after it has
+// failed with err.
 func isTransient(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || isOverload(err)

@@ -391,7 +391,8 @@ func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
 		c.grant(1, 60)
 		c.grant(2, 61)
 		c.awaitTTL(1, 58)
-		// writes reports how many entries a keep-alive at a node adds. One that a change of leader has sent to the log is tried again.
+		// writes reports how many entries a keep-alive at a node adds. One that a change of leader
+		// has sent to the log is tried again.
 		writes := func(node flotilla.NodeID, lease, ttl int64, want flotilla.Index) {
 			t.Helper()
 			c.until(
@@ -419,7 +420,8 @@ func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
 	})
 }
 
-// The others may have a new leader, which counts the lease's time from its election and not from this keep-alive.
+// The others may have a new leader, which counts the lease's time from its election and not from
+// this keep-alive.
 func TestLeaderWithoutAMajorityRenewsNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})

@@ -14,8 +14,9 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// Puts that come one at a time, to several keyspaces, cost few datagrams and wake-ups. A watch at a follower still gets them at once.
-// The block profile covers the whole process, so this test must not run in parallel with others.
+// Puts that come one at a time, to several keyspaces, cost few datagrams and wake-ups. A watch at a
+// follower still gets them at once. The block profile covers the whole process, so this test must
+// not run in parallel with others.
 func TestCostOfLonePuts(t *testing.T) {
 	const keyspaces, puts, maxWakeUps = 5, 100, 24
 	defer runtime.SetBlockProfileRate(0)
@@ -63,7 +64,8 @@ func TestCostOfLonePuts(t *testing.T) {
 		}
 
 		d, a, s := count()
-		// Two appends, two acknowledgements and two commit notices do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.
+		// Two appends, two acknowledgements and two commit notices do the work. The other datagrams
+		// are heartbeats and QUIC's own acknowledgements.
 		t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs)
 		if d-sent > 10.5 || a-appends > 4.5 || s-syncs > 3.2 {
 			t.Error("want at most 10.5, 4.5 and 3.2")

@@ -16,16 +16,19 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// This file serves a keyspace that follows a source. Its machine refuses writes and linearizable reads with ErrFollowing, and only that
-// makes the server forward them. So the requests of other keyspaces pay nothing for it, and a node that is wrong about a link does no harm.
+// This file serves a keyspace that follows a source. Its machine refuses writes and linearizable
+// reads with ErrFollowing, and only that makes the server forward them. So the requests of other
+// keyspaces pay nothing for it, and a node that is wrong about a link does no harm.
 
 const (
-	// barrierTimeout is how long a watch waits for the source's revision. After a timeout, no watch asks the source for barrierBackoff.
+	// barrierTimeout is how long a watch waits for the source's revision. After a timeout, no watch
+	// asks the source for barrierBackoff.
 	barrierTimeout = 2 * time.Second
 	barrierBackoff = 5 * time.Second
 	// copyCheckInterval is how often a watch stream checks whether its keyspace has diverged.
 	copyCheckInterval = 5 * time.Second
-	// forwardCopies is how many more times a request is in memory when it is forwarded: decoded, encoded again, and as a query.
+	// forwardCopies is how many more times a request is in memory when it is forwarded: decoded,
+	// encoded again, and as a query.
 	forwardCopies = 3
 )
 
@@ -33,13 +36,15 @@ const (
 type following struct {
 	// forwarder is set from the first sign of a link until the first sign of its switch.
 	forwarder atomic.Pointer[link.Forwarder]
-	// neverFollows says that the keyspace was seen without a source. It can only get one when it is made.
+	// neverFollows says that the keyspace was seen without a source. It can only get one when it
+	// is made.
 	neverFollows atomic.Bool
 	// barrierFailed is when a watch last timed out waiting for the source.
 	barrierFailed atomic.Pointer[time.Time]
 }
 
-// forwarder returns that of the keyspace, which is known to follow. It is nil if this server forwards nothing.
+// forwarder returns that of the keyspace, which is known to follow. It is nil if this server
+// forwards nothing.
 func (c *call) forwarder() *link.Forwarder {
 	known := &c.keyspace.following.forwarder
 	f := known.Load()
@@ -52,7 +57,8 @@ func (c *call) forwarder() *link.Forwarder {
 	return f
 }
 
-// localOrForwarded returns the result of local, or that of linked while the keyspace follows a source.
+// localOrForwarded returns the result of local, or that of linked while the keyspace follows
+// a source.
 func (c *call) localOrForwarded(
 	local func() ([]byte, error),
 	linked func(*link.Forwarder) ([]byte, error),
@@ -78,7 +84,8 @@ func (c *call) localOrForwarded(
 	return local()
 }
 
-// writeOrForward calls propose, or sends command to the source. A forwarded write takes no slot, since it may be held for long.
+// writeOrForward calls propose, or sends command to the source. A forwarded write takes no slot,
+// since it may be held for long.
 func (c *call) writeOrForward(ctx context.Context, command []byte, propose func() ([]byte, error)) ([]byte, error) {
 	return c.localOrForwarded(propose, func(f *link.Forwarder) ([]byte, error) {
 		if !link.Forwards(mvccwire.Op(command[0])) {
@@ -99,8 +106,9 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 	})
 }
 
-// readBehindSource calls ask for a linearizable query. While the keyspace follows a source, a read of keys first waits until the copy
-// has all that the source has, and the source itself answers about leases.
+// readBehindSource calls ask for a linearizable query. While the keyspace follows a source, a read
+// of keys first waits until the copy has all that the source has, and the source itself answers
+// about leases.
 func (c *call) readBehindSource(
 	ctx context.Context,
 	query []byte,
@@ -137,8 +145,8 @@ func (c *call) readBehindSource(
 	)
 }
 
-// knownLink returns the keyspace's link as some replica has it, or none if no replica answers. It is for what no machine would refuse:
-// watches and health checks.
+// knownLink returns the keyspace's link as some replica has it, or none if no replica answers. It
+// is for what no machine would refuse: watches and health checks.
 func (c *call) knownLink() linkwire.Link {
 	k := c.keyspace
 	if k.following.neverFollows.Load() || c.server.host.View().Level() < level.Numbered {
@@ -165,7 +173,8 @@ func (c *call) knownLink() linkwire.Link {
 	return l
 }
 
-// copyRefusal returns why the keyspace's copy serves not even serializable reads and watches, or nil.
+// copyRefusal returns why the keyspace's copy serves not even serializable reads and watches,
+// or nil.
 func copyRefusal(l linkwire.Link) error {
 	if l.State == linkwire.Copying || l.State == linkwire.Diverged {
 		return statusOf(link.Refusal(l))
@@ -173,7 +182,8 @@ func copyRefusal(l linkwire.Link) error {
 	return nil
 }
 
-// watchWhileCopyServes refuses a watch stream of a copy that gets no events, and ends the stream if the copy diverges later.
+// watchWhileCopyServes refuses a watch stream of a copy that gets no events, and ends the stream if
+// the copy diverges later.
 func (c *call) watchWhileCopyServes() error {
 	l := c.knownLink()
 	if !l.Follows() {
@@ -210,7 +220,8 @@ func (c *call) linkHealth(stale bool) error {
 	return statusOf(err)
 }
 
-// passBarrier returns the source's revision once the copy has it, or 0 if the keyspace has been switched.
+// passBarrier returns the source's revision once the copy has it, or 0 if the keyspace has been
+// switched.
 func (c *call) passBarrier(timeout time.Duration) (int64, error) {
 	f := c.forwarder()
 	if f == nil {
@@ -223,8 +234,9 @@ func (c *call) passBarrier(timeout time.Duration) (int64, error) {
 	return revision, err
 }
 
-// latestPosition returns the keyspace's position, which with forwarding is that of its source. If the source does not answer,
-// a watch begins where the copy is, as it does without a quorum: it may get older events, but it misses none.
+// latestPosition returns the keyspace's position, which with forwarding is that of its source. If
+// the source does not answer, a watch begins where the copy is, as it does without a quorum: it may
+// get older events, but it misses none.
 func (w *watchCall) latestPosition() watch.Position {
 	var revision int64
 	failed := &w.keyspace.following.barrierFailed

@@ -10,30 +10,36 @@ import (
 
 const (
 	frameHeaderBytes = 9
-	// ackAfterBytes is how much is written to a client before its link ping is acknowledged. The client widens its windows only
-	// if more than 42 KiB arrive during one ping, so a shorter measurement would tell it nothing.
+	// ackAfterBytes is how much is written to a client before its link ping is acknowledged. The
+	// client widens its windows only if more than 42 KiB arrive during one ping, so a shorter
+	// measurement would tell it nothing.
 	ackAfterBytes = 16 << 10
-	// A link ping that comes longLink after the last write is acknowledged at once. The client takes the wait for part of
-	// the round trip, and widens no window until several more pings have corrected that. On a long link they take too long.
+	// A link ping that comes longLink after the last write is acknowledged at once. The client
+	// takes the wait for part of the round trip, and widens no window until several more pings have
+	// corrected that. On a long link they take too long.
 	longLink = 10 * time.Millisecond
 )
 
-// linkPingAck is the HTTP/2 frame that acknowledges a link ping of grpc-go. Pings that test whether we are alive have other content.
+// linkPingAck is the HTTP/2 frame that acknowledges a link ping of grpc-go. Pings that test whether
+// we are alive have other content.
 var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck), 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7}
 
-// linkPings is a connection of gRPC that keeps a quiet client from measuring the link after every response.
+// linkPings is a connection of gRPC that keeps a quiet client from measuring the link after every
+// response.
 //
-// Go's gRPC client sizes its windows by how much arrives between a ping and its acknowledgement. It sends such a link ping whenever
-// data arrives and none is outstanding. With one small response at a time, that doubles the system calls at both ends. The client sets
-// no deadline for the acknowledgement, so that can wait until there is something to measure.
+// Go's gRPC client sizes its windows by how much arrives between a ping and its acknowledgement. It
+// sends such a link ping whenever data arrives and none is outstanding. With one small response at
+// a time, that doubles the system calls at both ends. The client sets no deadline for the
+// acknowledgement, so that can wait until there is something to measure.
 //
-// Invariant: the client gets gRPC's frames whole and in their order, except that one acknowledgement may come later. gRPC writes
-// from one goroutine at a time, so there is no lock.
+// Invariant: the client gets gRPC's frames whole and in their order, except that one
+// acknowledgement may come later. gRPC writes from one goroutine at a time, so there is no lock.
 type linkPings struct {
 	net.Conn
 	written framePosition
 	wroteAt time.Time
-	// holding says that an acknowledgement waits, and since is the number of bytes that have passed it.
+	// holding says that an acknowledgement waits, and since is the number of bytes that have
+	// passed it.
 	holding bool
 	since   int
 }
@@ -63,13 +69,14 @@ func (c *linkPings) Write(p []byte) (int, error) {
 	return kept + n, err
 }
 
-// framePosition is an offset in a stream of HTTP/2 frames. A write may begin and end anywhere in a frame, and a client's value may
-// look like one.
+// framePosition is an offset in a stream of HTTP/2 frames. A write may begin and end anywhere in a
+// frame, and a client's value may look like one.
 type framePosition struct {
 	header      [frameHeaderBytes]byte // of the current frame
 	headerBytes int                    // how much of an incomplete header has passed
 	payloadLeft int
-	// inHeaders says that a block of headers continues in the next frame. Nothing may come between them.
+	// inHeaders says that a block of headers continues in the next frame. Nothing may come
+	// between them.
 	inHeaders bool
 }
 

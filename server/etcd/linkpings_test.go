@@ -31,7 +31,8 @@ func frameOf(kind http2.FrameType, flags http2.Flags, payload []byte) []byte {
 	return append([]byte{byte(n >> 16), byte(n >> 8), byte(n), byte(kind), byte(flags), 0, 0, 0, 1}, payload...)
 }
 
-// randomUnit returns frames between which nothing may come. Their payloads end like an acknowledgement.
+// randomUnit returns frames between which nothing may come. Their payloads end like an
+// acknowledgement.
 func randomUnit(rng *rand.Rand) []byte {
 	payload := append(make([]byte, rng.IntN(1<<rng.IntN(15))), linkPingAck...)
 	switch rng.IntN(4) {
@@ -46,7 +47,8 @@ func randomUnit(rng *rand.Rand) []byte {
 	return frameOf(http2.FrameData, 0, payload)
 }
 
-// writeInChunks cuts a unit anywhere, and often before the bytes that look like an acknowledgement or after them.
+// writeInChunks cuts a unit anywhere, and often before the bytes that look like an acknowledgement
+// or after them.
 func writeInChunks(t *testing.T, c net.Conn, rng *rand.Rand, unit []byte) {
 	for len(unit) > 0 {
 		n := 1 + rng.IntN(len(unit))

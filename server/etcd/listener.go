@@ -29,14 +29,15 @@ import (
 const (
 	// handshakeTimeout bounds the TLS handshake and the wait for a connection's first bytes.
 	handshakeTimeout = 20 * time.Second
-	// maxHandshakes bounds the connections in that state. The oldest is evicted, so silent ones keep nobody out.
+	// maxHandshakes bounds the connections in that state. The oldest is evicted, so silent ones
+	// keep nobody out.
 	maxHandshakes = 2048
 	// http2Start begins every HTTP/2 connection, and no HTTP/1 request.
 	http2Start = "PRI "
 )
 
-// listener authenticates and counts the connections of a socket. It queues those of gRPC's clients for gRPC's server, and the rest
-// for the HTTP server.
+// listener authenticates and counts the connections of a socket. It queues those of gRPC's clients
+// for gRPC's server, and the rest for the HTTP server.
 type listener struct {
 	ctx           context.Context
 	socket        net.Listener
@@ -54,7 +55,8 @@ type listener struct {
 	memory func(flotilla.GroupID) *budget.Account
 	// meter returns where the connections of a keyspace are counted. It may be nil.
 	meter func(flotilla.GroupID) *activity.Meter
-	// view returns the node's catalog. catchUp waits until that has all acknowledged changes, and catchUps bounds how often.
+	// view returns the node's catalog. catchUp waits until that has all acknowledged changes, and
+	// catchUps bounds how often.
 	view     func() *catalog.View
 	catchUp  func(context.Context)
 	catchUps *rate.Limiter
@@ -62,7 +64,8 @@ type listener struct {
 	// certificates remembers those of closed connections that expire soon.
 	certificates diagnose.Certificates
 
-	// mu guards where all connections count. Each is in handshaking, admitted or anonymous, and in only one of them.
+	// mu guards where all connections count. Each is in handshaking, admitted or anonymous, and in
+	// only one of them.
 	mu sync.Mutex
 	// handshaking has the connections that are not yet admitted, oldest first.
 	handshaking []net.Conn
@@ -208,11 +211,13 @@ type conn struct {
 	// peeked are the bytes that authenticateConn has taken, and that Read has yet to return.
 	peeked   []byte
 	listener *listener
-	// ctx ends with the connection. Calling disconnect closes it, and releases its count in the limits.
+	// ctx ends with the connection. Calling disconnect closes it, and releases its count in
+	// the limits.
 	ctx        context.Context
 	disconnect context.CancelFunc
 
-	// What the client has presented. authenticateConn sets these fields before any request is read, and they never change.
+	// What the client has presented. authenticateConn sets these fields before any request is read,
+	// and they never change.
 
 	credential credential
 	// leaf is the client's own certificate, or nil. It has not been verified if there is a refusal.
@@ -231,7 +236,8 @@ type conn struct {
 	// certificate describes leaf if that was accepted, and is nil otherwise.
 	certificate *diagnose.Use
 
-	// What the latest request has looked up. The next one uses it only if it asks the same, so concurrent calls may overwrite it.
+	// What the latest request has looked up. The next one uses it only if it asks the same, so
+	// concurrent calls may overwrite it.
 
 	lastKeyspace atomic.Pointer[keyspace]
 	lastHost     atomic.Pointer[hostChoice]
@@ -242,7 +248,8 @@ type conn struct {
 	usage usage
 	// unassigned counts the calls in progress that count for no keyspace.
 	unassigned atomic.Int32
-	// unreadReplies counts the replies that wait in limitUnread, and longLived the streams and locks in serveGRPCOverHTTP.
+	// unreadReplies counts the replies that wait in limitUnread, and longLived the streams and
+	// locks in serveGRPCOverHTTP.
 	unreadReplies, longLived atomic.Int32
 	// callsBegun and callsEnded count the calls that would fail if the connection were closed.
 	callsBegun, callsEnded atomic.Uint32
@@ -255,21 +262,25 @@ type conn struct {
 
 	// Changed under listener.mu, together with the connection's count in the limits.
 
-	// account is where the connection's memory counts. assigned says that it has moved to its keyspace.
+	// account is where the connection's memory counts. assigned says that it has moved to its
+	// keyspace.
 	account  atomic.Pointer[budget.Account]
 	assigned atomic.Bool
 
-	// The keyspaces that have let the client in without a password. If one of them revokes that, the connection is closed.
+	// The keyspaces that have let the client in without a password. If one of them revokes that,
+	// the connection is closed.
 
 	// mu is held to replace trustResult, and guards openUses.
 	mu sync.Mutex
-	// trustResult has those that trust its foreign certificate, and openUses those that are open to all.
+	// trustResult has those that trust its foreign certificate, and openUses those that are open
+	// to all.
 	trustResult atomic.Pointer[trustResult]
 	openUses    []*openUse
 }
 
-// onlyGRPC reports whether the client speaks HTTP/2 and has offered nothing else, as gRPC's libraries do. A client that has also
-// offered HTTP/1.1, such as curl or a proxy, may send both JSON and gRPC over this connection.
+// onlyGRPC reports whether the client speaks HTTP/2 and has offered nothing else, as gRPC's
+// libraries do. A client that has also offered HTTP/1.1, such as curl or a proxy, may send both
+// JSON and gRPC over this connection.
 func (c *conn) onlyGRPC() bool { return string(c.peeked) == http2Start && !c.offersHTTP1 }
 
 func (c *conn) Read(p []byte) (int, error) {
@@ -289,7 +300,8 @@ func (c *conn) Close() error {
 // LocalAddr returns a connAddr.
 func (c *conn) LocalAddr() net.Addr { return connAddr{c.raw.LocalAddr(), c} }
 
-// connAddr leads from a request to its connection: both gRPC and net/http tell a handler the local address.
+// connAddr leads from a request to its connection: both gRPC and net/http tell a handler the local
+// address.
 type connAddr struct {
 	net.Addr
 	conn *conn

@@ -56,8 +56,8 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	)
 }
 
-// serveChecks runs the check that the path names, or else all that are not excluded. It stops at the first failure, since each
-// check could wait for the same cause.
+// serveChecks runs the check that the path names, or else all that are not excluded. It stops at
+// the first failure, since each check could wait for the same cause.
 func serveChecks(w http.ResponseWriter, r *http.Request, checks ...check) {
 	only, query := r.PathValue("check"), r.URL.Query()
 	checks = slices.DeleteFunc(checks, func(c check) bool {

@@ -22,8 +22,8 @@ var errLockKeyLost = status.Error(codes.Unknown, "mutex: session is expired")
 // defaultLockTTL is the TTL in seconds of the lease that a lock key gets if its client names none.
 const defaultLockTTL = 60
 
-// lockKey is an entry in the queue for a lock or a leadership. As in package clientv3/concurrency, it is the key NAME/LEASE with
-// the lease in hexadecimal, and the oldest key holds the lock.
+// lockKey is an entry in the queue for a lock or a leadership. As in package clientv3/concurrency,
+// it is the key NAME/LEASE with the lease in hexadecimal, and the oldest key holds the lock.
 type lockKey struct {
 	name, key []byte
 	created   int64
@@ -76,8 +76,9 @@ func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
 	return lease, err
 }
 
-// acquire writes a lock key and returns a revision at which that holds the lock. If the request fails in any way, withdraw deletes the key.
-// A repeated request keeps its position in the queue but writes the key again, which withdraw relies on.
+// acquire writes a lock key and returns a revision at which that holds the lock. If the request
+// fails in any way, withdraw deletes the key. A repeated request keeps its position in the queue
+// but writes the key again, which withdraw relies on.
 func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err error) {
 	lock.lease, err = c.leaseOrNew(r.lease)
 	if err != nil {
@@ -116,8 +117,8 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	return lock, revision, lockError(err)
 }
 
-// detach returns a call for the writes of a lock key, which must continue when the client has left. They continue past the start of the
-// server's Close by an election timeout.
+// detach returns a call for the writes of a lock key, which must continue when the client has left.
+// They continue past the start of the server's Close by an election timeout.
 func (c *call) detach() (_ *call, release func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.ctx))
 	detached := c.withContext(ctx)
@@ -133,8 +134,9 @@ func (c *call) detach() (_ *call, release func()) {
 	}
 }
 
-// lockError returns the error for a request whose key may have been written. "No leader" would promise that there is none, but
-// without a leader it cannot be deleted, and this node may end before there is one.
+// lockError returns the error for a request whose key may have been written. "No leader" would
+// promise that there is none, but without a leader it cannot be deleted, and this node may end
+// before there is one.
 func lockError(err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
@@ -142,7 +144,8 @@ func lockError(err error) error {
 	return err
 }
 
-// awaitOldest returns a revision at which lock is the oldest key. It watches only the key before it, so a release wakes one waiter.
+// awaitOldest returns a revision at which lock is the oldest key. It watches only the key before
+// it, so a release wakes one waiter.
 func (c *call) awaitOldest(lock lockKey) (int64, error) {
 	previous := oldestLockKey(lock.name)
 	previous.SortOrder = pb.RangeRequest_DESCEND

@@ -148,8 +148,9 @@ func TestElectionIsObserved(t *testing.T) {
 	})
 }
 
-// A request that its client has cancelled may reach the log after the client's next try.
-// This runs on the real clock, because a simulated one stands still while a goroutine waits for the feed's mutex.
+// A request that its client has cancelled may reach the log after the client's next try. This runs
+// on the real clock, because a simulated one stands still while a goroutine waits for the
+// feed's mutex.
 func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, etcdtest.Options{Complete: true})

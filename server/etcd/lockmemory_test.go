@@ -14,7 +14,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// At a node that does not lead, the response to the write of the lock key is fetched with memory from the budget.
+// At a node that does not lead, the response to the write of the lock key is fetched with memory
+// from the budget.
 func TestALargeCampaignReleasesItsMemory(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})

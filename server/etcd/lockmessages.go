@@ -17,8 +17,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// lockMessages describes the messages of the Lock and Election services, whose generated types are in etcd's server module.
-// Fields are numbered from 1. The descriptions are registered nowhere, so a program may link etcd's types too.
+// lockMessages describes the messages of the Lock and Election services, whose generated types are
+// in etcd's server module. Fields are numbered from 1. The descriptions are registered nowhere, so
+// a program may link etcd's types too.
 var lockMessages = describeMessages(map[string][]string{
 	"LockRequest":      {"bytes name", "int64 lease"},
 	"LockResponse":     {"etcdserverpb.ResponseHeader header", "bytes key"},
@@ -76,7 +77,8 @@ func emptyMessage(name protoreflect.Name) proto.Message {
 	return dynamicpb.NewMessage(lockMessages.ByName(name))
 }
 
-// campaignRequest is a CampaignRequest. A LockRequest, an UnlockRequest and a LeaderRequest have its first fields.
+// campaignRequest is a CampaignRequest. A LockRequest, an UnlockRequest and a LeaderRequest have
+// its first fields.
 type campaignRequest struct {
 	name  []byte
 	lease int64

@@ -15,7 +15,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// With the tag of a lock request (mvccwire.ClaimMark), a user could have the replicas treat another user's lock as abandoned.
+// With the tag of a lock request (mvccwire.ClaimMark), a user could have the replicas treat another
+// user's lock as abandoned.
 func TestAClientCannotTagALockRequest(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})

@@ -48,7 +48,8 @@ func (c *call) transact(conditions []*pb.Compare, ops ...*pb.RequestOp) (txnResu
 	return c.transactTagged(nil, &pb.TxnRequest{Compare: conditions, Success: ops})
 }
 
-// transactTagged is transact for a whole transaction, which follows the encoded tag of a lock request (mvccwire.ClaimMark) unless tag is nil.
+// transactTagged is transact for a whole transaction, which follows the encoded tag of a lock
+// request (mvccwire.ClaimMark) unless tag is nil.
 func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	request, err := proto.MarshalOptions{}.MarshalAppend(slices.Clip(tag), t)
 	if err != nil {
@@ -67,8 +68,9 @@ func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	return out, err
 }
 
-// watchUntil passes the events of a watch to handle until that is done or fails. r.Start must follow a revision that was read.
-// If the events are compacted, watchUntil returns nil too, so the caller must read the keys again.
+// watchUntil passes the events of a watch to handle until that is done or fails. r.Start must
+// follow a revision that was read. If the events are compacted, watchUntil returns nil too, so the
+// caller must read the keys again.
 func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, err error)) error {
 	feed, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (*keyspaces.Feed, error) {
 		return c.server.node.Feed(ctx, c.keyspace.id)

@@ -17,17 +17,19 @@ import (
 )
 
 const (
-	// maxCost is the highest cost of a hash that is checked. Each step doubles the time, nothing can interrupt bcrypt, and this
-	// takes about a second. etcd's default is 10.
+	// maxCost is the highest cost of a hash that is checked. Each step doubles the time, nothing
+	// can interrupt bcrypt, and this takes about a second. etcd's default is 10.
 	maxCost = 14
 	// Passwords may keep half of the processors busy, and the signatures of tokens an eighth.
 	passwordShare, signatureShare = 0.5, 0.125
-	// waitingPasswords and waitingSignatures bound one queue. A client may send many requests at once with a new token.
+	// waitingPasswords and waitingSignatures bound one queue. A client may send many requests at
+	// once with a new token.
 	waitingPasswords, waitingSignatures = 1024, 4096
-	// loginTimeout is how long a login waits for its hash. It is longer than a request's timeout, because etcd's Go client does not
-	// repeat its first login.
+	// loginTimeout is how long a login waits for its hash. It is longer than a request's timeout,
+	// because etcd's Go client does not repeat its first login.
 	loginTimeout = 30 * time.Second
-	// decoyHash is a hash of cost 10 that no password has. A login without a user is checked against it, to take as long as others.
+	// decoyHash is a hash of cost 10 that no password has. A login without a user is checked
+	// against it, to take as long as others.
 	decoyHash = "$2a$10$....................................................."
 )
 
@@ -37,8 +39,9 @@ var errCostlyHash = status.Errorf(
 	maxCost,
 )
 
-// authenticate serves etcd's Authenticate: it checks the password and answers with a token. The keyspace may be named in the
-// message itself, so the call begins without one, and c.keyspace only holds the limits of such calls.
+// authenticate serves etcd's Authenticate: it checks the password and answers with a token. The
+// keyspace may be named in the message itself, so the call begins without one, and c.keyspace only
+// holds the limits of such calls.
 func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	var r pb.AuthenticateRequest
 	if err := decode(message, &r); err != nil {
@@ -118,9 +121,10 @@ func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 	return t, nil
 }
 
-// chooseByPassword is choose for a scrape of /metrics that brings a name and a password, since Prometheus cannot ask for a token.
-// A replica's own state decides, because a scrape must succeed without a leader. Scrapes come every few seconds, so
-// a series of them counts like a token in use, and is audited as one login.
+// chooseByPassword is choose for a scrape of /metrics that brings a name and a password, since
+// Prometheus cannot ask for a token. A replica's own state decides, because a scrape must succeed
+// without a leader. Scrapes come every few seconds, so a series of them counts like a token in use,
+// and is audited as one login.
 func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	c.keyspace = c.server.noKeyspace(c.conn.rights)
 	to, err := c.chooseForLogin(name)
@@ -129,7 +133,8 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return nil, err
 	}
 
-	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics of another.
+	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics
+	// of another.
 	wrongKeyspace := to.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
 	if !c.conn.isAnonymous() && !wrongKeyspace {
 		return k, c.server.accessDenied(k)
@@ -171,7 +176,8 @@ func (c *call) needsNoPassword(k *keyspace, state authState) bool {
 	return !state.Enabled && k.group != nil && c.admittedTo(k)
 }
 
-// findUser returns the user of a login: the one with the whole name, or else the one with the short name, if that is not empty.
+// findUser returns the user of a login: the one with the whole name, or else the one with the short
+// name, if that is not empty.
 func (c *call) findUser(whole, short string, stale bool) (user string, state authState, err error) {
 	if c.keyspace.group == nil {
 		return "", state, nil
@@ -184,7 +190,8 @@ func (c *call) findUser(whole, short string, stale bool) (user string, state aut
 	return short, state, err
 }
 
-// checkPassword fails unless Auth is on and password is the user's. Neither the error nor the time tells an anonymous caller why.
+// checkPassword fails unless Auth is on and password is the user's. Neither the error nor the time
+// tells an anonymous caller why.
 func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials, password string) error {
 	cost, err := bcrypt.Cost(user.Hash)
 	hash := user.Hash
@@ -218,8 +225,9 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	return err
 }
 
-// checkToken reports whether a node has issued t for k, and t has not ended. It verifies the signature only when this node first
-// sees the token. Whether the login still counts, and what its user may do, the keyspace decides with each request.
+// checkToken reports whether a node has issued t for k, and t has not ended. It verifies the
+// signature only when this node first sees the token. Whether the login still counts, and what its
+// user may do, the keyspace decides with each request.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
 	s := c.server
 	c.tokenDigest = digest
@@ -255,9 +263,10 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 	return true, nil
 }
 
-// loginHasEnded asks k whether the login of t has ended, as it does with a new password. The keyspace would refuse each request with
-// such a token anyway. But without this check a former user could keep the token in use forever, and with it take a share of the
-// keyspace's connections and limits.
+// loginHasEnded asks k whether the login of t has ended, as it does with a new password. The
+// keyspace would refuse each request with such a token anyway. But without this check a former user
+// could keep the token in use forever, and with it take a share of the keyspace's connections
+// and limits.
 func (c *call) loginHasEnded(k *keyspace, t token) bool {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()

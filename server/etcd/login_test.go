@@ -36,8 +36,8 @@ func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byt
 	return errOf(pb.NewAuthClient(conn).UserChangePassword(ctx, r))
 }
 
-// addUser proposes a user whose password is cheap to check. The etcd port would hash it at bcrypt's default cost, which takes about a
-// second under the race detector.
+// addUser proposes a user whose password is cheap to check. The etcd port would hash it at bcrypt's
+// default cost, which takes about a second under the race detector.
 func addUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user string) {
 	hash := mustValue(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))
 	request := mustValue(proto.Marshal(&pb.AuthUserAddRequest{
@@ -50,7 +50,8 @@ func addUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user str
 	mustValue(mvccwire.ReadAnswer(result.Value))
 }
 
-// enableAuth adds root and the users, who may read and write below their names, and switches Auth on.
+// enableAuth adds root and the users, who may read and write below their names, and switches
+// Auth on.
 func enableAuth(t testing.TB, c *etcdtest.Cluster, keyspace string, users ...string) {
 	t.Helper()
 	enableAuthAt(t, c.Node(1), c.Create(keyspace), c.Dial(1, keyspace), users...)
@@ -337,8 +338,9 @@ func TestPasswordsAreNeitherProposedNorQuoted(t *testing.T) {
 	})
 }
 
-// The flood is measured by the number of its passwords that are checked meanwhile, which does not depend on the machine's speed.
-// This runs on the real clock, because a computation takes no simulated time.
+// The flood is measured by the number of its passwords that are checked meanwhile, which does not
+// depend on the machine's speed. This runs on the real clock, because a computation takes no
+// simulated time.
 func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 	t.Parallel()
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true})

@@ -9,7 +9,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// BenchmarkAuth compares the calls of a keyspace's owner while Auth is off with those of a user who has logged in.
+// BenchmarkAuth compares the calls of a keyspace's owner while Auth is off with those of a user who
+// has logged in.
 func BenchmarkAuth(b *testing.B) {
 	c := etcdtest.Start(b, etcdtest.Options{Nodes: 3, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 	for _, auth := range []string{"off", "on"} {

@@ -68,7 +68,8 @@ func (sizedResponses) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeRes
 	return &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, r.Limit)}}}, nil
 }
 
-// roundTrips asks for bursts of responses over a long link, with a minute's pause before each. It returns how long each burst took.
+// roundTrips asks for bursts of responses over a long link, with a minute's pause before each. It
+// returns how long each burst took.
 func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (took []int) {
 	socket := bufconn.Listen(1 << 20)
 	server := grpc.NewServer(grpc.StaticConnWindowSize(1 << 20))

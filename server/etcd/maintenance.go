@@ -15,7 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hashHandler returns the handler that hashes this node's replica. It catches up first, so that the nodes of an idle keyspace agree.
+// hashHandler returns the handler that hashes this node's replica. It catches up first, so that the
+// nodes of an idle keyspace agree.
 func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
 		return c.reply(answerOf(c.scan(mvccwire.Request(op, message), false)))

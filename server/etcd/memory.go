@@ -14,23 +14,27 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// What the node's memory budget counts for things whose size does not depend on a message. The figures are goroutine stacks and
-// buffers of gRPC and TLS, rounded up.
+// What the node's memory budget counts for things whose size does not depend on a message. The
+// figures are goroutine stacks and buffers of gRPC and TLS, rounded up.
 const (
 	connMemory    = 96 << 10
 	requestMemory = 16 << 10
 	streamMemory  = 48 << 10
 	// minCounted is the size from which a message counts. Smaller ones cost less than their call.
 	minCounted = 4 << 10
-	// requestCopies is how many times a request is in memory: as it arrived, in one piece, and as a command.
+	// requestCopies is how many times a request is in memory: as it arrived, in one piece, and as a
+	// command.
 	requestCopies = 3
-	// partMemory is what a comparison or an operation takes once it is parsed. It can arrive in two bytes.
+	// partMemory is what a comparison or an operation takes once it is parsed. It can arrive in
+	// two bytes.
 	partMemory = 256
 	// queuedMemory is what gRPC takes for a message that waits to be written, besides its bytes.
 	queuedMemory = 256
-	// maxUntrackedBytes is how much of a stream's messages may wait in gRPC as a part of streamMemory.
+	// maxUntrackedBytes is how much of a stream's messages may wait in gRPC as a part of
+	// streamMemory.
 	maxUntrackedBytes = 8 << 10
-	// slowReaderTimeout is how long a client may take to read a large response before it must free its memory for other keyspaces.
+	// slowReaderTimeout is how long a client may take to read a large response before it must free
+	// its memory for other keyspaces.
 	slowReaderTimeout = 30 * time.Second
 )
 
@@ -45,11 +49,13 @@ func (m *method) fixedCost() (budget.Purpose, int64) {
 	return budget.Session, streamMemory
 }
 
-// admitFunc is asked before a message of size bytes is read, and again before it is parsed, then with size 0. memory is what that will take.
+// admitFunc is asked before a message of size bytes is read, and again before it is parsed, then
+// with size 0. memory is what that will take.
 type admitFunc = func(size int, memory int64) error
 
-// awaitMemory takes memory for the client's current message from the keyspace's account. If the budget is exhausted, the request
-// waits here for half of a request's timeout, and is then refused. A small message is covered by its call's fixed cost.
+// awaitMemory takes memory for the client's current message from the keyspace's account. If the
+// budget is exhausted, the request waits here for half of a request's timeout, and is then refused.
+// A small message is covered by its call's fixed cost.
 func (c *call) awaitMemory(memory int64) error {
 	if memory < minCounted*requestCopies || c.memory.TryTake(memory) == nil {
 		return nil
@@ -70,7 +76,8 @@ func (c *call) admitRequest(size int, memory int64) error {
 	return c.awaitMemory(memory)
 }
 
-// countParts returns the number of comparisons and operations in a TxnRequest, at any depth that is allowed.
+// countParts returns the number of comparisons and operations in a TxnRequest, at any depth that is
+// allowed.
 func countParts(txn []byte, depth int) (n int64) {
 	for f := (mvccwire.Fields{Rest: txn}); f.Next(); n++ {
 		for op := (mvccwire.Fields{Rest: f.Bytes}); f.Number != etcdfield.TxnRequestCompare &&
@@ -84,8 +91,9 @@ func countParts(txn []byte, depth int) (n int64) {
 	return n
 }
 
-// withResponseMemory calls fetch with a context in which the response's memory is taken before it is built or fetched. The call keeps that
-// memory until it sends the response, gets another, or ends.
+// withResponseMemory calls fetch with a context in which the response's memory is taken before it
+// is built or fetched. The call keeps that memory until it sends the response, gets another,
+// or ends.
 func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Context) ([]byte, error)) ([]byte, error) {
 	reservation := c.keyspace.tenant.Memory.Reservation()
 	defer func() { reservation.Close() }()
@@ -115,12 +123,15 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	return c.sendReserved(message, reservation, func() { unread.add(-counted) })
 }
 
-// send sends a message of a stream, and blocks while the client is behind. Only one goroutine may send at a time.
+// send sends a message of a stream, and blocks while the client is behind. Only one goroutine may
+// send at a time.
 //
-// gRPC queues 64 KiB of a stream, and one more message of any size, and that memory must be counted. Tracking every message until
-// it is written would cost more than a small message does. But messages are written in order, so after every maxUntrackedBytes one message
-// is tracked, and holds the memory for itself and for those before it. If the budget is exhausted for that, send waits until the
-// message is written, so that the memory which its caller holds covers it meanwhile.
+// gRPC queues 64 KiB of a stream, and one more message of any size, and that memory must be
+// counted. Tracking every message until it is written would cost more than a small message does.
+// But messages are written in order, so after every maxUntrackedBytes one message is tracked, and
+// holds the memory for itself and for those before it. If the budget is exhausted for that, send
+// waits until the message is written, so that the memory which its caller holds covers it
+// meanwhile.
 func (c *call) send(message encoded) error {
 	c.untrackedBytes += message.size() + queuedMemory
 	if c.untrackedBytes < maxUntrackedBytes || c.window == nil {
@@ -149,7 +160,8 @@ func (c *call) sendAndWait(message encoded, reservation *budget.Reservation) err
 	}
 }
 
-// sendReserved sends a message whose memory is in reservation. When it is written or lost, it closes reservation and calls released.
+// sendReserved sends a message whose memory is in reservation. When it is written or lost, it
+// closes reservation and calls released.
 func (c *call) sendReserved(message encoded, reservation *budget.Reservation, released func()) error {
 	stop := func() {}
 	if message.size() > budget.Small {
@@ -162,9 +174,10 @@ func (c *call) sendReserved(message encoded, reservation *budget.Reservation, re
 	}))
 }
 
-// disconnectIfStarving guards against a client that does not read a large response, and so would keep its memory forever. Once timeout has passed
-// without a call of stop, it closes the connection as soon as a keyspace that holds less memory waits for some. Nothing else takes an
-// answer back from gRPC.
+// disconnectIfStarving guards against a client that does not read a large response, and so would
+// keep its memory forever. Once timeout has passed without a call of stop, it closes the connection
+// as soon as a keyspace that holds less memory waits for some. Nothing else takes an answer back
+// from gRPC.
 func (c *conn) disconnectIfStarving(memory *budget.Account, timeout time.Duration) (stop func()) {
 	ctx, stop := context.WithCancel(c.ctx)
 	go func() {

@@ -23,7 +23,8 @@ type method struct {
 	// paths are those of the JSON gateway, which translates with the types of request and response.
 	paths             []string
 	request, response proto.Message
-	// messages is the X of the types XRequest and XResponse, if they are not named after the method.
+	// messages is the X of the types XRequest and XResponse, if they are not named after
+	// the method.
 	messages string
 
 	unary  func(c *call, request []byte) (encoded, error)
@@ -35,14 +36,16 @@ type method struct {
 	clientStreams bool
 	// writes refuses the method to read-only certificates.
 	writes bool
-	// needsSlot makes each write wait for a slot within the keyspace's fair share and Limits.KeyspaceWrites. Leases, locks and
-	// compactions need none, because they must not wait behind a flood of puts.
+	// needsSlot makes each write wait for a slot within the keyspace's fair share and
+	// Limits.KeyspaceWrites. Leases, locks and compactions need none, because they must not wait
+	// behind a flood of puts.
 	needsSlot bool
 	// waits marks a unary method that may block for long. It is counted and ended like a stream.
 	waits bool
 	// nodeLevel marks a method that needs no keyspace, or finds its own.
 	nodeLevel bool
-	// beforeLogin marks a method that is served without a keyspace to a caller who has yet to log in.
+	// beforeLogin marks a method that is served without a keyspace to a caller who has yet to
+	// log in.
 	beforeLogin bool
 	// secret marks a method whose request may have a password.
 	secret bool
@@ -268,7 +271,8 @@ func methodsByName() map[string]*method {
 // isLongLived reports whether a call of m can last for as long as its client likes.
 func (m *method) isLongLived() bool { return m.stream != nil || m.waits }
 
-// blocks reports whether a call of m takes long by design, and so is never a slow request. A streamed range is a list like any other.
+// blocks reports whether a call of m takes long by design, and so is never a slow request. A
+// streamed range is a list like any other.
 func (m *method) blocks() bool { return m.isLongLived() && m.kind != rangeKind }
 
 // encoded is a protobuf message in parts. They must not change once they are sent.

@@ -20,8 +20,9 @@ import (
 // scrapeMemory is about what one response of /metrics takes while it is built and compressed.
 const scrapeMemory = 2 << 20
 
-// metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts and dashboards made for etcd work.
-// It wakes no sleeping group. docs/reference/keyspaces.md lists the names.
+// metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts
+// and dashboards made for etcd work. It wakes no sleeping group. docs/reference/keyspaces.md lists
+// the names.
 func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	c := s.httpCall(r)
 	c.needsLeader = false
@@ -79,8 +80,9 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	return nil
 }
 
-// addReplica adds what a replica knows: the one here, or else another. If none answers soon, the keyspace has no leader as far as
-// this node can tell, and its sizes are left out. A scrape must succeed then, because that is when its alerts are needed.
+// addReplica adds what a replica knows: the one here, or else another. If none answers soon, the
+// keyspace has no leader as far as this node can tell, and its sizes are left out. A scrape must
+// succeed then, because that is when its alerts are needed.
 func (c *call) addReplica(all *series) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.leaderWait())
 	defer cancel()
@@ -142,8 +144,8 @@ func (c *call) addNode(all *series) {
 	)
 }
 
-// addTraffic adds the calls of the keyspace's clients at this node. A method has all its codes from its first call on, because
-// rate() misses the first error of a series that begins with it.
+// addTraffic adds the calls of the keyspace's clients at this node. A method has all its codes from
+// its first call on, because rate() misses the first error of a series that begins with it.
 func (c *call) addTraffic(all *series) {
 	t, total := &c.keyspace.traffic, c.keyspace.tenant.Meter.Total()
 	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.",
@@ -218,7 +220,8 @@ func describe(name, help string, labels []string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, nil, named)
 }
 
-// Describe implements prometheus.Collector. A collector that describes nothing may collect anything.
+// Describe implements prometheus.Collector. A collector that describes nothing may collect
+// anything.
 func (series) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.

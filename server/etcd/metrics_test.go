@@ -38,7 +38,8 @@ func scrape(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace st
 	return values
 }
 
-// awaitMetrics waits for the wanted values. A call is counted a moment after its client has the response.
+// awaitMetrics waits for the wanted values. A call is counted a moment after its client has the
+// response.
 func awaitMetrics(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace string, want map[string]float64) {
 	t.Helper()
 	eventuallyEquals(t, nil, func() error {

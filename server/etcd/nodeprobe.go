@@ -11,14 +11,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An administrator checks a new cluster with `etcdctl endpoint health`, `endpoint status` and `member list`, and names no keyspace.
-// If the cluster has never had the keyspace default, the handlers here answer those calls for the node. No other call is served so.
+// An administrator checks a new cluster with `etcdctl endpoint health`, `endpoint status` and
+// `member list`, and names no keyspace. If the cluster has never had the keyspace default, the
+// handlers here answer those calls for the node. No other call is served so.
 
 // healthKey is the key that `etcdctl endpoint health` reads.
 const healthKey = "health"
 
-// asksAboutNode reports whether err, from choose, is that of such an administrator. It follows a linearizable read in group 0, so
-// the node reaches a quorum. The monitoring of a deleted default must fail, and a link must not take the node for its source.
+// asksAboutNode reports whether err, from choose, is that of such an administrator. It follows a
+// linearizable read in group 0, so the node reaches a quorum. The monitoring of a deleted default
+// must fail, and a link must not take the node for its source.
 func (c *call) asksAboutNode(err error) bool {
 	return c.conn.rights.Scope == pki.ScopeCluster &&
 		c.hostKeyspace == "" &&
@@ -59,7 +61,8 @@ func (c *call) alarmsOfNode(message []byte) (encoded, error) {
 	return encode(&pb.AlarmResponse{Header: c.nodeHeader()})
 }
 
-// statusOfNode has the leader and the indexes of group 0, and the size of all keyspaces at this node.
+// statusOfNode has the leader and the indexes of group 0, and the size of all keyspaces at
+// this node.
 func (c *call) statusOfNode([]byte) (encoded, error) {
 	position, err := retry(c, c.server.cfg.requestTimeout(), c.server.host.Group(wire.MetadataGroup).Position)
 	if err != nil {

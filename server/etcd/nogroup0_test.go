@@ -21,8 +21,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// Three of six nodes start again, and group 0 has no majority among them. Two have a replica of the keyspace. One of those, and the
-// node that only forwards, have missed an epoch and a revocation.
+// Three of six nodes start again, and group 0 has no majority among them. Two have a replica of the
+// keyspace. One of those, and the node that only forwards, have missed an epoch and a revocation.
 func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Hour)
@@ -106,7 +106,8 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 			}
 		}
 
-		// The bound stays for a node that is alone. When group 0 is back, its log continues from the snapshot.
+		// The bound stays for a node that is alone. When group 0 is back, its log continues from
+		// the snapshot.
 		c.Node(forwarder).Server.SetEpochCheck(func() error { return nil })
 		c.Kill(upToDate)
 		c.Kill(late)

@@ -12,13 +12,14 @@ import (
 	"flotilla/internal/status/findings/emit"
 )
 
-// Some calls show that a client's access is set up wrongly, and the client cannot be told. This file tells the operator, in the log
-// and in status.
+// Some calls show that a client's access is set up wrongly, and the client cannot be told. This
+// file tells the operator, in the log and in status.
 
 const (
 	// noticeTTL is how long a finding stays after the last call that caused it.
 	noticeTTL = time.Hour
-	// maxNotices bounds a node's findings of one code, and maxNoticesPerKeyspace those among them that concern one keyspace.
+	// maxNotices bounds a node's findings of one code, and maxNoticesPerKeyspace those among them
+	// that concern one keyspace.
 	maxNotices, maxNoticesPerKeyspace = 16, 2
 )
 
@@ -26,7 +27,8 @@ const (
 type notice struct {
 	kind     *findings.Kind
 	keyspace string
-	// detail is the dialled keyspace for findings.KeyspaceMismatch, and the certificate's serial for findings.UnsafeForProxy.
+	// detail is the dialled keyspace for findings.KeyspaceMismatch, and the certificate's serial
+	// for findings.UnsafeForProxy.
 	detail string
 }
 
@@ -41,8 +43,8 @@ type notices struct {
 	list []recentNotice
 }
 
-// recordWrongHost records the call if it has dialled another keyspace than that of its certificate. The certificate wins,
-// so the data goes where nobody looks for it.
+// recordWrongHost records the call if it has dialled another keyspace than that of its certificate.
+// The certificate wins, so the data goes where nobody looks for it.
 func (c *call) recordWrongHost() {
 	if c.conn.serverName == "" {
 		return
@@ -64,8 +66,9 @@ func (c *call) recordWrongHost() {
 	}
 }
 
-// recordLockout records whether a login with only a password must fail because k is closed and has Auth off. The client gets the
-// error of a wrong password, since an anonymous caller must not learn that the keyspace exists.
+// recordLockout records whether a login with only a password must fail because k is closed and has
+// Auth off. The client gets the error of a wrong password, since an anonymous caller must not learn
+// that the keyspace exists.
 func (c *call) recordLockout(k *keyspace, state authState) {
 	n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name})
 	if !state.Enabled && state.HasUsers && c.needsAuth(k) {
@@ -89,8 +92,8 @@ func lockoutAdvice(keyspace string) string {
 		"or let anyone in with `flotilla keyspace open %[1]s`", keyspace)
 }
 
-// recordUnsafeProxy records a successful login over a certificate that etcd grpc-proxy accepts and that has rights of its own.
-// Its holder needs no login, so it is likely to be a proxy.
+// recordUnsafeProxy records a successful login over a certificate that etcd grpc-proxy accepts and
+// that has rights of its own. Its holder needs no login, so it is likely to be a proxy.
 func (c *call) recordUnsafeProxy(k *keyspace) {
 	conn := c.conn
 	if conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {

@@ -20,7 +20,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// wantNotice checks that the findings of node 1 contain want, or that there are none if want is empty.
+// wantNotice checks that the findings of node 1 contain want, or that there are none if want
+// is empty.
 func wantNotice(t *testing.T, c *etcdtest.Cluster, want string) {
 	t.Helper()
 	found := c.Node(1).Server.Findings()

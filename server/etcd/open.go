@@ -6,12 +6,13 @@ import (
 	"flotilla"
 )
 
-// openUse records how a connection without a certificate has used an open keyspace. It decides whether closing that keyspace
-// closes the connection. conn.mu guards it.
+// openUse records how a connection without a certificate has used an open keyspace. It decides
+// whether closing that keyspace closes the connection. conn.mu guards it.
 type openUse struct {
 	keyspace flotilla.GroupID
 	loggedIn bool
-	// calls has the Done channels of the calls that were let in only because the keyspace is open. Some may have ended.
+	// calls has the Done channels of the calls that were let in only because the keyspace is open.
+	// Some may have ended.
 	calls []<-chan struct{}
 }
 
@@ -35,8 +36,8 @@ func (c *conn) useOf(id flotilla.GroupID) *openUse {
 	return nil
 }
 
-// admitIfOpen reports whether a keyspace is open to callers without a certificate. If so, it records that a call relies on that
-// until done is closed.
+// admitIfOpen reports whether a keyspace is open to callers without a certificate. If so, it
+// records that a call relies on that until done is closed.
 func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 	c.mu.Lock() // before the view is read, so that disconnectIfClosed misses nothing
 	defer c.mu.Unlock()
@@ -72,8 +73,9 @@ func (c *conn) recordLogin(id flotilla.GroupID) {
 	}
 }
 
-// disconnectIfClosed closes the connection if it relies on a keyspace that is no longer open. A connection that has logged in relies on
-// it only while a call that came in without a login still runs.
+// disconnectIfClosed closes the connection if it relies on a keyspace that is no longer open. A
+// connection that has logged in relies on it only while a call that came in without a login
+// still runs.
 func (c *conn) disconnectIfClosed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,7 +91,8 @@ func (c *conn) disconnectIfClosed() {
 	}
 }
 
-// needsAuth reports whether a password is the caller's only way into k, so that it may do nothing there while Auth is off.
+// needsAuth reports whether a password is the caller's only way into k, so that it may do nothing
+// there while Auth is off.
 func (c *call) needsAuth(k *keyspace) bool {
 	return c.conn.isAnonymous() && !c.server.host.View().IsOpen(k.id)
 }

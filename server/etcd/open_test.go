@@ -18,7 +18,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// passwordCluster returns a cluster that accepts clients without a certificate, and a function that connects such a client.
+// passwordCluster returns a cluster that accepts clients without a certificate, and a function that
+// connects such a client.
 func passwordCluster(t *testing.T) (*etcdtest.Cluster, func() *grpc.ClientConn) {
 	c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 	return c, func() *grpc.ClientConn { return endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "") }

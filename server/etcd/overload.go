@@ -12,14 +12,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// This file reports transient failures so that clients try again. The rules are those of etcd's Go client:
+// This file reports transient failures so that clients try again. The rules are those of etcd's
+// Go client:
 //
 //   - It repeats a read and resumes a watch after Unavailable, but not after ResourceExhausted.
-//   - It logs in before it opens a stream. If that fails with any of etcd's own texts, such as "etcdserver: request timed out",
-//     it loses the code and closes its watches permanently.
+//   - It logs in before it opens a stream. If that fails with any of etcd's own texts, such as
+//     "etcdserver: request timed out", it loses the code and closes its watches permanently.
 //   - It also closes them if their stream ends with the text "etcdserver: no leader".
-//   - It repeats no write that a server has refused. There Unavailable means that the outcome is unknown, so a write keeps
-//     ResourceExhausted, which tells the program that it can safely send the write again.
+//   - It repeats no write that a server has refused. There Unavailable means that the outcome is
+//     unknown, so a write keeps ResourceExhausted, which tells the program that it can safely send
+//     the write again.
 
 // overloadError refuses a call for lack of a resource that others are using now.
 type overloadError struct {
@@ -36,7 +38,8 @@ func (e overloadError) Error() string { return e.GRPCStatus().String() }
 // GRPCStatus makes the error a gRPC status.
 func (e overloadError) GRPCStatus() *status.Status { return status.New(e.code, e.text) }
 
-// httpStatusOf returns the HTTP status for the gRPC status err. HTTP has one for overload, after which its clients try again.
+// httpStatusOf returns the HTTP status for the gRPC status err. HTTP has one for overload, after
+// which its clients try again.
 func httpStatusOf(err error) int {
 	if isOverload(err) {
 		return http.StatusTooManyRequests
@@ -44,17 +47,19 @@ func httpStatusOf(err error) int {
 	return gateway.HTTPStatusFromCode(status.Code(err))
 }
 
-// isOverload reports whether the gRPC status err refuses a call that may succeed when the node is less busy.
+// isOverload reports whether the gRPC status err refuses a call that may succeed when the node is
+// less busy.
 func isOverload(err error) bool {
 	_, overloaded := errors.AsType[overloadError](err)
 	return overloaded || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
 }
 
-// repeatable reports whether a client can call m again without knowing the outcome of its last call.
+// repeatable reports whether a client can call m again without knowing the outcome of its
+// last call.
 func (m *method) repeatable() bool { return m.stream != nil || !m.writes && !m.needsSlot }
 
-// forClient returns what the client is told if a call of m ends with the gRPC status err. needsLeader says that it has asked to be
-// told of a missing leader.
+// forClient returns what the client is told if a call of m ends with the gRPC status err.
+// needsLeader says that it has asked to be told of a missing leader.
 func (m *method) forClient(err error, needsLeader bool) error {
 	if err == nil || !m.repeatable() {
 		return err

@@ -22,7 +22,8 @@ import (
 // errBusy is how a limit refuses a login, a stream or a read.
 var errBusy = status.Error(codes.Unavailable, "flotilla: too many requests")
 
-// wantRetried fails unless etcd's Go client would try again after err. It loses the code of an error whose text it knows.
+// wantRetried fails unless etcd's Go client would try again after err. It loses the code of an
+// error whose text it knows.
 func wantRetried(t *testing.T, err error) {
 	t.Helper()
 	if status.Code(rpctypes.Error(err)) != codes.Unavailable {

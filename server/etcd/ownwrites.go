@@ -8,12 +8,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A member of etcd answers a write only after it has applied it, so whatever a client asks there next includes the write. Here the
-// leader's response is passed on at once, and it is the next read that waits: the keyspace's handle is monotonic, and watches begin
-// no earlier than keyspace.writtenRevision.
+// A member of etcd answers a write only after it has applied it, so whatever a client asks there
+// next includes the write. Here the leader's response is passed on at once, and it is the next read
+// that waits: the keyspace's handle is monotonic, and watches begin no earlier than
+// keyspace.writtenRevision.
 //
-// A node can be cut off between such a response and the write's arrival at its replica. It then refuses the serializable reads of
-// connections that have written. Others get what the replica has, because these reads are what is left without a majority.
+// A node can be cut off between such a response and the write's arrival at its replica. It then
+// refuses the serializable reads of connections that have written. Others get what the replica has,
+// because these reads are what is left without a majority.
 
 // recordWrite records the response to a write.
 func (c *call) recordWrite(reply []byte) {

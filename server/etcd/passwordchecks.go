@@ -16,37 +16,40 @@ import (
 const (
 	// verifiedTTL is how long a password that was right is remembered after its last use.
 	verifiedTTL = 5 * time.Minute
-	// maxVerified bounds the passwords that a node remembers for one keyspace, and maxNodeVerified for all. Further ones are
-	// hashed at each login.
+	// maxVerified bounds the passwords that a node remembers for one keyspace, and maxNodeVerified
+	// for all. Further ones are hashed at each login.
 	maxVerified, maxNodeVerified = 1024, 1 << 14
 	// checksPerUser is the number of a user's latest checks that a login can share.
 	checksPerUser = 4
 )
 
-// passwordRequest asks whether a password matches a hash. It is also the request of passwordService.
+// passwordRequest asks whether a password matches a hash. It is also the request of
+// passwordService.
 type passwordRequest struct {
 	Group     flotilla.GroupID
 	Anonymous bool
-	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash, and would be recognized if they shared checks.
+	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash, and would
+	// be recognized if they shared checks.
 	Name           []byte
 	Hash, Password []byte
 }
 
 func (q passwordRequest) queue() queueName { return queueName{q.Group, q.Anonymous} }
 
-// checkedUser is whom a check is for. It includes the hash, which each login reads from the keyspace, so the checks of an old
-// password are never found once it is changed.
+// checkedUser is whom a check is for. It includes the hash, which each login reads from the
+// keyspace, so the checks of an old password are never found once it is changed.
 type checkedUser struct {
 	queue      queueName
 	name, hash string
 }
 
-// passwordChecks lets the logins of one user with one password share a hash: while it is computed and, if the password was right,
-// for as long as it is used.
+// passwordChecks lets the logins of one user with one password share a hash: while it is computed
+// and, if the password was right, for as long as it is used.
 //
-// That must not make guessing cheap. A guesser need not wait for the hash, since the lack of a prompt answer already says that the
-// guess was wrong. So every guess takes one of the user's few slots, and gives it back only when it has been hashed. Guesses that
-// wait or were abandoned evict the right password, and it then has to be hashed like any other.
+// That must not make guessing cheap. A guesser need not wait for the hash, since the lack of a
+// prompt answer already says that the guess was wrong. So every guess takes one of the user's few
+// slots, and gives it back only when it has been hashed. Guesses that wait or were abandoned evict
+// the right password, and it then has to be hashed like any other.
 type passwordChecks struct {
 	// ctx ends all checks, and running counts their goroutines.
 	ctx     context.Context
@@ -55,9 +58,11 @@ type passwordChecks struct {
 	key []byte
 
 	mu sync.Mutex
-	// latest has the checks of each user, oldest first. At least one of them is in progress or remembered.
+	// latest has the checks of each user, oldest first. At least one of them is in progress or
+	// remembered.
 	latest map[checkedUser][]*passwordCheck
-	// verified counts the remembered passwords of each keyspace that has any, as parts of allVerified.
+	// verified counts the remembered passwords of each keyspace that has any, as parts of
+	// allVerified.
 	verified    map[flotilla.GroupID]*gauge
 	allVerified gauge
 	// underWay counts the checks that have no outcome yet.
@@ -85,7 +90,8 @@ type passwordCheck struct {
 	expiry *time.Timer
 }
 
-// comparer computes the outcome of a check. Its context ends when no login waits for it any more. It catches its own panics.
+// comparer computes the outcome of a check. Its context ends when no login waits for it any more.
+// It catches its own panics.
 type comparer func(context.Context) (matches bool, _ error)
 
 func newPasswordChecks(ctx context.Context) *passwordChecks {
@@ -98,8 +104,8 @@ func newPasswordChecks(ctx context.Context) *passwordChecks {
 // checkPlan says how a check is made if there is none to share.
 type checkPlan struct {
 	compare comparer
-	// remote says that compare calls another node. forPeer says that another node is asking. That shares no check which waits
-	// for a node, because two nodes could then wait for each other.
+	// remote says that compare calls another node. forPeer says that another node is asking. That
+	// shares no check which waits for a node, because two nodes could then wait for each other.
 	remote, forPeer bool
 }
 
@@ -121,7 +127,8 @@ func (p *passwordChecks) verify(ctx context.Context, q passwordRequest, plan che
 	}
 }
 
-// join returns an open check of this password, which it begins if there is none. The caller must call leave.
+// join returns an open check of this password, which it begins if there is none. The caller must
+// call leave.
 func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*passwordCheck, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -163,7 +170,8 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 	return check, nil
 }
 
-// leave abandons a check when its last login has left. If the hash has begun, its outcome still serves that client's next try.
+// leave abandons a check when its last login has left. If the hash has begun, its outcome still
+// serves that client's next try.
 func (p *passwordChecks) leave(check *passwordCheck) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -196,7 +204,8 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	p.closeCheck(user, check)
 }
 
-// countVerified counts one more remembered password of a keyspace, if the limit allows it. p.mu is held.
+// countVerified counts one more remembered password of a keyspace, if the limit allows it. p.mu
+// is held.
 func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
 	count := cmp.Or(p.verified[id], &gauge{limit: maxVerified, sum: &p.allVerified})
 	if !count.take(1) {
@@ -206,7 +215,8 @@ func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
 	return true
 }
 
-// closeCheck ends the sharing of a check, and forgets a user who has only closed ones. p.mu is held.
+// closeCheck ends the sharing of a check, and forgets a user who has only closed ones. p.mu
+// is held.
 func (p *passwordChecks) closeCheck(user checkedUser, check *passwordCheck) {
 	id := user.queue.keyspace
 	if check.expiry != nil {
@@ -229,7 +239,8 @@ func (p *passwordChecks) pending() int {
 	return p.underWay
 }
 
-// wait returns when all checks have ended. p.ctx must have ended, so once pending has had the lock, no further check begins.
+// wait returns when all checks have ended. p.ctx must have ended, so once pending has had the lock,
+// no further check begins.
 func (p *passwordChecks) wait() {
 	if p.pending() > 0 {
 		p.running.Wait()

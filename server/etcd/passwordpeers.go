@@ -16,12 +16,14 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// After a cold start the clients of one user log in at all nodes, and each node would hash the same password. So a node that is
-// already busy with a password passes further ones to a node that follows from the user's name. No login depends on that node: if
-// it fails, is silent or has an older version, the password is hashed here.
+// After a cold start the clients of one user log in at all nodes, and each node would hash the same
+// password. So a node that is already busy with a password passes further ones to a node that
+// follows from the user's name. No login depends on that node: if it fails, is silent or has an
+// older version, the password is hashed here.
 
 const (
-	// maxRemoteChecks bounds the checks that wait for other nodes, which leaves most calls between nodes to other work.
+	// maxRemoteChecks bounds the checks that wait for other nodes, which leaves most calls between
+	// nodes to other work.
 	maxRemoteChecks = peerrpc.PerPeer / 4
 	// maxPasswordBytes is how much of a password bcrypt reads. Longer ones are not passed on.
 	maxPasswordBytes = 72
@@ -29,7 +31,8 @@ const (
 
 var (
 	callCodec record.Codec
-	// passwordService answers whether the password is right. A request without a hash only asks for a liveness reply.
+	// passwordService answers whether the password is right. A request without a hash only asks for
+	// a liveness reply.
 	passwordService = peerrpc.NewService(
 		"etcd.password",
 		peerrpc.Record[passwordRequest](&callCodec),
@@ -48,7 +51,8 @@ func (s *Server) verify(ctx context.Context, q passwordRequest) (bool, error) {
 	return s.checks.verify(ctx, q, plan)
 }
 
-// checker chooses one of nodes by rendezvous hashing, so nodes that reach different peers still agree on most users.
+// checker chooses one of nodes by rendezvous hashing, so nodes that reach different peers still
+// agree on most users.
 func (q passwordRequest) checker(nodes []flotilla.NodeID) flotilla.NodeID {
 	rank := func(node flotilla.NodeID) []byte {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %x", node, q.Group, q.Name))
@@ -84,7 +88,8 @@ func (s *Server) compareAt(node flotilla.NodeID, q passwordRequest) comparer {
 	}
 }
 
-// callWhileAlive sends q to a node. Its queue may be long, so the wait ends only when the node stops answering liveness probes.
+// callWhileAlive sends q to a node. Its queue may be long, so the wait ends only when the node
+// stops answering liveness probes.
 func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q passwordRequest) (bool, error) {
 	var probing sync.WaitGroup
 	defer probing.Wait()

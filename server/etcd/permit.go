@@ -9,7 +9,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// withCaller returns a command or query on behalf of c's caller. Both ways to a keyspace, write and query, go through it.
+// withCaller returns a command or query on behalf of c's caller. Both ways to a keyspace, write and
+// query, go through it.
 func (c *call) withCaller(request []byte) []byte {
 	if c.caller == nil {
 		return request
@@ -37,11 +38,13 @@ func (c *call) asOwner(k *keyspace) *call {
 	return owner
 }
 
-// permit asks the keyspace whether the caller has a right. It is for calls that the server carries out itself, such as a watch, and
-// that the keyspace would otherwise never see. key and end count for NeedRead. checked is false if the caller may do anything.
+// permit asks the keyspace whether the caller has a right. It is for calls that the server carries
+// out itself, such as a watch, and that the keyspace would otherwise never see. key and end count
+// for NeedRead. checked is false if the caller may do anything.
 //
-// As in etcd, a replica's own state is enough to allow, so that a watch needs no quorum. But a refusal is confirmed with the leader, since
-// the replica may not have applied the user or the right yet.
+// As in etcd, a replica's own state is enough to allow, so that a watch needs no quorum. But a
+// refusal is confirmed with the leader, since the replica may not have applied the user or the
+// right yet.
 func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ error) {
 	if c.caller == nil {
 		return false, nil
@@ -55,15 +58,16 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 		}
 		checked = true
 	}
-	// While Auth is off a token proves nothing, so the call must end when the keyspace is closed. admittedTo records that.
+	// While Auth is off a token proves nothing, so the call must end when the keyspace is closed.
+	// admittedTo records that.
 	if err == nil && !state.Enabled && !c.admittedTo(c.keyspace) {
 		return true, c.loginNeeded()
 	}
 	return checked || state.Enabled, err
 }
 
-// permitLatest is permit with a linearizable read. It is for calls that must never be allowed by a right that was just revoked,
-// such as a snapshot.
+// permitLatest is permit with a linearizable read. It is for calls that must never be allowed by a
+// right that was just revoked, such as a snapshot.
 func (c *call) permitLatest(need mvccwire.Need) error {
 	if c.caller == nil {
 		return nil
@@ -72,7 +76,8 @@ func (c *call) permitLatest(need mvccwire.Need) error {
 	return err
 }
 
-// forAdmins returns a handler that runs handle for those who have the role root, or for all while Auth is off.
+// forAdmins returns a handler that runs handle for those who have the role root, or for all while
+// Auth is off.
 func forAdmins(handle func(*call, []byte) (encoded, error)) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
 		if _, err := c.permit(mvccwire.NeedAdmin, nil, nil); err != nil {
@@ -89,8 +94,8 @@ type authState struct {
 	keyRevision int64
 }
 
-// queryAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither, and shows by being there that Auth
-// was never used.
+// queryAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither, and
+// shows by being there that Auth was never used.
 func (c *call) queryAuth(query []byte, stale bool) (authState, error) {
 	mayBeOld := c.mayHaveOldNodes()
 	answer, err := answerOf(c.read(query, stale, 0))

@@ -11,13 +11,15 @@ import (
 )
 
 const (
-	// maxScans bounds a keyspace's reads of many keys. It leaves half of the machine's concurrent queries to reads of one key.
+	// maxScans bounds a keyspace's reads of many keys. It leaves half of the machine's concurrent
+	// queries to reads of one key.
 	maxScans = 16
 	// scanTimeout is the extra time of a query that may read a whole keyspace.
 	scanTimeout = 2 * time.Minute
 )
 
-// read runs a short query, with extra time beyond that of a request. If stale is set, the state may be old.
+// read runs a short query, with extra time beyond that of a request. If stale is set, the state may
+// be old.
 func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
 	lane := &c.keyspace.tenant.Share.Reads
 	if stale { // these need no leader, so they must not wait behind reads that do
@@ -72,7 +74,8 @@ func (c *call) queryInLane(
 	})
 }
 
-// scan is read for a query that may visit many keys. Its response counts as a list, so a slow download delays only further lists.
+// scan is read for a query that may visit many keys. Its response counts as a list, so a slow
+// download delays only further lists.
 func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	c.isScan.Store(true)
 	if err := c.awaitReaders(c.unreadLists()); err != nil {
@@ -86,8 +89,8 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	return c.query(&c.keyspace.tenant.Share.Lists, query, stale, scanTimeout)
 }
 
-// readLatest is a linearizable read. A replica whose node is stuck in an old epoch (stranded.go) can still answer if it has missed no
-// write, so it gets a short try.
+// readLatest is a linearizable read. A replica whose node is stuck in an old epoch (stranded.go)
+// can still answer if it has missed no write, so it gets a short try.
 func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
 	if c.stranded() {
 		var cancel context.CancelFunc

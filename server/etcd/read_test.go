@@ -24,7 +24,8 @@ func TestSerializableReadsSkipAFillingReplica(t *testing.T) {
 			return host.Admin().PlaceGroup(ctx, g, []flotilla.NodeID{1, 2}, nil, 0)
 		})
 		for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
-			// The plan goes back to one replica, and may drop the new one before a read has met it as a voter.
+			// The plan goes back to one replica, and may drop the new one before a read has met it
+			// as a voter.
 			if entry, _ := host.View().FindGroup(g); entry.Settled() && !entry.Wants(newcomer) {
 				eventuallyEquals(t, nil, func() error {
 					return host.Admin().PlaceGroup(ctx, g, []flotilla.NodeID{1, 2}, nil, 0)

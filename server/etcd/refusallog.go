@@ -17,10 +17,12 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// A caller without a certificate is not told why it is refused, because it must not learn which keyspaces exist. So the node logs
-// the reason for the operator. These are no findings: anybody who reaches the port could then raise warnings in status.
+// A caller without a certificate is not told why it is refused, because it must not learn which
+// keyspaces exist. So the node logs the reason for the operator. These are no findings: anybody who
+// reaches the port could then raise warnings in status.
 
-// Within refusalWindow, a machine's reason is logged once. One machine cannot use up the lines of the others.
+// Within refusalWindow, a machine's reason is logged once. One machine cannot use up the lines of
+// the others.
 const (
 	refusalWindow           = time.Minute
 	maxRefusalLines         = 64
@@ -34,7 +36,8 @@ var (
 	errLoginMismatch = errors.New("the login names a keyspace that does not exist")
 )
 
-// refusalLog decides which refusals are logged. The zero value is ready, and safe for concurrent use.
+// refusalLog decides which refusals are logged. The zero value is ready, and safe for
+// concurrent use.
 type refusalLog struct {
 	mu sync.Mutex
 	// reasons are those that were logged since began, and lines is their number.
@@ -86,7 +89,8 @@ func (l *listener) logRefusal(message string, from net.Addr, reason, next string
 	l.cfg.Logger.Warn(message, attrs...)
 }
 
-// logRefusal logs why a call that has ended with err was not let into a keyspace, if that is what err says.
+// logRefusal logs why a call that has ended with err was not let into a keyspace, if that is what
+// err says.
 func (c *call) logRefusal(err error) {
 	// the page shows the reason, and asks again and again
 	if _, isPage := c.conn.raw.(remoteConn); err == nil || isPage {
@@ -97,10 +101,12 @@ func (c *call) logRefusal(err error) {
 	}
 }
 
-// explainRefusal returns the reason for err and the operator's next step. The reason is empty if err is no refusal of the client.
+// explainRefusal returns the reason for err and the operator's next step. The reason is empty if
+// err is no refusal of the client.
 func (c *call) explainRefusal(err error) (reason, next string) {
 	name, dialled := c.requestedKeyspace, c.dialled()
-	// flotilla's own commands send --keyspace as a host name below .invalid. No user has typed that name, and no node has it.
+	// flotilla's own commands send --keyspace as a host name below .invalid. No user has typed that
+	// name, and no node has it.
 	madeUp := strings.HasSuffix(dialled, ".invalid")
 	asks := fmt.Sprintf("the client dials %.100s, which names", dialled)
 	if madeUp {

@@ -12,8 +12,8 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// tooMany returns etcd's error for a call that a limit refuses. That error is the same for all limits, so the call keeps which one
-// it was until tally.end counts it.
+// tooMany returns etcd's error for a call that a limit refuses. That error is the same for all
+// limits, so the call keeps which one it was until tally.end counts it.
 func (c *call) tooMany(by activity.Limit) error {
 	c.refusedBy.Store(&by)
 	return rpctypes.ErrGRPCRequestTooManyRequests
@@ -58,7 +58,8 @@ func (c *Config) refused(meter *activity.Meter, by activity.Limit) {
 	}
 }
 
-// countIn makes the connection count in meter, and no longer where it has counted so far. A connection that has ended counts nowhere.
+// countIn makes the connection count in meter, and no longer where it has counted so far. A
+// connection that has ended counts nowhere.
 func (c *conn) countIn(meter *activity.Meter) {
 	if c.counted.Load() == meter {
 		return

@@ -8,7 +8,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// requestKind says where the requests of a method have their keys. Only those fields are read, so no value or password is recorded.
+// requestKind says where the requests of a method have their keys. Only those fields are read, so
+// no value or password is recorded.
 type requestKind uint8
 
 const (
@@ -53,7 +54,8 @@ func (k requestKind) classify(message []byte, r *diagnose.Request) {
 	}
 }
 
-// footprint is what a request touches. For a transaction it has the first range of several keys, or else the first key.
+// footprint is what a request touches. For a transaction it has the first range of several keys, or
+// else the first key.
 type footprint struct {
 	key, end []byte
 	writes   bool
@@ -97,8 +99,9 @@ func (f *footprint) addRange(message []byte, keyField, endField int) {
 	}
 }
 
-// keysIn returns the number of keys that the response to a read has returned. Without any, it is the number that it has counted.
-// The count of a page is not used, because it includes all later pages.
+// keysIn returns the number of keys that the response to a read has returned. Without any, it is
+// the number that it has counted. The count of a page is not used, because it includes all
+// later pages.
 func keysIn(op mvccwire.Op, response []byte) (keys int64) {
 	var counted int64
 	for f := (mvccwire.Fields{Rest: response}); f.Next(); {

@@ -19,7 +19,8 @@ type leaderCheck struct {
 	end context.CancelCauseFunc
 }
 
-// leaderContext returns a context that ends with k, or when k has been leaderless for a while. The caller must call k.requireLeaderStream.leave.
+// leaderContext returns a context that ends with k, or when k has been leaderless for a while. The
+// caller must call k.requireLeaderStream.leave.
 func (s *Server) leaderContext(k *keyspace) context.Context {
 	l := &k.leaderCheck
 	l.mu.Lock()

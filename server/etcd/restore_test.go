@@ -91,7 +91,8 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 	})
 }
 
-// What was replaced is also suspended. A watcher that is told so gives up, so it must be told of the restore, whichever the node notices first.
+// What was replaced is also suspended. A watcher that is told so gives up, so it must be told of
+// the restore, whichever the node notices first.
 func TestWatchersNeverSeeTheSuspensionOfWhatWasReplaced(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
@@ -175,7 +176,8 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		var file bytes.Buffer
 		mustValue(admin.ExportRemains(ctx, "a", &file))
 		eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
-		// a new leader of group 0 raises the epoch, and a node refuses administration until it has applied that
+		// a new leader of group 0 raises the epoch, and a node refuses administration until it has
+		// applied that
 		time.Sleep(100 * time.Millisecond)
 		restored := mustValue(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
 		if notes := strings.Join(restored.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {

@@ -9,11 +9,13 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// maxRetryBackoff is the longest backoff between two tries, and so the longest that a request takes to notice a new leader.
+// maxRetryBackoff is the longest backoff between two tries, and so the longest that a request takes
+// to notice a new leader.
 const maxRetryBackoff = 50 * time.Millisecond
 
-// retry calls attempt within timeout. If that fails for a transient reason, such as an election, and has certainly had no effect, retry
-// calls it again for a while. It never repeats a call whose outcome is unknown, so a write is applied at most once.
+// retry calls attempt within timeout. If that fails for a transient reason, such as an election,
+// and has certainly had no effect, retry calls it again for a while. It never repeats a call whose
+// outcome is unknown, so a write is applied at most once.
 func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) (T, error)) (T, error) {
 	ctx, began := c.ctx, time.Now()
 	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(began) <= timeout {

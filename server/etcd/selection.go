@@ -29,17 +29,19 @@ var (
 
 // selectors are the facts about a call that decide its keyspace. Each name may be empty.
 type selectors struct {
-	// rights are those of the connection. A certificate of this cluster may name a keyspace in them.
+	// rights are those of the connection. A certificate of this cluster may name a keyspace
+	// in them.
 	rights pki.Rights
-	// host is the keyspace that the dialled host names. hostCertified says that the client was shown that keyspace's own certificate,
-	// or has named the keyspace in the path.
+	// host is the keyspace that the dialled host names. hostCertified says that the client was
+	// shown that keyspace's own certificate, or has named the keyspace in the path.
 	host          string
 	hostCertified bool
 	// login is the keyspace that a token or a login names.
 	login string
-	// foreign says that the client's certificate is from another CA than the cluster's. Only then are the others set: trustedBy
-	// are the keyspaces that trust the CA, and boundKeyspace is the one among them that the CA is bound to. isBound says
-	// that the CA is bound to a name, even if that is not among them.
+	// foreign says that the client's certificate is from another CA than the cluster's. Only then
+	// are the others set: trustedBy are the keyspaces that trust the CA, and boundKeyspace is the
+	// one among them that the CA is bound to. isBound says that the CA is bound to a name, even if
+	// that is not among them.
 	foreign       bool
 	trustedBy     []flotilla.GroupID
 	boundKeyspace string
@@ -49,13 +51,15 @@ type selectors struct {
 // selection is the result of selectKeyspace.
 type selection struct {
 	name string
-	// id is set only for a foreign certificate. For any other caller the keyspace may be missing, or newer than the view.
+	// id is set only for a foreign certificate. For any other caller the keyspace may be missing,
+	// or newer than the view.
 	id flotilla.GroupID
 	// host is selectors.host unless that was ignored. It is set with an error too.
 	host string
 }
 
-// selectKeyspace returns the keyspace on which the certificate, the host name and the login agree. It is a pure function.
+// selectKeyspace returns the keyspace on which the certificate, the host name and the login agree.
+// It is a pure function.
 func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	if s.rights.Scope == pki.ScopeMetrics {
 		return selection{}, status.Error(codes.PermissionDenied, "flotilla: "+s.rights.Refusal("use a keyspace"))
@@ -74,7 +78,8 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		return chosen, nil
 	}
 
-	// A client that names no keyspace reaches the one that its CA is bound to, and never another in its place.
+	// A client that names no keyspace reaches the one that its CA is bound to, and never another in
+	// its place.
 	name = cmp.Or(name, s.boundKeyspace)
 	switch id, found := view.Keyspace(name); {
 	case found && slices.Contains(s.trustedBy, id):
@@ -89,8 +94,9 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	return chosen, errNoBoundKeyspace
 }
 
-// hostCounts reports whether the dialled host takes part in the choice. A certificate for one keyspace holds under every host name.
-// A name that was never a keyspace's is just the server's if something else chooses. Otherwise it counts, because it may be mistyped.
+// hostCounts reports whether the dialled host takes part in the choice. A certificate for one
+// keyspace holds under every host name. A name that was never a keyspace's is just the server's if
+// something else chooses. Otherwise it counts, because it may be mistyped.
 func (s selectors) hostCounts(view *catalog.View) bool {
 	if s.host == "" || s.rights.Keyspace != "" {
 		return false

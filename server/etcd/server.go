@@ -62,7 +62,8 @@ type Server struct {
 	// browsing bounds the reads of the status page's browser of keys.
 	browsing *fair.Gate
 
-	// The server's lifetime. Close cancels ctx under mu, so enter admits no request that Close would not wait for.
+	// The server's lifetime. Close cancels ctx under mu, so enter admits no request that Close
+	// would not wait for.
 
 	ctx  context.Context
 	stop context.CancelCauseFunc
@@ -79,7 +80,8 @@ type Server struct {
 	mu sync.RWMutex
 	// administrable is host.Administrable. Tests replace it to put the node behind.
 	administrable func() error
-	// keyspaces are those that were asked for here. followDeletions removes each when it is deleted.
+	// keyspaces are those that were asked for here. followDeletions removes each when it is
+	// deleted.
 	keyspaces map[flotilla.GroupID]*keyspace
 	// roles hold the limits of calls that need no keyspace.
 	roles map[pki.Rights]*keyspace
@@ -183,8 +185,8 @@ func (s *Server) shareLogins() {
 // Addr is the address that the server listens on.
 func (s *Server) Addr() string { return s.listener.socket.Addr().String() }
 
-// Close sends clients to other nodes and ends their streams. It lets requests in progress finish until ctx ends, then closes all
-// connections. Call it before Host.Close.
+// Close sends clients to other nodes and ends their streams. It lets requests in progress finish
+// until ctx ends, then closes all connections. Call it before Host.Close.
 func (s *Server) Close(ctx context.Context) (err error) {
 	s.closed.Do(func() {
 		s.mu.Lock()

@@ -12,21 +12,25 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// slowWork runs computations that anybody can ask for and that cost far more than the request: hashes of passwords, and checks of
-// signatures. They must not take the node's processors, and one keyspace's flood must not delay another's login.
+// slowWork runs computations that anybody can ask for and that cost far more than the request:
+// hashes of passwords, and checks of signatures. They must not take the node's processors, and one
+// keyspace's flood must not delay another's login.
 //
-// So there are few slots, and a queue may hold half of them at most. Free slots are given to the queues round-robin. Where the slots are
-// more than the processors that the work may use, a slot stays idle after each computation.
+// So there are few slots, and a queue may hold half of them at most. Free slots are given to the
+// queues round-robin. Where the slots are more than the processors that the work may use, a slot
+// stays idle after each computation.
 //
-// One processor is always left free. Go polls its sockets only every 10 ms while all processors are busy, and each step of
-// every tenant's write would wait for that.
+// One processor is always left free. Go polls its sockets only every 10 ms while all processors are
+// busy, and each step of every tenant's write would wait for that.
 type slowWork struct {
 	slots *fair.Gate
 	// half is half of the slots.
 	half int64
-	// computing admits the slots whose computations run. Only on two processors or fewer is that a further bound.
+	// computing admits the slots whose computations run. Only on two processors or fewer is that a
+	// further bound.
 	computing *fair.Gate
-	// cooldown is how long a slot stays taken after a computation, as a multiple of the time that it took.
+	// cooldown is how long a slot stays taken after a computation, as a multiple of the time that
+	// it took.
 	cooldown float64
 	// maxQueued bounds the calls in one queue.
 	maxQueued int
@@ -36,7 +40,8 @@ type slowWork struct {
 	queues map[queueName]*workQueue
 }
 
-// queueName keeps anonymous callers apart from those that a keyspace knows, so that a flood from outside leaves those alone.
+// queueName keeps anonymous callers apart from those that a keyspace knows, so that a flood from
+// outside leaves those alone.
 type queueName struct {
 	keyspace  flotilla.GroupID
 	anonymous bool
@@ -45,7 +50,8 @@ type queueName struct {
 type workQueue struct {
 	work *slowWork
 	name queueName
-	// permits admits the calls that have a slot or are next to get one. Its size is the queue's half of the slots.
+	// permits admits the calls that have a slot or are next to get one. Its size is the queue's
+	// half of the slots.
 	permits *fair.Gate
 	// users counts the calls and the slots that are cooling down. It is under slowWork.mu.
 	users int

@@ -6,7 +6,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// snapshot streams the keyspace as a file of etcd. As there, the checksum comes last and does not count as remaining.
+// snapshot streams the keyspace as a file of etcd. As there, the checksum comes last and does not
+// count as remaining.
 func (c *call) snapshot() error {
 	if _, err := c.recv(); err != nil {
 		return err

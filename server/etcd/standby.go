@@ -21,10 +21,12 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// This file has the port's part in a standby of a whole cluster (ADR 0048). At the source, one certificate reads what the cluster has,
-// and names a keyspace in the path of each call. At the standby, a copy accepts the certificates that the source has issued for it.
+// This file has the port's part in a standby of a whole cluster (ADR 0048). At the source, one
+// certificate reads what the cluster has, and names a keyspace in the path of each call. At the
+// standby, a copy accepts the certificates that the source has issued for it.
 
-// cutKeyspace splits the name of a gRPC method that begins with source.KeyspacePath and a keyspace. It returns any other unchanged.
+// cutKeyspace splits the name of a gRPC method that begins with source.KeyspacePath and a keyspace.
+// It returns any other unchanged.
 func cutKeyspace(path string) (keyspace, method string) {
 	rest, found := strings.CutPrefix(path, source.KeyspacePath)
 	if end := strings.IndexByte(rest, '/'); found && end > 0 {
@@ -69,17 +71,20 @@ func (s *Server) Port() ops.Port {
 
 func (c *conn) isStandby() bool { return c.rights.Scope == pki.ScopeStandby }
 
-// standbyMayCall reports whether the role standby may call a method that is closed to read-only certificates.
+// standbyMayCall reports whether the role standby may call a method that is closed to read-only
+// certificates.
 func standbyMayCall(m *method) bool { return m.name == pb.Lease_LeaseKeepAlive_FullMethodName }
 
-// standbyMayWrite reports whether a command is one that a switch needs: it raises or lifts a fence, or renews a lease before that.
+// standbyMayWrite reports whether a command is one that a switch needs: it raises or lifts a fence,
+// or renews a lease before that.
 func standbyMayWrite(command []byte) bool {
 	op := mvccwire.Op(command[0])
 	return op == mvccwire.OpAlarm || op == mvccwire.OpLeaseRenew
 }
 
-// identifyByIssuer sets the credential of a client whose certificate another cluster has issued for a keyspace, and reports whether
-// that keyspace accepts it. name and rights are those that the certificate claims.
+// identifyByIssuer sets the credential of a client whose certificate another cluster has issued for
+// a keyspace, and reports whether that keyspace accepts it. name and rights are those that the
+// certificate claims.
 func (c *conn) identifyByIssuer(chain []*x509.Certificate, name pki.Name, rights pki.Rights) bool {
 	for _, issuer := range c.listener.view().Issuers(rights.Keyspace) {
 		ca, err := x509.ParseCertificate([]byte(issuer.CA))
@@ -93,8 +98,8 @@ func (c *conn) identifyByIssuer(chain []*x509.Certificate, name pki.Name, rights
 	return false
 }
 
-// lostIssuer reports whether the connection was let in by an issuer that its keyspace no longer has. A later keyspace of the same name
-// starts without any.
+// lostIssuer reports whether the connection was let in by an issuer that its keyspace no longer
+// has. A later keyspace of the same name starts without any.
 func (c *conn) lostIssuer(view *catalog.View) bool {
 	return c.credential.issuer.CA != "" && !slices.Contains(view.Issuers(c.rights.Keyspace), c.credential.issuer)
 }

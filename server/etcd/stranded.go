@@ -14,22 +14,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node whose replica does not serve gets a keyspace's changes from other nodes. But if its disk hangs or is full, it cannot apply
-// a new epoch either, and the fence then refuses all its requests. Such a node is stranded. It still receives from the keyspace's leader,
-// so its streams would stay open and silent. They are ended instead, requests are refused without the usual retries, and the
-// clients continue at another node.
+// A node whose replica does not serve gets a keyspace's changes from other nodes. But if its disk
+// hangs or is full, it cannot apply a new epoch either, and the fence then refuses all its
+// requests. Such a node is stranded. It still receives from the keyspace's leader, so its streams
+// would stay open and silent. They are ended instead, requests are refused without the usual
+// retries, and the clients continue at another node.
 
 // errStranded has a code after which clients resume their watches and repeat their reads.
 var errStranded = status.Error(codes.Unavailable, "flotilla: this node has fallen behind the cluster and gets no news of the keyspace: use another")
 
-// waitsForCommits reports whether a long-lived method depends on what its keyspace commits later. A download does not.
+// waitsForCommits reports whether a long-lived method depends on what its keyspace commits later. A
+// download does not.
 func (m *method) waitsForCommits() bool {
 	return !m.nodeLevel &&
 		m.name != pb.Maintenance_Snapshot_FullMethodName &&
 		m.name != pb.KV_RangeStream_FullMethodName
 }
 
-// endIfStranded has cancel called if the node turns out to be stranded for c's keyspace. The caller must call stop.
+// endIfStranded has cancel called if the node turns out to be stranded for c's keyspace. The caller
+// must call stop.
 func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop func() bool) {
 	why := c.whyStranded()
 	if m.unary != nil { // for Lock and Campaign, lockError turns it into an unknown outcome
@@ -44,8 +47,9 @@ func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop fu
 	return context.AfterFunc(k.strandedCtx, func() { cancel(why) })
 }
 
-// followEpoch finds out whether the node is stranded, and ends the streams that it cannot feed then. Every node is behind for a
-// moment when the epoch rises, so that counts only if it is found twice in a row at the same epoch.
+// followEpoch finds out whether the node is stranded, and ends the streams that it cannot feed
+// then. Every node is behind for a moment when the epoch rises, so that counts only if it is found
+// twice in a row at the same epoch.
 func (s *Server) followEpoch() {
 	for was := (*epoch.BehindError)(nil); ticks.Sleep(s.ctx, s.cfg.ElectionTimeout) == nil; {
 		now := s.behind()
@@ -58,8 +62,9 @@ func (s *Server) followEpoch() {
 	}
 }
 
-// awaitsGroup0 reports whether only a leader of group 0 is missing here. The last one may have announced an epoch that no survivor
-// has applied, and then no fence refuses this node. If a peer has applied it, that peer sends its catalog.
+// awaitsGroup0 reports whether only a leader of group 0 is missing here. The last one may have
+// announced an epoch that no survivor has applied, and then no fence refuses this node. If a peer
+// has applied it, that peer sends its catalog.
 func (s *Server) awaitsGroup0() bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
 	return meta.Leader == wire.NoNode && s.logWorks() && !s.host.Health().Isolated
@@ -73,7 +78,8 @@ func (s *Server) behind() *epoch.BehindError {
 	return e
 }
 
-// stranded reports whether the node is stranded for c's keyspace, which it may not even have found yet.
+// stranded reports whether the node is stranded for c's keyspace, which it may not even have
+// found yet.
 func (c *call) stranded() bool {
 	if !c.server.stuck.Load() || c.server.behind() == nil {
 		return false

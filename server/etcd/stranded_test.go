@@ -60,7 +60,8 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 	})
 }
 
-// The node has no replica, and no other node answers it. That is all that a stranded node sees of the fence.
+// The node has no replica, and no other node answers it. That is all that a stranded node sees of
+// the fence.
 func TestNodeThatStaysBehindFailsItsCalls(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -9,10 +9,12 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// This file takes access away from clients that have been let in (ADR 0025). A revoked certificate closes its holder's connection. A
-// suspension, or a node's loss of contact with the cluster, fails the calls only, because one connection may use several keyspaces.
+// This file takes access away from clients that have been let in (ADR 0025). A revoked certificate
+// closes its holder's connection. A suspension, or a node's loss of contact with the cluster, fails
+// the calls only, because one connection may use several keyspaces.
 
-// errSuspended must keep its code and its words up to "is suspended", by which the link of another cluster recognizes it.
+// errSuspended must keep its code and its words up to "is suspended", by which the link of another
+// cluster recognizes it.
 func errSuspended(name string) error {
 	return status.Errorf(
 		codes.PermissionDenied,
@@ -21,8 +23,8 @@ func errSuspended(name string) error {
 	)
 }
 
-// accessDenied returns why this node serves no client of k now, or nil. The error is a gRPC status. It tells that k exists, so ask only
-// for a caller who may know that.
+// accessDenied returns why this node serves no client of k now, or nil. The error is a gRPC status.
+// It tells that k exists, so ask only for a caller who may know that.
 func (s *Server) accessDenied(k *keyspace) error {
 	if s.guard.LeftClosed(k.id) {
 		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)",
@@ -45,7 +47,8 @@ func (s *Server) checkContact() error {
 	return nil
 }
 
-// accessDenied is that of the server, except that a suspension lets a standby in. As with a backup, the data stays protected.
+// accessDenied is that of the server, except that a suspension lets a standby in. As with a backup,
+// the data stays protected.
 func (c *call) accessDenied(k *keyspace) error {
 	err := c.server.accessDenied(k)
 	if err == nil || !c.conn.isStandby() || status.Code(err) != codes.PermissionDenied {
@@ -75,14 +78,16 @@ func (c *call) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop fu
 	}
 	access := k.accessCtx
 	return context.AfterFunc(access, func() {
-		// The stream of a standby outlasts a suspension. Its link also makes short calls, which fail if the node is cut off later.
+		// The stream of a standby outlasts a suspension. Its link also makes short calls, which
+		// fail if the node is cut off later.
 		if !c.conn.isStandby() || c.accessDenied(k) != nil {
 			cancel(context.Cause(access))
 		}
 	})
 }
 
-// endDenied ends the streams and the waiting calls of all keyspaces whose clients are denied access.
+// endDenied ends the streams and the waiting calls of all keyspaces whose clients are
+// denied access.
 func (s *Server) endDenied() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,7 +102,8 @@ func (s *Server) endDenied() {
 	}
 }
 
-// disconnectIfRevoked closes the connection if its certificate is revoked, or its issuer distrusted. One that is being rejected stays open to receive the reason.
+// disconnectIfRevoked closes the connection if its certificate is revoked, or its issuer
+// distrusted. One that is being rejected stays open to receive the reason.
 func (c *conn) disconnectIfRevoked() {
 	if c.refusal != nil || c.ctx.Err() != nil {
 		return

@@ -111,7 +111,8 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		)
 		wantError(t, sendKeepAlive(unaffected), nil)
 
-		// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
+		// A lease of another keyspace, which began later and is longer, tells when the short one
+		// would have expired.
 		clock := mustValue(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
 		awaitExpiry(t, other, clock.ID)
 		if n := node.Keyspaces.Store().Lookup(id).Summary().Leases; n != 2 {

@@ -25,14 +25,16 @@ import (
 const (
 	// tokenPrefix begins every token, and names its format.
 	tokenPrefix = "flotilla1."
-	// signedPrefix begins what a node signs for a token. What TLS and X.509 have a key sign begins otherwise.
+	// signedPrefix begins what a node signs for a token. What TLS and X.509 have a key sign begins
+	// otherwise.
 	signedPrefix = "flotilla etcd token 1\x00"
-	// tokenTTL is how long a node accepts a token after it was issued, or last used at any node. It is etcd's default.
+	// tokenTTL is how long a node accepts a token after it was issued, or last used at any node. It
+	// is etcd's default.
 	tokenTTL = 5 * time.Minute
 	// tokenRecheck is how often the keyspace is asked whether a token in use still counts.
 	tokenRecheck = time.Minute
-	// maxTokensInUse bounds the tokens that a node remembers for one keyspace, and maxNodeTokens for all.
-	// Tokens that it has only learned of have a second limit of the same size.
+	// maxTokensInUse bounds the tokens that a node remembers for one keyspace, and maxNodeTokens
+	// for all. Tokens that it has only learned of have a second limit of the same size.
 	maxTokensInUse, maxNodeTokens = 1 << 14, 1 << 17
 	// maxTokenChain bounds the certificates in a token.
 	maxTokenChain = 5
@@ -40,13 +42,16 @@ const (
 
 // token is what a login gets. Nothing in it may be trusted before verify has accepted it.
 //
-// The node that checked the password signs it with its TLS key and adds its certificate. So every node can check it against the
-// cluster's CA, and there is no shared secret that an export or a backup could reveal.
+// The node that checked the password signs it with its TLS key and adds its certificate. So every
+// node can check it against the cluster's CA, and there is no shared secret that an export or a
+// backup could reveal.
 //
-// A login whose password was not checked gets a token without a proof. That only says which keyspace the client wants.
+// A login whose password was not checked gets a token without a proof. That only says which
+// keyspace the client wants.
 type token struct {
 	keyspace string
-	// clusterID is that of the keyspace's headers. It distinguishes the keyspace from an earlier or later one of the same name.
+	// clusterID is that of the keyspace's headers. It distinguishes the keyspace from an earlier or
+	// later one of the same name.
 	clusterID uint64
 	user      string
 	// login is the Auth revision at which the password was checked.
@@ -144,7 +149,8 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 	return nil
 }
 
-// verify reports whether a node has issued t for this group of this cluster. own are the credentials of the node that asks.
+// verify reports whether a node has issued t for this group of this cluster. own are the
+// credentials of the node that asks.
 func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.GroupID) bool {
 	proof, err := base64.RawURLEncoding.DecodeString(t.proof)
 	var fields [proofCertificates + 1][]byte
@@ -167,8 +173,9 @@ func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.G
 	return chain[0].CheckSignature(algorithm, t.signed(view.Identity.ClusterID, group), fields[proofSignature]) == nil
 }
 
-// isNodeOf reports whether chain is that of a node of the same cluster as own. A removed node keeps a valid certificate, but
-// does not count. A certificate that has expired since the token was issued still does.
+// isNodeOf reports whether chain is that of a node of the same cluster as own. A removed node keeps
+// a valid certificate, but does not count. A certificate that has expired since the token was
+// issued still does.
 func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificate, issued time.Time) bool {
 	name, err := pki.NameOf(chain[0])
 	if err != nil || name.Role != pki.RoleNode || name.Cluster != own.Name.Cluster {

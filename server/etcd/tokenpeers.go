@@ -15,21 +15,26 @@ import (
 	"flotilla/internal/util/ticks"
 )
 
-// A token lasts while it is used at any node, because some clients never log in again. Each node announces to all others which tokens its
-// clients use, so that the knowledge outlives it. A node that starts fetches what the others know, and asks them again before it
-// refuses a token. Only digests travel, and nothing is stored or goes through a log.
+// A token lasts while it is used at any node, because some clients never log in again. Each node
+// announces to all others which tokens its clients use, so that the knowledge outlives it. A node
+// that starts fetches what the others know, and asks them again before it refuses a token. Only
+// digests travel, and nothing is stored or goes through a log.
 
 const (
-	// announceInterval is the time between two rounds of announcements. A token is announced once in each reannounceAfter at most.
+	// announceInterval is the time between two rounds of announcements. A token is announced once
+	// in each reannounceAfter at most.
 	announceInterval, reannounceAfter = time.Second, 30 * time.Second
 	// usesPerCall keeps a call far below peerrpc.MaxRequest.
 	usesPerCall = 2048
-	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its announcements arrive meanwhile.
+	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its
+	// announcements arrive meanwhile.
 	askAgainAfter = 10 * time.Second
-	// A node that does not answer keeps a client with an expired token from being told to log in. That ends when it has failed
-	// unreachableTries times in a row, over more than unreachableAfter.
+	// A node that does not answer keeps a client with an expired token from being told to log in.
+	// That ends when it has failed unreachableTries times in a row, over more than
+	// unreachableAfter.
 	unreachableAfter, unreachableTries = 5 * time.Second, 3
-	// fetchInterval is how often a node that has just started looks for nodes whose tokens it has yet to fetch.
+	// fetchInterval is how often a node that has just started looks for nodes whose tokens it has
+	// yet to fetch.
 	fetchInterval = 200 * time.Millisecond
 )
 
@@ -122,8 +127,9 @@ func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, peerrpc.None
 	return reply, nil
 }
 
-// fetchTokenUses learns the uses from before this node's start, once from each node that connects. Otherwise a rolling restart
-// between two uses of a token would leave no node that knows it. After tokenTTL those uses no longer matter.
+// fetchTokenUses learns the uses from before this node's start, once from each node that connects.
+// Otherwise a rolling restart between two uses of a token would leave no node that knows it. After
+// tokenTTL those uses no longer matter.
 func (s *Server) fetchTokenUses() {
 	fetching, stop := context.WithTimeout(s.ctx, tokenTTL)
 	defer stop()
@@ -149,7 +155,8 @@ func (s *Server) fetchTokenUses() {
 	}
 }
 
-// fetchTokensFrom learns a node's tokens of these keyspaces, and returns the keyspaces to try again.
+// fetchTokensFrom learns a node's tokens of these keyspaces, and returns the keyspaces to
+// try again.
 func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID) (left []flotilla.GroupID) {
 	for i, id := range groups {
 		k, err := s.keyspaceOf(s.host.View().NameOf(id), id)
@@ -170,7 +177,8 @@ func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID
 	return left
 }
 
-// lacksService reports whether err comes from a node that runs an older version, or has no etcd port.
+// lacksService reports whether err comes from a node that runs an older version, or has no
+// etcd port.
 func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
 	return flotilla.CodeOf(err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), node)
 }
@@ -192,11 +200,12 @@ type failureSeries struct {
 	count       int
 }
 
-// usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so that any number of unknown ones
-// cost one call to each node in askAgainAfter.
+// usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so
+// that any number of unknown ones cost one call to each node in askAgainAfter.
 //
-// Some clients take a refusal as final. So it fails instead while a connected node has not answered, until recordReply stops waiting for
-// it, and while no node is connected although k has voters elsewhere.
+// Some clients take a refusal as final. So it fails instead while a connected node has not
+// answered, until recordReply stops waiting for it, and while no node is connected although k has
+// voters elsewhere.
 func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	if k.tokens.isLive(d) {
 		return true, nil
@@ -223,7 +232,8 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	return false, nil
 }
 
-// askForTokens asks the nodes that are not finished, and reports whether all are now. The caller holds the lookup's gate.
+// askForTokens asks the nodes that are not finished, and reports whether all are now. The caller
+// holds the lookup's gate.
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	q := &k.tokenLookup
 	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {

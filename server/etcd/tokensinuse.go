@@ -8,13 +8,15 @@ import (
 )
 
 const (
-	// reissueFor is how long the logins of one user at one node get the same token, and maxIssued for how many users of a keyspace.
+	// reissueFor is how long the logins of one user at one node get the same token, and maxIssued
+	// for how many users of a keyspace.
 	reissueFor = 10 * time.Second
 	maxIssued  = 64
 )
 
-// issuedTokens has the tokens of one keyspace that this node has just signed, by user. etcd's Go client logs in for every stream,
-// and every try to open one. With a token for each, a crowd would fill tokensInUse and the other nodes' queues of signatures.
+// issuedTokens has the tokens of one keyspace that this node has just signed, by user. etcd's Go
+// client logs in for every stream, and every try to open one. With a token for each, a crowd would
+// fill tokensInUse and the other nodes' queues of signatures.
 type issuedTokens struct {
 	mu sync.Mutex
 	of map[string]token
@@ -45,11 +47,13 @@ func (i *issuedTokens) keep(t token) {
 	}
 }
 
-// tokensInUse are the tokens of one keyspace that any node has seen within tokenTTL. Once verified here they need no second check, and
-// last for as long as they are used. No token is evicted by others: if there is no capacity for a new one, that is checked with each
-// request and ends tokenTTL after it was issued.
+// tokensInUse are the tokens of one keyspace that any node has seen within tokenTTL. Once verified
+// here they need no second check, and last for as long as they are used. No token is evicted by
+// others: if there is no capacity for a new one, that is checked with each request and ends
+// tokenTTL after it was issued.
 type tokensInUse struct {
-	// verifiedQuota counts the verified tokens and learnedQuota the others, so neither kind can crowd out the other. Each is a part of the node's.
+	// verifiedQuota counts the verified tokens and learnedQuota the others, so neither kind can
+	// crowd out the other. Each is a part of the node's.
 	verifiedQuota, learnedQuota gauge
 
 	mu    sync.Mutex
@@ -115,7 +119,8 @@ func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 	}
 }
 
-// learn records a use at another node. That prolongs the token, but this node still checks its proof.
+// learn records a use at another node. That prolongs the token, but this node still checks
+// its proof.
 func (u *tokensInUse) learn(use tokenUse) {
 	if len(use.Digest) != len(tokenDigest{}) {
 		return

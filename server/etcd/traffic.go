@@ -12,11 +12,14 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// traffic counts what the clients of one keyspace have asked of this node, for the keyspace's /metrics. The zero value is ready.
+// traffic counts what the clients of one keyspace have asked of this node, for the keyspace's
+// /metrics. The zero value is ready.
 type traffic struct {
-	// methods has a *methodCounts for each *method that was called, so a quiet keyspace takes next to no memory.
+	// methods has a *methodCounts for each *method that was called, so a quiet keyspace takes next
+	// to no memory.
 	methods sync.Map
-	// proposing is the number of writes in progress. failed counts those that the keyspace has not answered.
+	// proposing is the number of writes in progress. failed counts those that the keyspace has not
+	// answered.
 	proposing atomic.Int64
 	failed    atomic.Uint64
 }
@@ -28,8 +31,8 @@ type methodCounts struct {
 	took    latency.Histogram
 }
 
-// countingTransport is the transport of a call whose keyspace is known. It counts the call, and its messages as protobuf whatever the
-// transport.
+// countingTransport is the transport of a call whose keyspace is known. It counts the call, and its
+// messages as protobuf whatever the transport.
 type countingTransport struct {
 	transport
 	method *method
@@ -37,7 +40,8 @@ type countingTransport struct {
 	meter  *activity.Meter
 	counts *methodCounts
 
-	// What is recorded of the call for its client. The handler of a long-lived method may still run when the call ends.
+	// What is recorded of the call for its client. The handler of a long-lived method may still run
+	// when the call ends.
 
 	// login is the user who has logged in, if any.
 	login string

@@ -17,13 +17,16 @@ import (
 )
 
 const (
-	// trustWait bounds how long a handshake waits for the catalog, in case a CA has only just been trusted at another node.
+	// trustWait bounds how long a handshake waits for the catalog, in case a CA has only just been
+	// trusted at another node.
 	trustWait = time.Second
-	// manyCandidates is the number of CAs from which a certificate's search for its issuer waits for other such searches.
+	// manyCandidates is the number of CAs from which a certificate's search for its issuer waits
+	// for other such searches.
 	manyCandidates = 16
 )
 
-// trustedCA is a CA that keyspaces trust. Its serial is above that of all which this node has met before.
+// trustedCA is a CA that keyspaces trust. Its serial is above that of all which this node has
+// met before.
 type trustedCA struct {
 	cert   *x509.Certificate
 	serial uint64
@@ -40,7 +43,8 @@ type trustIndex struct {
 	view *catalog.View
 }
 
-// trustState is the newest view that anyone has asked about, and its index. Views that differ in no Access share one index.
+// trustState is the newest view that anyone has asked about, and its index. Views that differ in no
+// Access share one index.
 type trustState struct {
 	view  *catalog.View
 	index *trustIndex
@@ -48,15 +52,17 @@ type trustState struct {
 
 // trust finds the keyspaces that accept a foreign certificate.
 //
-// Every call asks, so a connection keeps its response for as long as the index is the same. When the index changes, the connection
-// checks signatures only against the CAs that are new, which it recognizes by their serials.
+// Every call asks, so a connection keeps its response for as long as the index is the same. When
+// the index changes, the connection checks signatures only against the CAs that are new, which it
+// recognizes by their serials.
 type trust struct {
 	state atomic.Pointer[trustState]
 	// mu is held while the state is replaced, and searching during a search among many CAs.
 	mu, searching sync.Mutex
 }
 
-// at returns the state for view, or for a newer one. It never goes back, so a caller with an old view cannot revive a trust.
+// at returns the state for view, or for a newer one. It never goes back, so a caller with an old
+// view cannot revive a trust.
 func (t *trust) at(view *catalog.View) *trustState {
 	if s := t.state.Load(); s != nil && s.view.Topology.Version >= view.Topology.Version {
 		return s
@@ -114,12 +120,15 @@ func (x *trustIndex) next(view *catalog.View) *trustIndex {
 // trustResult is the result of checking one certificate against an index. It is immutable.
 type trustResult struct {
 	index *trustIndex
-	// signers are the CAs to which the certificate has a valid chain. groups are the keyspaces that trust one, sorted.
+	// signers are the CAs to which the certificate has a valid chain. groups are the keyspaces that
+	// trust one, sorted.
 	signers []*trustedCA
 	groups  []flotilla.GroupID
-	// boundKeyspace is the name of the one among them that the holder reaches without naming any, or "".
+	// boundKeyspace is the name of the one among them that the holder reaches without naming any,
+	// or "".
 	boundKeyspace string
-	// isBound says that the holder is bound to a name, even if that keyspace is gone or distrusts the CA.
+	// isBound says that the holder is bound to a name, even if that keyspace is gone or distrusts
+	// the CA.
 	isBound bool
 	// expires is when the first of those chains expires.
 	expires time.Time
@@ -165,9 +174,10 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	return v
 }
 
-// bindingOf returns the binding of a certificate. CAs of its chain that nobody trusts any more count too, or the clients of a
-// deleted keyspace would fall to one that trusts a parent or an intermediate. That part of the chain is unverified, which is safe: a
-// binding only chooses among the keyspaces that the client could name anyway.
+// bindingOf returns the binding of a certificate. CAs of its chain that nobody trusts any more
+// count too, or the clients of a deleted keyspace would fall to one that trusts a parent or an
+// intermediate. That part of the chain is unverified, which is safe: a binding only chooses among
+// the keyspaces that the client could name anyway.
 func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) (bound certauth.Binding) {
 	for _, a := range signers {
 		b, stored := certauth.Find(x.view, certauth.IDOf(a.cert))
@@ -245,8 +255,8 @@ func (v *trustResult) try(c candidate, chain []*x509.Certificate) {
 	}
 }
 
-// trustedBy returns the keyspaces that trust the connection's foreign certificate, as of view or later. They are sorted, and must
-// not be changed.
+// trustedBy returns the keyspaces that trust the connection's foreign certificate, as of view or
+// later. They are sorted, and must not be changed.
 func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 	if c.credential.kind != foreignCertificate {
 		return nil
@@ -254,8 +264,9 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 	return c.trustResultAt(view).groups
 }
 
-// trustResultAt returns the trust result for the connection's foreign certificate, as of view or later. If a keyspace has revoked its trust,
-// or the operator has moved the clients, it also closes the connection, which ends the streams in the former keyspace.
+// trustResultAt returns the trust result for the connection's foreign certificate, as of view or
+// later. If a keyspace has revoked its trust, or the operator has moved the clients, it also closes
+// the connection, which ends the streams in the former keyspace.
 func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	t := &c.listener.trust
 	if v := c.trustResult.Load(); v != nil && v.index == t.at(view).index {
@@ -276,7 +287,8 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	}
 
 	for _, id := range was.groups {
-		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same CA keep their clients.
+		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same CA
+		// keep their clients.
 		_, still := slices.BinarySearch(v.groups, id)
 		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(v.groups) == 0) {
 			c.disconnect()
@@ -288,7 +300,8 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	return v
 }
 
-// awaitTrust returns when the foreign certificate of a new connection ends, or why no keyspace accepts it.
+// awaitTrust returns when the foreign certificate of a new connection ends, or why no keyspace
+// accepts it.
 func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, _ error) {
 	if len(c.trustedBy(l.view())) == 0 && l.catchUps.Allow() {
 		ctx, cancel := context.WithTimeout(ctx, trustWait)

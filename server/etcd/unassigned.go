@@ -7,12 +7,14 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// maxUnassigned bounds the calls of all connections without rights that count for no keyspace, unless memory is short.
+// maxUnassigned bounds the calls of all connections without rights that count for no keyspace,
+// unless memory is short.
 const maxUnassigned = 2048
 
-// unassignedCalls counts those calls by the machine that makes them. Anybody can keep one going, as a stream of health checks or a
-// login that never arrives, and the logins of all tenants need the same memory. So machines share the calls as keyspaces share a
-// node's: the second half is only for those that have few.
+// unassignedCalls counts those calls by the machine that makes them. Anybody can keep one going, as
+// a stream of health checks or a login that never arrives, and the logins of all tenants need the
+// same memory. So machines share the calls as keyspaces share a node's: the second half is only for
+// those that have few.
 type unassignedCalls struct {
 	all gauge
 
@@ -21,8 +23,8 @@ type unassignedCalls struct {
 	of map[netip.Prefix]*gauge
 }
 
-// anonymousCapacity returns how many connections and calls fit into the account of anonymous connections, so that neither leaves the other
-// nothing.
+// anonymousCapacity returns how many connections and calls fit into the account of anonymous
+// connections, so that neither leaves the other nothing.
 func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	limit := memory.MaxReservation()
 	return int(min(max(limit/4/connMemory, 1), maxAnonymous)), int(min(
@@ -30,7 +32,8 @@ func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	))
 }
 
-// takeFor counts a call of c if c has fewer than limit, and its machine is within its share. The caller must then call releaseFor.
+// takeFor counts a call of c if c has fewer than limit, and its machine is within its share. The
+// caller must then call releaseFor.
 func (u *unassignedCalls) takeFor(c *conn, limit int32) bool {
 	if c.unassigned.Add(1) <= limit && u.take(originOf(c.raw)) {
 		return true

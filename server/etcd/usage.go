@@ -10,26 +10,30 @@ import (
 )
 
 const (
-	// Once the node is half full, a keyspace gets more only while it holds at most 1/lightUseDivisor of its own limit. So a few busy
-	// keyspaces cannot shut out the rest.
+	// Once the node is half full, a keyspace gets more only while it holds at most
+	// 1/lightUseDivisor of its own limit. So a few busy keyspaces cannot shut out the rest.
 	lightUseDivisor = 64
-	// watchesPerCall scales Limits.Calls to the watches of a node. A watch costs much less than a stream.
+	// watchesPerCall scales Limits.Calls to the watches of a node. A watch costs much less than
+	// a stream.
 	watchesPerCall = 8
 )
 
 // usage is what one connection, the clients of one keyspace, or all clients hold at this node.
 type usage struct {
 	requests, streams, requestBytes gauge
-	// lookups are the calls that wait to learn whether their keyspace exists. Anybody can make them, so they must not use up the
-	// requests that the logins of all tenants share.
+	// lookups are the calls that wait to learn whether their keyspace exists. Anybody can make
+	// them, so they must not use up the requests that the logins of all tenants share.
 	lookups gauge
-	// unreadLists are the bytes of responses to scans that wait for their clients, and unread those of other responses.
+	// unreadLists are the bytes of responses to scans that wait for their clients, and unread those
+	// of other responses.
 	unread, unreadLists gauge
-	// watches is the weight of all watches. stalled are the bytes of watch streams that nobody reads.
+	// watches is the weight of all watches. stalled are the bytes of watch streams that
+	// nobody reads.
 	watches, stalled gauge
 	// scans bounds the reads of many keys.
 	scans *fair.Gate
-	// writes bounds the changes of keys that are being proposed. It is nil without Limits.KeyspaceWrites.
+	// writes bounds the changes of keys that are being proposed. It is nil without
+	// Limits.KeyspaceWrites.
 	writes *fair.Gate
 }
 
@@ -66,7 +70,8 @@ func (s *Server) keyspaceUsage() usage {
 	}
 }
 
-// connUsage has half the limits of a keyspace, so that a client that floods or hangs leaves capacity for the others.
+// connUsage has half the limits of a keyspace, so that a client that floods or hangs leaves
+// capacity for the others.
 func connUsage(cfg *Config) usage {
 	l := cfg.Limits
 	half := func(n int) int { return n - n/2 }

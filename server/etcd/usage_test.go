@@ -160,7 +160,8 @@ func equal[T comparable](got, want T) error {
 	return nil
 }
 
-// blockMachine stops a keyspace's machine at its next write. It closes blocked then, and continues after resume.
+// blockMachine stops a keyspace's machine at its next write. It closes blocked then, and continues
+// after resume.
 func blockMachine(n *etcdtest.Node, id flotilla.GroupID) (blocked chan struct{}, resume func()) {
 	blocked, release := make(chan struct{}), make(chan struct{})
 	block := sync.OnceFunc(func() {
@@ -250,7 +251,8 @@ func TestWriteHoldsNoSlotWhileItWaitsForALeader(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(
 			t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader,
 		)
-		// A late message of the dead nodes can still make a leader known. A put has an unknown outcome then, which is right too.
+		// A late message of the dead nodes can still make a leader known. A put has an unknown
+		// outcome then, which is right too.
 		eventuallyEquals(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "v") })
 		// one after the other, their waits would outlast a request's timeout
 		done := make(chan error, 20)

@@ -21,12 +21,15 @@ import (
 )
 
 const (
-	// watchQueueBytes is how much waits for one stream before its watches fall behind and must read the history.
+	// watchQueueBytes is how much waits for one stream before its watches fall behind and must read
+	// the history.
 	watchQueueBytes = 2 << 20
-	// A stream whose client takes no message for stallElections election timeouts counts as stalledBytes: what it is sending, and its queue.
+	// A stream whose client takes no message for stallElections election timeouts counts as
+	// stalledBytes: what it is sending, and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
-	// maxPostponedWeight is the weight of watches up to which a stream is ended when there is no capacity for its next one.
+	// maxPostponedWeight is the weight of watches up to which a stream is ended when there is no
+	// capacity for its next one.
 	maxPostponedWeight = 1024
 	// positionTTL is how long the watches of a stream share one linearizable read.
 	positionTTL = 100 * time.Millisecond
@@ -35,8 +38,8 @@ const (
 // errStalled has a code after which clients resume their watches.
 var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch streams of this keyspace are not being read")
 
-// watchCall serves one Watch stream. One goroutine receives. Another carries out the requests and sends, so a client that
-// does not read cannot pile up answers.
+// watchCall serves one Watch stream. One goroutine receives. Another carries out the requests and
+// sends, so a client that does not read cannot pile up answers.
 type watchCall struct {
 	*call
 	*meteredQueue
@@ -51,14 +54,17 @@ type watchCall struct {
 	watches *budget.Reservation
 	// weight is what they count in the keyspace's limit.
 	weight int
-	// lastPosition is the response to the last linearizable read, which came at lastPositionAt. Both belong to the goroutine that receives.
+	// lastPosition is the response to the last linearizable read, which came at lastPositionAt.
+	// Both belong to the goroutine that receives.
 	lastPosition   watch.Position
 	lastPositionAt time.Time
-	// authOffAt is when the keyspace last said that it has Auth off. It belongs to that goroutine too.
+	// authOffAt is when the keyspace last said that it has Auth off. It belongs to that
+	// goroutine too.
 	authOffAt time.Time
 }
 
-// watch serves etcd's Watch. Its events come from the keyspace's keyspaces.Feed, which queues them and calls watchCall.wake.
+// watch serves etcd's Watch. Its events come from the keyspace's keyspaces.Feed, which queues them
+// and calls watchCall.wake.
 func (c *call) watch() error {
 	if c.loginError != nil {
 		return c.refuseWatches()
@@ -104,11 +110,12 @@ func (c *call) watch() error {
 
 var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch stream has no valid token: log in and open another")
 
-// refuseWatches serves the stream of a caller who has to log in first. As in etcd, each watch is cancelled with the reason, and the
-// stream does not fail: jetcd logs in again after the former, and gives up after the latter. The responses say nothing about any keyspace.
+// refuseWatches serves the stream of a caller who has to log in first. As in etcd, each watch is
+// cancelled with the reason, and the stream does not fail: jetcd logs in again after the former,
+// and gives up after the latter. The responses say nothing about any keyspace.
 //
-// The stream shares its limits with logins, so it must not stay. It ends after the client's last request, or else after
-// unassignedTimeout, with a code after which clients open a new one.
+// The stream shares its limits with logins, so it must not stay. It ends after the client's last
+// request, or else after unassignedTimeout, with a code after which clients open a new one.
 func (c *call) refuseWatches() error {
 	c.auditRefusal("Watch", c.loginError)
 	c.logRefusal(c.loginError)
@@ -175,7 +182,8 @@ func (w *watchCall) receive() error {
 	}
 }
 
-// prepare does the part of a request that may wait, and returns the rest. A request of an unknown kind does nothing.
+// prepare does the part of a request that may wait, and returns the rest. A request of an unknown
+// kind does nothing.
 func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	switch r := request.RequestUnion.(type) {
 	case *pb.WatchRequest_CreateRequest:
@@ -199,8 +207,9 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	return func() {}
 }
 
-// positionFor returns the keyspace's position for a new watch. One that names its start misses nothing at a node that lags, so
-// it shares a recent linearizable read. A client resumes its watches one after the other, and each would cost a round trip.
+// positionFor returns the keyspace's position for a new watch. One that names its start misses
+// nothing at a node that lags, so it shares a recent linearizable read. A client resumes its
+// watches one after the other, and each would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
 	if r.Start == 0 || time.Since(w.lastPositionAt) > positionTTL {
 		w.lastPosition = w.latestPosition()
@@ -213,14 +222,16 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 	})
 }
 
-// afterOwnWrites moves p past the writes that this node has answered. A new leader, or a node without one, may have yet to apply them.
+// afterOwnWrites moves p past the writes that this node has answered. A new leader, or a node
+// without one, may have yet to apply them.
 func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 	p.Revision = max(p.Revision, w.keyspace.writtenRevision.Load())
 	return p
 }
 
-// mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when it is created. While Auth is
-// off, watches that are resumed share one check, as they share their position.
+// mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when
+// it is created. While Auth is off, watches that are resumed share one check, as they share their
+// position.
 func (w *watchCall) mayWatch(r watch.Request) error {
 	// Stream.Create refuses a negative start
 	if r.Start < 0 || r.Start > 0 && time.Since(w.authOffAt) < positionTTL {
@@ -274,9 +285,10 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 	w.stream.Create(r, now)
 }
 
-// postpone answers a watch for which the node has no capacity now. Clients take a cancelled watch as final, so the stream ends instead,
-// and they resume it later or at another node. But a stream with very many watches is itself a cause of the shortage, and would
-// create them all again and again. It keeps those, and only the new one is cancelled.
+// postpone answers a watch for which the node has no capacity now. Clients take a cancelled watch
+// as final, so the stream ends instead, and they resume it later or at another node. But a stream
+// with very many watches is itself a cause of the shortage, and would create them all again and
+// again. It keeps those, and only the new one is cancelled.
 func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
 	if w.stream.Weight()+r.Weight() > maxPostponedWeight {
 		w.stream.Refuse(why, now)
@@ -311,7 +323,8 @@ func (w *watchCall) run() error {
 	}
 }
 
-// flush sends the queue. If a watch is behind, it then reads one batch of history and has run call flush again.
+// flush sends the queue. If a watch is behind, it then reads one batch of history and has run call
+// flush again.
 func (w *watchCall) flush() error {
 	from, behind, err := w.drain(w.encoder.Encode)
 	if err != nil || !behind {
@@ -321,7 +334,8 @@ func (w *watchCall) flush() error {
 	return w.feed.CatchUpSending(w.ctx, w.stream, from, w.sendEvents)
 }
 
-// sendEvents sends events of a large revision. The transport may only queue them, so it keeps reservation until they are written.
+// sendEvents sends events of a large revision. The transport may only queue them, so it keeps
+// reservation until they are written.
 func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error {
 	head := x.AppendHead(w.appendHeader(nil, x.Revision()), more)
 	return w.timed(func() error { return w.sendAndWait(encoded{head, events}, reservation) })

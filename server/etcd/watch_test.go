@@ -128,7 +128,8 @@ func (w *watchClient) expect(revision int64, want *pb.WatchResponse) {
 	}
 }
 
-// expectRun reads one event of each revision after had, with the previous record. It returns through.
+// expectRun reads one event of each revision after had, with the previous record. It returns
+// through.
 func (w *watchClient) expectRun(seen, through int64) int64 {
 	w.Helper()
 	for seen < through {

@@ -20,7 +20,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// moveReplicas waits until just these nodes of four have replicas of the default keyspace. If placement undoes the move, it asks again.
+// moveReplicas waits until just these nodes of four have replicas of the default keyspace. If
+// placement undoes the move, it asks again.
 func (w *watchClient) moveReplicas(c *etcdtest.Cluster, voters ...flotilla.NodeID) {
 	w.Helper()
 	g := c.Create(etcd.DefaultKeyspace)

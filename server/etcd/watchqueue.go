@@ -8,8 +8,9 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// meteredQueue is a watch.Stream whose queue counts in the memory budget, and so do the responses that were taken from it until they
-// are passed on. If the budget is exhausted, the watches fall behind, where they hold no events.
+// meteredQueue is a watch.Stream whose queue counts in the memory budget, and so do the responses
+// that were taken from it until they are passed on. If the budget is exhausted, the watches fall
+// behind, where they hold no events.
 type meteredQueue struct {
 	feed        *keyspaces.Feed
 	stream      *watch.Stream
@@ -17,7 +18,8 @@ type meteredQueue struct {
 	queueBytes  int64 // the part of reservation that is for the queue, under the feed's lock
 }
 
-// openQueue begins a stream as watch.Hub.Open does. The caller must close the stream, and then the reservation.
+// openQueue begins a stream as watch.Hub.Open does. The caller must close the stream, and then the
+// reservation.
 func (c *call) openQueue(feed *keyspaces.Feed, maxBytes int, wake func()) *meteredQueue {
 	q := &meteredQueue{feed: feed, reservation: c.keyspace.tenant.Memory.Reservation()}
 	feed.Do(func(h *watch.Hub) {
@@ -37,7 +39,8 @@ func (q *meteredQueue) reserve(bytes int, exist bool) (counted bool) {
 	return true
 }
 
-// drain empties the queue into use, whose error it returns. If a watch is behind, it needs the history that begins at from.
+// drain empties the queue into use, whose error it returns. If a watch is behind, it needs the
+// history that begins at from.
 func (q *meteredQueue) drain(use func([]watch.Response) error) (from int64, behind bool, err error) {
 	var (
 		responses []watch.Response

@@ -12,11 +12,13 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// tokenProtocol is the subprotocol after which a client names its token, as in "Sec-WebSocket-Protocol: Bearer, TOKEN".
+// tokenProtocol is the subprotocol after which a client names its token, as in
+// "Sec-WebSocket-Protocol: Bearer, TOKEN".
 const tokenProtocol = "Bearer"
 
-// serveWebSocket serves one call of the JSON gateway over a WebSocket, with a text message for each of the call's messages.
-// The socket takes the place of a POST's body and response, so the call has the same limits and checks as any other.
+// serveWebSocket serves one call of the JSON gateway over a WebSocket, with a text message for each
+// of the call's messages. The socket takes the place of a POST's body and response, so the call has
+// the same limits and checks as any other.
 func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Request) {
 	upgrader := websocket.Upgrader{Subprotocols: []string{tokenProtocol}, HandshakeTimeout: writeTimeout}
 	conn, err := upgrader.Upgrade(w, r, nil)
@@ -39,8 +41,8 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 	s.serveJSON(m, socket, post)
 }
 
-// webSocket is an io.Reader of the client's messages and an http.ResponseWriter for the server's. One goroutine may read while
-// another writes, and any may set deadlines.
+// webSocket is an io.Reader of the client's messages and an http.ResponseWriter for the server's.
+// One goroutine may read while another writes, and any may set deadlines.
 type webSocket struct {
 	conn          *websocket.Conn
 	clientStreams bool
@@ -83,7 +85,8 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitClose answers pings, and notices when the client leaves a call that waits, such as Lock. It ends with the connection.
+// awaitClose answers pings, and notices when the client leaves a call that waits, such as Lock. It
+// ends with the connection.
 func (s *webSocket) awaitClose() {
 	defer s.cancel()
 	for {
@@ -112,7 +115,8 @@ func (s *webSocket) Write(p []byte) (n int, err error) {
 	return len(p), err
 }
 
-// end sends what is left of the response, and closes the socket. Errors mean that the client is gone.
+// end sends what is left of the response, and closes the socket. Errors mean that the client
+// is gone.
 func (s *webSocket) end() {
 	if s.out != nil {
 		_ = s.out.Close()
@@ -125,7 +129,8 @@ func (s *webSocket) end() {
 	_ = s.conn.Close()
 }
 
-// A WebSocket has no status and no header after its handshake, and Write has sent each message that is whole.
+// A WebSocket has no status and no header after its handshake, and Write has sent each message that
+// is whole.
 func (*webSocket) Header() http.Header { return http.Header{} }
 func (*webSocket) WriteHeader(int)     {}
 func (*webSocket) Flush()              {}

@@ -34,7 +34,8 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 		w.create(&pb.WatchCreateRequest{Key: []byte("k")})
 		wantUsed(1, idle)
 
-		// The client reads nothing, so the event stays in gRPC. Once the other stream has it, the feed has released it.
+		// The client reads nothing, so the event stays in gRPC. Once the other stream has it, the
+		// feed has released it.
 		other := newWatchClient(t, c, 1)
 		other.create(&pb.WatchCreateRequest{Key: []byte("k")})
 		w.put("k", strings.Repeat("v", value))
@@ -56,7 +57,8 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 	})
 }
 
-// If the server did not read on, gRPC would buffer what follows the request for as long as the call lasts.
+// If the server did not read on, gRPC would buffer what follows the request for as long as the
+// call lasts.
 func TestAStreamOfOneRequestTakesNoSecond(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})

@@ -13,8 +13,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file deletes the lock key of a Lock or Campaign that has failed. Requests with one lease share a key and reach the log in
-// any order, so the key must stay if another of them may have won the lock. A lock key that stays ends with its lease.
+// This file deletes the lock key of a Lock or Campaign that has failed. Requests with one lease
+// share a key and reach the log in any order, so the key must stay if another of them may have won
+// the lock. A lock key that stays ends with its lease.
 
 // mayHaveCommitted reports whether a write that has failed with err may take effect all the same.
 func mayHaveCommitted(err error) bool {
@@ -30,9 +31,10 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 	}}
 }
 
-// withdraw deletes the lock key that a failed request is known to have written. It must keep the key in two cases: a later request
-// has written it again, or an earlier request has written it too and it is the oldest lock key, so that request may hold the lock.
-// The key then goes only if those other requests were cancelled as well.
+// withdraw deletes the lock key that a failed request is known to have written. It must keep the
+// key in two cases: a later request has written it again, or an earlier request has written it too
+// and it is the oldest lock key, so that request may hold the lock. The key then goes only if those
+// other requests were cancelled as well.
 func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
 	if written.Version > 1 {
@@ -53,10 +55,12 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	_ = c.cancelLockRequest(lock, written.ModRevision, op) // there is no caller left to report to
 }
 
-// withdrawUnknown deletes the lock key of a request whose write had an unknown outcome, if that write commits.
+// withdrawUnknown deletes the lock key of a request whose write had an unknown outcome, if that
+// write commits.
 //
-// Once the log says that the request is cancelled, no leader admits its write. One that was admitted just before may still follow
-// in the log, so the key is checked again for as long as a request may take.
+// Once the log says that the request is cancelled, no leader admits its write. One that was
+// admitted just before may still follow in the log, so the key is checked again for as long as a
+// request may take.
 func (c *call) withdrawUnknown(lock lockKey) {
 	// no key has this revision; the delete only makes the transaction go through the log
 	const never = -1
@@ -70,8 +74,9 @@ func (c *call) withdrawUnknown(lock lockKey) {
 	}
 }
 
-// cancelLockRequest says in the log that the lock's request is cancelled, and runs op if the key was last written at revision. If the key is left
-// and none of the requests that wrote it still wants it, cancelLockRequest deletes it.
+// cancelLockRequest says in the log that the lock's request is cancelled, and runs op if the key
+// was last written at revision. If the key is left and none of the requests that wrote it still
+// wants it, cancelLockRequest deletes it.
 func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp) error {
 	readKey := rangeOp(&pb.RangeRequest{Key: lock.key, KeysOnly: true})
 	left, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: lock.request}.Append(nil), &pb.TxnRequest{
@@ -101,8 +106,8 @@ func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp)
 	return err
 }
 
-// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. The alarm CORRUPT is not a response: it may be
-// disarmed.
+// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. The
+// alarm CORRUPT is not a response: it may be disarmed.
 func (c *call) retryUntilAnswered(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	for {
 		out, err := c.transactTagged(tag, t)

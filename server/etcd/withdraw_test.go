@@ -17,16 +17,18 @@ import (
 
 const timedOut = "etcdserver: request timed out"
 
-// lossyLocks is a cluster in which the test decides the outcome of the writes of lock keys at one node. That node has no replica.
-// The embedded client uses the other node.
+// lossyLocks is a cluster in which the test decides the outcome of the writes of lock keys at one
+// node. That node has no replica. The embedded client uses the other node.
 type lossyLocks struct {
 	leaseClient
 	lossy   leaseClient
 	replica *etcdtest.Node
 	group   *flotilla.Group
-	// writes has the writes of lock keys that the lossy node has not proposed, but reported with an unknown outcome.
+	// writes has the writes of lock keys that the lossy node has not proposed, but reported with an
+	// unknown outcome.
 	writes chan []byte
-	// leaderless makes the lossy node refuse other commands. tries counts them, whether they are refused or not.
+	// leaderless makes the lossy node refuse other commands. tries counts them, whether they are
+	// refused or not.
 	leaderless atomic.Bool
 	tries      atomic.Int64
 }
@@ -63,7 +65,8 @@ func (c *lossyLocks) failedLock() []byte {
 	return <-c.writes
 }
 
-// recover lets the lossy node reach the leader, and waits for its second command, which shows that the first is dealt with.
+// recover lets the lossy node reach the leader, and waits for its second command, which shows that
+// the first is dealt with.
 func (c *lossyLocks) recover() {
 	c.t.Helper()
 	c.leaderless.Store(false)

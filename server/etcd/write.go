@@ -16,8 +16,9 @@ func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) 
 	return answerOf(c.write(mvccwire.Request(op, message)))
 }
 
-// write is the only way from a client into a keyspace's log. It proposes command on behalf of the caller, at most once with effect,
-// and returns the machine's response when a majority has the command on disk and it has been applied.
+// write is the only way from a client into a keyspace's log. It proposes command on behalf of the
+// caller, at most once with effect, and returns the machine's response when a majority has the
+// command on disk and it has been applied.
 func (c *call) write(command []byte) ([]byte, error) {
 	if err := c.mayWrite(command); err != nil {
 		return nil, err
@@ -68,8 +69,9 @@ func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	})
 }
 
-// proposeInSlot proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx bounds the wait for its slot. A proposal
-// continues after its client has given up, so under that limit it keeps the slot until its outcome, its deadline or the end of the connection.
+// proposeInSlot proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx
+// bounds the wait for its slot. A proposal continues after its client has given up, so under that
+// limit it keeps the slot until its outcome, its deadline or the end of the connection.
 func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
 	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
 	if lane.Enter(ctx, weight) != nil {

@@ -19,10 +19,12 @@ var (
 	fitService = peerrpc.NewService("keyspace.fit", recordOf[fitRequest](), recordOf[fitReply]())
 	// indexService answers with the mvcc.Footprint.Index of a replica.
 	indexService = peerrpc.NewService("keyspace.index", peerrpc.GroupID, recordOf[uint64]())
-	// recentService takes a keyspace's name, and answers with the node's own part of its recent load and events.
+	// recentService takes a keyspace's name, and answers with the node's own part of its recent
+	// load and events.
 	recentService = peerrpc.NewService("keyspace.recent", peerrpc.Bytes, recordOf[protocol.KeyspaceHistory]())
-	// historyService gives a node without a replica the events for its watches. The reply is an encoded history: the handler must
-	// encode it while it holds the memory for it, and decodeHistory needs the request to check it.
+	// historyService gives a node without a replica the events for its watches. The reply is an
+	// encoded history: the handler must encode it while it holds the memory for it, and
+	// decodeHistory needs the request to check it.
 	historyService = peerrpc.NewService("keyspace.history", historyRequestCodec, peerrpc.Bytes)
 	// spaceService says what the size of a replica consists of. It needs no quorum.
 	spaceService = peerrpc.NewService(
@@ -33,7 +35,8 @@ var (
 	// permitService has a replica say from its own state whether a caller has a right.
 	permitService = peerrpc.NewService("keyspace.permit", recordOf[permitRequest](), peerrpc.Bytes)
 
-	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4 lack this service and the next.
+	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4
+	// lack this service and the next.
 	agesService = peerrpc.NewService(
 		"keyspace.ages",
 		peerrpc.Record[agesRequest](&agesCodec),
@@ -41,21 +44,25 @@ var (
 	)
 	// flagsService answers with the retention in a node's flags.
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
-	// limitsService answers with the limits of a node's etcd port, or with nil if it has none. Versions before 0.5 lack it.
+	// limitsService answers with the limits of a node's etcd port, or with nil if it has none.
+	// Versions before 0.5 lack it.
 	limitsService = peerrpc.NewService("keyspace.limits", peerrpc.Empty, peerrpc.Optional(recordOf[RequestLimits]()))
 
 	// renewService carries out keep-alives at the keyspace's leader.
 	renewService = peerrpc.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())
-	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if its time has not begun.
+	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if its time
+	// has not begun.
 	timeToLiveService = peerrpc.NewService(
 		"keyspace.ttl", recordOf[leaseRequest](), peerrpc.Optional(recordOf[uint64]()),
 	)
-	// lockAbandonedService takes a KeyValue whose lease field holds a group's id. It answers whether every write of that key was cancelled.
+	// lockAbandonedService takes a KeyValue whose lease field holds a group's id. It answers
+	// whether every write of that key was cancelled.
 	lockAbandonedService = peerrpc.NewService("keyspace.claim", keyValueCodec, flagCodec)
 
 	// exportService has a replica catch up and create an export.
 	exportService = peerrpc.NewService("keyspace.export", peerrpc.GroupID, recordOf[exportHandle]())
-	// staleExportService is exportService for whatever the replica has, including the tail of its log.
+	// staleExportService is exportService for whatever the replica has, including the tail of
+	// its log.
 	staleExportService = peerrpc.NewService("keyspace.export.remains", peerrpc.GroupID, recordOf[exportHandle]())
 	// exportChunkService answers with a chunk of an export. A read at the end frees the file.
 	exportChunkService = peerrpc.NewService("keyspace.export.read", recordOf[chunkRequest](), peerrpc.Bytes)
@@ -96,8 +103,9 @@ var (
 
 func recordOf[T any]() peerrpc.Codec[T] { return peerrpc.Record[T](&callCodec) }
 
-// callReplica calls a service at this node. It goes on to the other members if this node has no replica of the group or cannot read
-// it, which also happens when the replica moves away during the call.
+// callReplica calls a service at this node. It goes on to the other members if this node has no
+// replica of the group or cannot read it, which also happens when the replica moves away during
+// the call.
 func callReplica[Q, R any](
 	ctx context.Context,
 	host *flotilla.Host,
@@ -116,7 +124,8 @@ func callReplica[Q, R any](
 			}
 		}
 	case flotilla.CodeStorage:
-		// If no member has done anything either, the fault here tells the operator more than their refusals.
+		// If no member has done anything either, the fault here tells the operator more than their
+		// refusals.
 		other, failure := service.CallMember(ctx, host.Group(id), request)
 		if failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {
 			return other, failure

@@ -8,9 +8,9 @@ import (
 	"flotilla/mvcc"
 )
 
-// changeSignals is the link from a machine's Apply to the watches. A Feed that has read all of the history waits in
-// Node.awaitChange, and Apply wakes it through applied. A signal carries no events: the Feed reads them from the machine itself, so
-// no watch can delay a write.
+// changeSignals is the link from a machine's Apply to the watches. A Feed that has read all of the
+// history waits in Node.awaitChange, and Apply wakes it through applied. A signal carries no
+// events: the Feed reads them from the machine itself, so no watch can delay a write.
 type changeSignals struct {
 	mu      sync.Mutex
 	byGroup map[flotilla.GroupID]chan struct{}
@@ -36,7 +36,8 @@ func (s *changeSignals) notify(g flotilla.GroupID) {
 	}
 }
 
-// applied is the mvcc.Observer.Advanced of the watches. Machine.Apply calls it after each batch that has made a revision.
+// applied is the mvcc.Observer.Advanced of the watches. Machine.Apply calls it after each batch
+// that has made a revision.
 func (s *changeSignals) applied(g flotilla.GroupID, _ int64) { s.notify(g) }
 
 // observe has the machines of store raise the signals.
@@ -45,8 +46,8 @@ func (s *changeSignals) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.notify, Ended: s.notify})
 }
 
-// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service. It also records the elections
-// that this node wins.
+// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service.
+// It also records the elections that this node wins.
 func (n *Node) signalOutages() {
 	select {
 	case <-n.firstReplica:
@@ -71,7 +72,8 @@ func (n *Node) signalOutages() {
 	}
 }
 
-// awaitChange waits for a change or the end of ctx, if the local replica serves and has yet to reach the revision of q.
+// awaitChange waits for a change or the end of ctx, if the local replica serves and has yet to
+// reach the revision of q.
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		changed := n.changes.next(q.group)

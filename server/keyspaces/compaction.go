@@ -28,7 +28,8 @@ const (
 	panicLabelCompaction = "the automatic compaction"
 )
 
-// Retention is the history that AutoCompact keeps. If both fields are set, it keeps what either asks for.
+// Retention is the history that AutoCompact keeps. If both fields are set, it keeps what either
+// asks for.
 type Retention struct {
 	// Age keeps every revision that was the current one within this time.
 	Age time.Duration
@@ -36,8 +37,9 @@ type Retention struct {
 	Revisions int64
 }
 
-// AutoCompact sets the retention of the keyspaces that this node leads, unless they or the cluster have the setting compaction.
-// A zero Retention keeps all history. Call it once, after Start, and alike on every node.
+// AutoCompact sets the retention of the keyspaces that this node leads, unless they or the cluster
+// have the setting compaction. A zero Retention keeps all history. Call it once, after Start, and
+// alike on every node.
 func (n *Node) AutoCompact(r Retention) {
 	p := retention.Policy{Age: max(r.Age, 0), Revisions: max(r.Revisions, 0)}
 	if p.IsOff() {
@@ -49,22 +51,27 @@ func (n *Node) AutoCompact(r Retention) {
 	n.runPeriodically(compareFlagsInterval, n.compactor.compareFlags)
 }
 
-// retentionOf returns the history that keyspace g keeps while this node leads it, and whose value that is.
+// retentionOf returns the history that keyspace g keeps while this node leads it, and whose value
+// that is.
 func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Source) {
 	return retention.Of(n.host.View(), g, *n.compactor.flags.Load())
 }
 
 // compactor compacts the keyspaces that this node leads.
 //
-// A revision carries no time, and writing times to a keyspace would wake it. So each replica records when it has seen some of the
-// revisions (timeline.go). These rules hold:
+// A revision carries no time, and writing times to a keyspace would wake it. So each replica
+// records when it has seen some of the revisions (timeline.go). These rules hold:
 //
-//  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a node is down does not count.
-//  2. Ages survive a leader, a process and a replica: followers record them too, nodes store them, and a new replica asks for them.
+//  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a
+//     node is down does not count.
+//  2. Ages survive a leader, a process and a replica: followers record them too, nodes store them,
+//     and a new replica asks for them.
 //  3. A keyspace with nothing to free has no timeline, and gets no proposal.
-//  4. Group 0 is never asked. The settings are those of the node's own catalog, once the node has caught up after its start.
+//  4. Group 0 is never asked. The settings are those of the node's own catalog, once the node has
+//     caught up after its start.
 //
-// The continuous backup ships commands from the Raft log and does not read the history, so no compaction waits for it.
+// The continuous backup ships commands from the Raft log and does not read the history, so no
+// compaction waits for it.
 type compactor struct {
 	node *Node
 	// flags is the policy of AutoCompact. It is never nil.
@@ -72,7 +79,8 @@ type compactor struct {
 	// flagsDiffer is the result of the last comparison with the other nodes, or nil.
 	flagsDiffer atomic.Pointer[protocol.Finding]
 
-	// mu guards timelines and what it points to. Only the goroutine of tick changes the map, so it reads that without mu.
+	// mu guards timelines and what it points to. Only the goroutine of tick changes the map, so it
+	// reads that without mu.
 	mu        sync.Mutex
 	timelines map[flotilla.GroupID]*timeline
 
@@ -141,7 +149,8 @@ func (c *compactor) shortestStep() time.Duration {
 	return shorter(c.minStep, *c.flags.Load())
 }
 
-// observeAll brings the timelines up to date, and returns the compactions that this node is to propose.
+// observeAll brings the timelines up to date, and returns the compactions that this node is to
+// propose.
 func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 	n, due := c.node, map[flotilla.GroupID]compaction{}
 	kept := make(map[flotilla.GroupID]*timeline, len(c.timelines))
@@ -205,14 +214,16 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	return line, compaction{line.due(s, now), p}
 }
 
-// inService reports whether g has a name of its own. One that is being imported or restored has yet to get its settings, so neither
-// the age of its history nor revisionGrace may begin to run. One that a restore has replaced is kept for what it contains.
+// inService reports whether g has a name of its own. One that is being imported or restored has yet
+// to get its settings, so neither the age of its history nor revisionGrace may begin to run. One
+// that a restore has replaced is kept for what it contains.
 func inService(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
 	return g.Name != "" && g.Until == 0
 }
 
-// compactAll begins proposals for maxRoundInterval at most. The order is random, so keyspaces without a quorum starve no other.
+// compactAll begins proposals for maxRoundInterval at most. The order is random, so keyspaces
+// without a quorum starve no other.
 func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 	n, began := c.node, time.Now()
 	var proposals errgroup.Group
@@ -232,7 +243,8 @@ func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 	}
 }
 
-// compact ignores the keyspace's response, because a client may have compacted further in the meantime.
+// compact ignores the keyspace's response, because a client may have compacted further in the
+// meantime.
 func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	n := c.node
 	// it was changed while the proposal waited for a slot

@@ -55,7 +55,8 @@ func TestAKeyspaceIsNotCompactedBeforeItHasItsName(t *testing.T) {
 	}
 }
 
-// The retention changes, and the timeline is handed on as over a restart or to another replica, at random moments.
+// The retention changes, and the timeline is handed on as over a restart or to another replica, at
+// random moments.
 func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 	for seed := range uint64(20) {
 		rng, now, tl := rand.New(rand.NewPCG(seed, 0)), time.Now(), new(timeline)

@@ -13,8 +13,9 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// CompactNow carries out `flotilla keyspace compact`: it discards the history before a revision, or before the current one if that
-// is 0. A keyspace that is compacted that far already is left as it is. It is exported for package server.
+// CompactNow carries out `flotilla keyspace compact`: it discards the history before a revision, or
+// before the current one if that is 0. A keyspace that is compacted that far already is left as it
+// is. It is exported for package server.
 func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error) {
 	if !n.hasHost.Load() {
 		return ops.Compaction{}, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}

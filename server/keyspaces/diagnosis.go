@@ -35,8 +35,9 @@ type permitRequest struct {
 	Message []byte
 }
 
-// Diagnose says why a keyspace is full or slow. It needs no quorum and wakes no group. If q.Keys is not set, the result names no key
-// and no file is read. It is exported for packages server and server/etcd, which check the caller's rights.
+// Diagnose says why a keyspace is full or slow. It needs no quorum and wakes no group. If q.Keys is
+// not set, the result names no key and no file is read. It is exported for packages server and
+// server/etcd, which check the caller's rights.
 func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis) {
 	if !n.hasHost.Load() {
 		return ops.Diagnosis{Space: ops.Space{Problem: "the node is starting"}}
@@ -68,8 +69,9 @@ func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 	return totals
 }
 
-// bestReplica returns the totals of the leader, so that they are current and all nodes share one count of the prefixes. Without
-// a leader it prefers a replica that serves, and then the most advanced.
+// bestReplica returns the totals of the leader, so that they are current and all nodes share one
+// count of the prefixes. Without a leader it prefers a replica that serves, and then the most
+// advanced.
 func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, error) {
 	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
@@ -131,8 +133,8 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	return spaceReply{space, replica.Condition.Serves(), replica.Leader == space.Node}, nil
 }
 
-// AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike a query of the group, it never wakes it.
-// It is exported for package server/etcd.
+// AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike a query
+// of the group, it never wakes it. It is exported for package server/etcd.
 func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) ([]byte, error) {
 	replica, err := n.bestReplica(ctx, g)
 	if err != nil {

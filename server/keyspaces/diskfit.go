@@ -16,22 +16,25 @@ import (
 
 // A command that adds nothing to a keyspace still takes space, and one that does not fit does harm:
 //
-//   - A leader whose log refuses an entry steps down. If the other logs are full too, the keyspace has no leader from then on, and so
-//     neither reads nor keep-alives.
-//   - A committed delete whose changes do not fit in the file cannot be applied, and nothing after it.
+//   - A leader whose log refuses an entry steps down. If the other logs are full too, the keyspace
+//     has no leader from then on, and so neither reads nor keep-alives.
+//   - A committed delete whose changes do not fit in the file cannot be applied, and nothing
+//     after it.
 //
-// The low-space threshold keeps space for both, but other programs and groups can take that. So whenever a command may not fit, the voters
-// are asked before such a command is proposed. As for growth, a majority decides.
+// The low-space threshold keeps space for both, but other programs and groups can take that. So
+// whenever a command may not fit, the voters are asked before such a command is proposed. As for
+// growth, a majority decides.
 
 const (
-	// maxDeleteFactor is the maximum that a delete writes, as a multiple of the keyspace's size: a leaf for each key that is just long enough
-	// to be hashed.
+	// maxDeleteFactor is the maximum that a delete writes, as a multiple of the keyspace's size: a
+	// leaf for each key that is just long enough to be hashed.
 	maxDeleteFactor = 24
 	// fitTimeout is how long a command waits for the voters, which may have to scan all keys.
 	fitTimeout = 3 * time.Second
 	// entryHeadroom is what a log must have above its reserve to be sure to take an entry.
 	entryHeadroom = 2 << 20
-	// The space for a delete stays reserved for deleteReservationTTL, and a second for each minDeleteRate bytes.
+	// The space for a delete stays reserved for deleteReservationTTL, and a second for each
+	// minDeleteRate bytes.
 	deleteReservationTTL = 3 * time.Second
 	minDeleteRate        = 32 << 20
 )
@@ -44,7 +47,8 @@ type fitRequest struct {
 
 type fitReply struct {
 	LogFull bool
-	// TooLarge has the positions of the commands that the file has no space for, after the others before them.
+	// TooLarge has the positions of the commands that the file has no space for, after the others
+	// before them.
 	TooLarge []int64
 }
 
@@ -60,7 +64,8 @@ var (
 	}
 )
 
-// AdmitEntry fails if the logs of the voters of keyspace g have no space for a command. The host calls it before it sets a quota.
+// AdmitEntry fails if the logs of the voters of keyspace g have no space for a command. The host
+// calls it before it sets a quota.
 func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 	if !n.hasHost.Load() {
 		return nil
@@ -82,7 +87,8 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 	return r.askVoters(ctx, g, [][]byte{nil})[0]
 }
 
-// admitDeletes returns for each command, which may delete many keys, why it must not be proposed, or nil.
+// admitDeletes returns for each command, which may delete many keys, why it must not be proposed,
+// or nil.
 func (r *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
 	if len(commands) == 0 || !r.logLow.Load() && r.fitsAnyDelete(g) {
 		return make([]error, len(commands))
@@ -90,7 +96,8 @@ func (r *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, comman
 	return r.askVoters(ctx, g, commands)
 }
 
-// fitsAnyDelete reports whether g is tiny, or a recent survey has found ample space. It does not wait.
+// fitsAnyDelete reports whether g is tiny, or a recent survey has found ample space. It does
+// not wait.
 func (r *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 	if m := r.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
 		// an empty replica may be waiting for its state
@@ -113,7 +120,8 @@ func (r *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
 	ids := r.node.votersOf(g)
 	replies := map[flotilla.NodeID]fitReply{}
-	// tally reports whether a majority is known to have space, and whether any voter is known to lack it.
+	// tally reports whether a majority is known to have space, and whether any voter is known to
+	// lack it.
 	tally := func(lacks func(fitReply) bool) (sure, uncertain bool) {
 		sure = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 			reply, known := replies[id]
@@ -151,7 +159,8 @@ func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands 
 	return refusals
 }
 
-// askUntil passes the replies of nodes to done until that returns true. It ends after timeout even if this node's own call hangs on its disk.
+// askUntil passes the replies of nodes to done until that returns true. It ends after timeout even
+// if this node's own call hangs on its disk.
 func askUntil[Q, R any](
 	ctx context.Context,
 	via peerrpc.Caller,
@@ -228,7 +237,8 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 	return reply, nil
 }
 
-// deleteReservations has the space that is reserved for deletes which may not be applied yet. Several tenants may follow the same advice at once.
+// deleteReservations has the space that is reserved for deletes which may not be applied yet.
+// Several tenants may follow the same advice at once.
 type deleteReservations struct {
 	mu       sync.Mutex
 	reserved []reservedBytes
@@ -239,7 +249,8 @@ type reservedBytes struct {
 	until time.Time
 }
 
-// reserve reserves cost bytes if they fit in available beside the others. Up to entryHeadroom always fit, because they can wait in memory.
+// reserve reserves cost bytes if they fit in available beside the others. Up to entryHeadroom
+// always fit, because they can wait in memory.
 func (d *deleteReservations) reserve(cost, available int64) bool {
 	if cost <= entryHeadroom {
 		return true

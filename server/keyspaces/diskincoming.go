@@ -18,9 +18,11 @@ import (
 )
 
 const (
-	// maxBuildFactor is the maximum that building a file takes, as a multiple of the snapshot's size.
+	// maxBuildFactor is the maximum that building a file takes, as a multiple of the
+	// snapshot's size.
 	maxBuildFactor = 13
-	// Space is reserved for diskReservationTTL, and a second for each minTransferRate bytes. No notification comes when a transfer is abandoned.
+	// Space is reserved for diskReservationTTL, and a second for each minTransferRate bytes. No
+	// notification comes when a transfer is abandoned.
 	diskReservationTTL = 20 * time.Second
 	minTransferRate    = 8 << 20
 	// reclaimPeriod is how long a node frees whatever space it can after it has refused a snapshot.
@@ -29,8 +31,9 @@ const (
 	importSpaceTimeout = 2 * time.Second
 )
 
-// incomingSnapshots has the space that is reserved for the snapshots that are being received. If each were checked alone, those of a node
-// that has lost all its files could fill the disk together, and leave no space to build a file from any of them.
+// incomingSnapshots has the space that is reserved for the snapshots that are being received. If
+// each were checked alone, those of a node that has lost all its files could fill the disk
+// together, and leave no space to build a file from any of them.
 type incomingSnapshots struct {
 	mu       sync.Mutex
 	reserved map[flotilla.GroupID]diskReservation
@@ -95,8 +98,9 @@ func (n *Node) AdmitReplica(size int64) error {
 	})
 }
 
-// AdmitSnapshot fails unless this node can store a snapshot of keyspace g at that index, which has size bytes, and the file that is built
-// from it, beside those that it has admitted before. The host calls it before it receives the snapshot.
+// AdmitSnapshot fails unless this node can store a snapshot of keyspace g at that index, which has
+// size bytes, and the file that is built from it, beside those that it has admitted before. The
+// host calls it before it receives the snapshot.
 func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) (err error) {
 	defer n.guard.Recover(g, panicLabelDiskSpace, &err)
 	r := &n.leases.diskSpace
@@ -118,7 +122,8 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 		slices.ContainsFunc(volumes, func(v volume) bool {
 			return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
 		}) {
-		// The length of a snapshot does not tell how much of it is keys, but any other replica does.
+		// The length of a snapshot does not tell how much of it is keys, but any other
+		// replica does.
 		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool {
 			return id == n.host.NodeID()
 		})
@@ -131,8 +136,8 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 	return r.incomingSnapshots.admit(n.tempFiles.dir, volumes, g, diskReservation{Footprint: f, at: at})
 }
 
-// Advance adds an entry without effect to the log of keyspace g, and waits until it is applied here. The host calls it to get rid of
-// a snapshot that it has received.
+// Advance adds an entry without effect to the log of keyspace g, and waits until it is applied
+// here. The host calls it to get rid of a snapshot that it has received.
 func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
 	defer n.guard.Recover(g, "freeing disk space", &err)
 	if !n.hasHost.Load() {
@@ -150,7 +155,8 @@ func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.Gro
 	return uint64(m.Footprint().Index), nil
 }
 
-// withSpaceCheck returns a producer that fails in the end unless the nodes have space for what produce has written.
+// withSpaceCheck returns a producer that fails in the end unless the nodes have space for what
+// produce has written.
 func (r *diskSpace) withSpaceCheck(produce producer) producer {
 	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
 		file, err := filesize.OfState(func(measured io.Writer) (err error) {
@@ -164,8 +170,9 @@ func (r *diskSpace) withSpaceCheck(produce producer) producer {
 	}
 }
 
-// admitImport fails unless every node that answers has space for a keyspace: for its snapshot, its file and one more copy of that. Any
-// node may get a replica, and an import ends only when all of them have it. This node has stored the snapshot already.
+// admitImport fails unless every node that answers has space for a keyspace: for its snapshot, its
+// file and one more copy of that. Any node may get a replica, and an import ends only when all of
+// them have it. This node has stored the snapshot already.
 func (r *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error {
 	ctx, cancel := context.WithTimeout(ctx, importSpaceTimeout)
 	defer cancel()

@@ -12,26 +12,30 @@ import (
 )
 
 const (
-	// A keyspace must leave space for its smaller neighbours: its own size, up to neighbourHeadroom, plus 1/neighbourShare of its size.
-	// The second part makes sure that, among large keyspaces too, the largest is refused first.
+	// A keyspace must leave space for its smaller neighbours: its own size, up to
+	// neighbourHeadroom, plus 1/neighbourShare of its size. The second part makes sure that, among
+	// large keyspaces too, the largest is refused first.
 	neighbourHeadroom = 32 << 20
 	neighbourShare    = 8
-	// A report has the sizes of the maxListed largest keyspaces that have minListed bytes or more. Any other counts as empty, so it
-	// continues until it has become one of them.
+	// A report has the sizes of the maxListed largest keyspaces that have minListed bytes or more.
+	// Any other counts as empty, so it continues until it has become one of them.
 	maxListed = 256
 	minListed = 64 << 10
-	// newKeyspace stands for a keyspace that is yet to be made. No report lists it, because group 0 is not a keyspace.
+	// newKeyspace stands for a keyspace that is yet to be made. No report lists it, because group 0
+	// is not a keyspace.
 	newKeyspace flotilla.GroupID = 0
 )
 
-// diskReport is a node's response to headroomService: the space on its disk, and the sizes of its keyspaces. The asking node needs the sizes
-// for headroomFor, because it also admits writes to keyspaces of which it has no replica.
+// diskReport is a node's response to headroomService: the space on its disk, and the sizes of its
+// keyspaces. The asking node needs the sizes for headroomFor, because it also admits writes to
+// keyspaces of which it has no replica.
 type diskReport struct {
 	headroom int64
 	sizes    map[flotilla.GroupID]int64
 }
 
-// headroomFor returns the space that keyspace g may use. It runs out for the largest keyspace first, and for an empty one last.
+// headroomFor returns the space that keyspace g may use. It runs out for the largest keyspace
+// first, and for an empty one last.
 func (o diskReport) headroomFor(g flotilla.GroupID) int64 {
 	size := o.sizes[g]
 	return o.headroom - min(size, neighbourHeadroom) - size/neighbourShare
@@ -54,7 +58,8 @@ func largest(sizes map[flotilla.GroupID]int64, limit int) []flotilla.GroupID {
 	})[:min(len(sizes), limit)]
 }
 
-// diskReportCodec encodes a report as varints: the space, then the id and size of each listed keyspace.
+// diskReportCodec encodes a report as varints: the space, then the id and size of each listed
+// keyspace.
 var diskReportCodec = peerrpc.Codec[diskReport]{
 	Encode: func(o diskReport) []byte { return appendDiskReport(nil, o.headroom, o.sizes) },
 	Decode: func(b []byte) (diskReport, error) {

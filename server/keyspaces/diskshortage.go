@@ -16,10 +16,12 @@ import (
 )
 
 const (
-	// A node that has little space surveys the others every shortageInterval. Status relies on a survey for shortageAge.
+	// A node that has little space surveys the others every shortageInterval. Status relies on a
+	// survey for shortageAge.
 	shortageInterval = time.Second
 	shortageAge      = 3 * shortageInterval
-	// A shortage has ended when nothing was refused for shortageEndsAfter. Free space fluctuates near the threshold, and the log should not flap.
+	// A shortage has ended when nothing was refused for shortageEndsAfter. Free space fluctuates
+	// near the threshold, and the log should not flap.
 	shortageEndsAfter = 10 * time.Second
 	// namedLargest is how many of the largest keyspaces a finding names.
 	namedLargest = 3
@@ -37,8 +39,8 @@ func (n *Node) Findings() []protocol.Finding {
 	)
 }
 
-// refusedGrowth returns the names of the keyspaces that may not grow for lack of space on the disks, and the reports of their voters
-// that lack it. The caller must not change them.
+// refusedGrowth returns the names of the keyspaces that may not grow for lack of space on the
+// disks, and the reports of their voters that lack it. The caller must not change them.
 func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
 	r := &n.leases.diskSpace
 	r.mu.Lock()
@@ -62,8 +64,9 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 		if quorumHasSpace(reports, k.Group, entry.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {
 			continue
 		}
-		// Unless most voters have answered, the decision is left to other nodes: one that is cut off, or whose disk is too full for a
-		// new epoch, knows only its own space. Before the upgrade silence is normal, because nodes of 0.2 never answer.
+		// Unless most voters have answered, the decision is left to other nodes: one that is cut
+		// off, or whose disk is too full for a new epoch, knows only its own space. Before the
+		// upgrade silence is normal, because nodes of 0.2 never answer.
 		if upgraded && !majorityAnswered(reports, entry.Members.Voters) {
 			continue
 		}
@@ -78,7 +81,8 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 	return refused, short
 }
 
-// shortage is the result of refusedGrowth for one catalog and one survey. A report needs it twice, for its figures and for its findings.
+// shortage is the result of refusedGrowth for one catalog and one survey. A report needs it twice,
+// for its figures and for its findings.
 type shortage struct {
 	view       *catalog.View
 	surveyedAt time.Time
@@ -112,7 +116,8 @@ func (n *Node) shortageFindings() []protocol.Finding {
 		largestNames = append(largestNames, names[g])
 	}
 
-	// The text has no figures, so that all nodes say the same and status shows it once. The list that may be cut off comes last.
+	// The text has no figures, so that all nodes say the same and status shows it once. The list
+	// that may be cut off comes last.
 	text := "disks are nearly full on " + survey.Names("node", slices.Collect(maps.Keys(short)))
 	if largestNames != nil {
 		text += " (largest there: " + survey.Names("keyspace", largestNames) + ")"
@@ -128,8 +133,8 @@ func majorityAnswered(reports map[flotilla.NodeID]diskReport, ids []flotilla.Nod
 	}).HasQuorum()
 }
 
-// watchShortage returns the work that is due every shortageInterval. It keeps the survey fresh for Findings when no write asks for
-// one, and logs the beginning and the end of a shortage.
+// watchShortage returns the work that is due every shortageInterval. It keeps the survey fresh for
+// Findings when no write asks for one, and logs the beginning and the end of a shortage.
 func (r *diskSpace) watchShortage() func() {
 	var seen time.Time // when growth was last found refused; zero outside a shortage
 	return func() {

@@ -77,7 +77,8 @@ func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
 	})
 }
 
-// A node whose disk is full cannot store a new epoch, so its peers refuse its calls. It must not mistake its own shortage for theirs.
+// A node whose disk is full cannot store a new epoch, so its peers refuse its calls. It must not
+// mistake its own shortage for theirs.
 func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})

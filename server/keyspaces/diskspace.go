@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// logReserve is the free space below which the log takes no entries. A snapshot leaves minReserve plus its own size, up to snapshotReserve.
+	// logReserve is the free space below which the log takes no entries. A snapshot leaves
+	// minReserve plus its own size, up to snapshotReserve.
 	logReserve      = 64 << 20
 	minReserve      = 48 << 20
 	snapshotReserve = 128 << 20
@@ -30,15 +31,19 @@ const (
 	logFolder, snapshotFolder = "log", "snap"
 	// logMargin is kept above the log's reserve for group 0, deletes, compactions and expiries.
 	logMargin = 12 << 20
-	// diskAmplification is the space that a byte of a long key may eventually take: once in the log and the snapshot, four times in the file, and
-	// eight times in what is kept free for the largest keyspace.
+	// diskAmplification is the space that a byte of a long key may eventually take: once in the log
+	// and the snapshot, four times in the file, and eight times in what is kept free for the
+	// largest keyspace.
 	diskAmplification = 14
-	// lowHeadroom is the space, beside the size of its largest keyspace, below which a node frees whatever space it can.
+	// lowHeadroom is the space, beside the size of its largest keyspace, below which a node frees
+	// whatever space it can.
 	lowHeadroom = 192 << 20
-	// surveyTTL is how long a survey of the nodes is used, and surveyTimeout how long it waits for one of them.
+	// surveyTTL is how long a survey of the nodes is used, and surveyTimeout how long it waits for
+	// one of them.
 	surveyTTL     = 500 * time.Millisecond
 	surveyTimeout = 250 * time.Millisecond
-	// fullNodeTTL is how long a node counts as full if nothing is written that would lead to another survey.
+	// fullNodeTTL is how long a node counts as full if nothing is written that would lead to
+	// another survey.
 	fullNodeTTL = 10 * time.Minute
 
 	// panicLabelDiskSpace names this work in the report of a panic.
@@ -47,14 +52,17 @@ const (
 	freeSpaceAdvice = serving.FreeDisks
 )
 
-// diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes, compactions and rewrites, so growth must be
-// refused while those still fit. A node's headroom is its free space without the reserves and without what those writes need (headroomLeft).
+// diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes,
+// compactions and rewrites, so growth must be refused while those still fit. A node's headroom is
+// its free space without the reserves and without what those writes need (headroomLeft).
 //
-// While a node has writes, it polls the others for their headroom (a survey), and spends only its share
-// between two surveys. A keyspace must leave more space the larger it is (diskReport.headroomFor), so the largest are refused first.
+// While a node has writes, it polls the others for their headroom (a survey), and spends only its
+// share between two surveys. A keyspace must leave more space the larger it is
+// (diskReport.headroomFor), so the largest are refused first.
 //
-// A keyspace grows as long as a majority of its voters has space: one small or clogged disk is one unhealthy replica, which blocks no
-// write. That replica fills up to the log's reserve and then falls behind. The majority keeps its space, so deletes still commit.
+// A keyspace grows as long as a majority of its voters has space: one small or clogged disk is one
+// unhealthy replica, which blocks no write. That replica fills up to the log's reserve and then
+// falls behind. The majority keeps its space, so deletes still commit.
 type diskSpace struct {
 	node *Node
 	// low says that this node had little space when it last measured, or has just started.
@@ -74,9 +82,10 @@ type diskSpace struct {
 	running    chan struct{} // closed when the survey in progress ends; nil without one
 }
 
-// quorumHasSpace reports whether keyspace g may grow on the voters ids, where has says whether one voter's space suffices. That is so if a
-// majority has space, or if no voter is known to lack it. A voter without a report is down or of an earlier version. It blocks no write,
-// but does not count towards the majority.
+// quorumHasSpace reports whether keyspace g may grow on the voters ids, where has says whether one
+// voter's space suffices. That is so if a majority has space, or if no voter is known to lack it. A
+// voter without a report is down or of an earlier version. It blocks no write, but does not count
+// towards the majority.
 func quorumHasSpace(
 	reports map[flotilla.NodeID]diskReport,
 	g flotilla.GroupID,
@@ -93,13 +102,15 @@ func quorumHasSpace(
 	return !anyFull || tally.SureOfQuorum()
 }
 
-// admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey only if the last one does not allow them.
+// admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey
+// only if the last one does not allow them.
 func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	share := func(headroom int64) int64 { return headroom / diskAmplification / r.nodeCount }
 	for waited := false; ; waited = true {
-		// The first command after a survey may exceed a share, so that large and small commands are refused from the same point on.
+		// The first command after a survey may exceed a share, so that large and small commands are
+		// refused from the same point on.
 		short := !quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool {
 			return headroom > 0 && size <= share(headroom)+MaxCommand
 		})
@@ -108,7 +119,8 @@ func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []floti
 				quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool {
 					return r.spent+size <= share(headroom)
 				}))
-		// A keyspace that is refused starts no survey early, however often it tries while its neighbours spend.
+		// A keyspace that is refused starts no survey early, however often it tries while its
+		// neighbours spend.
 		if time.Since(r.surveyedAt) > surveyTTL || !fits && !short && r.spent > 0 {
 			r.beginSurvey()
 		}
@@ -171,7 +183,8 @@ func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 		r.running = nil
 	}()
 
-	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the responses. The survey must end all the same.
+	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the
+	// responses. The survey must end all the same.
 	replies := make(chan peerrpc.Answer[diskReport], len(nodes))
 	go func() {
 		defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, nil)
@@ -249,9 +262,9 @@ func (r *diskSpace) volumes() ([]volume, error) {
 	return volumes, err
 }
 
-// ShortOfRoom returns the sizes of the local keyspaces if disk space is so low that growth may soon be refused, and otherwise nil. The host
-// then frees whatever space it can. After a measurement that found ample space it looks only at the free space, until the survey for a
-// write finds less.
+// ShortOfRoom returns the sizes of the local keyspaces if disk space is so low that growth may soon
+// be refused, and otherwise nil. The host then frees whatever space it can. After a measurement
+// that found ample space it looks only at the free space, until the survey for a write finds less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	r := &n.leases.diskSpace
 	_, _ = r.volumes()
@@ -265,8 +278,8 @@ func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	return sizes
 }
 
-// Room returns the disk headroom: by how many bytes the local keyspaces may grow before that is refused, and their sizes. The host asks, so
-// that replicas can move away in time.
+// Room returns the disk headroom: by how many bytes the local keyspaces may grow before that is
+// refused, and their sizes. The host asks, so that replicas can move away in time.
 func (n *Node) Room() (headroom int64, sizes map[flotilla.GroupID]int64, err error) {
 	if !n.hasHost.Load() {
 		return 0, nil, errors.New("the keyspaces have not started")
@@ -274,8 +287,9 @@ func (n *Node) Room() (headroom int64, sizes map[flotilla.GroupID]int64, err err
 	return n.leases.diskSpace.measure()
 }
 
-// FullNodes returns the nodes that had no space for a new keyspace in the last survey, sorted. It starts no survey, so one that is older
-// than fullNodeTTL says nothing. The host places no replica there.
+// FullNodes returns the nodes that had no space for a new keyspace in the last survey, sorted. It
+// starts no survey, so one that is older than fullNodeTTL says nothing. The host places no
+// replica there.
 func (n *Node) FullNodes() (ids []flotilla.NodeID) {
 	r := &n.leases.diskSpace
 	r.mu.Lock()
@@ -289,7 +303,8 @@ func (n *Node) FullNodes() (ids []flotilla.NodeID) {
 	return ids
 }
 
-// volume is a file system that holds folders of a data directory. Each folder may be mounted or linked from elsewhere.
+// volume is a file system that holds folders of a data directory. Each folder may be mounted or
+// linked from elsewhere.
 type volume struct {
 	identity         any // its device
 	free             int64
@@ -325,9 +340,10 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 	return volumes, nil
 }
 
-// headroomLeft returns the headroom of v on a node with these keyspaces. Their files must be written in full. Each maintenance operation
-// frees what it replaces, and one that finds no space is refused or tried again. So space for the costliest operation of one keyspace is
-// enough for all.
+// headroomLeft returns the headroom of v on a node with these keyspaces. Their files must be
+// written in full. Each maintenance operation frees what it replaces, and one that finds no space
+// is refused or tried again. So space for the costliest operation of one keyspace is enough
+// for all.
 func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage) int64 {
 	keep := int64(logReserve)
 	var files, largest int64
@@ -345,8 +361,9 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 	return v.free - logMargin - keep
 }
 
-// needForMaintenance returns the free space that v must have for any one of these: to build a keyspace's file from a peer's snapshot beside
-// the old one, to delete all its keys and then copy the file, and to write its snapshot.
+// needForMaintenance returns the free space that v must have for any one of these: to build a
+// keyspace's file from a peer's snapshot beside the old one, to delete all its keys and then copy
+// the file, and to write its snapshot.
 func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 	need := v.needForReplica(f)
 	if v.files {
@@ -358,7 +375,8 @@ func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 	return need
 }
 
-// needForReplica returns the free space that v must have for a snapshot to be received and restored. The index is there twice meanwhile.
+// needForReplica returns the free space that v must have for a snapshot to be received and
+// restored. The index is there twice meanwhile.
 func (v volume) needForReplica(f mvcc.Footprint) (need int64) {
 	if v.files {
 		need += f.File + f.Index

@@ -97,7 +97,8 @@ func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 	}
 }
 
-// A voter that has fallen behind the log gets its snapshot even if all growth that was admitted has arrived.
+// A voter that has fallen behind the log gets its snapshot even if all growth that was admitted has
+// arrived.
 func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 	for _, size := range []int64{0, 1 << 20, 50 << 20, 100 << 20, 8 << 30} {
 		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {

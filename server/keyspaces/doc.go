@@ -1,6 +1,6 @@
-// Package keyspaces is what every node runs to host keyspaces, whether or not it serves etcd's API: their store and its clock, the
-// expiry of leases, the history for watches, and the shares of disk, memory and processors. It needs no gRPC. Package server/etcd
-// serves clients on top of it.
+// Package keyspaces is what every node runs to host keyspaces, whether or not it serves etcd's API:
+// their store and its clock, the expiry of leases, the history for watches, and the shares of disk,
+// memory and processors. It needs no gRPC. Package server/etcd serves clients on top of it.
 //
 //	node, err := keyspaces.Open(&cfg, mvcc.Options{})
 //	host, err := flotilla.Open(ctx, cfg)
@@ -10,26 +10,30 @@
 //
 // # A Put
 //
-// A Put passes through this package three times. The package comment of server/etcd describes the whole path.
+// A Put passes through this package three times. The package comment of server/etcd describes the
+// whole path.
 //
-// Before the log, Node.Propose (propose.go) refuses it if too few of the keyspace's voters have space on their disks, and otherwise
-// calls flotilla.Group.Propose.
+// Before the log, Node.Propose (propose.go) refuses it if too few of the keyspace's voters have
+// space on their disks, and otherwise calls flotilla.Group.Propose.
 //
-// After the commit, the engine calls machine.Apply (machine.go) at every replica. That counts the memory of the batch, and calls
-// mvcc.Machine.ApplyMetered.
+// After the commit, the engine calls machine.Apply (machine.go) at every replica. That counts the
+// memory of the batch, and calls mvcc.Machine.ApplyMetered.
 //
-// On the way to a watcher, the machine pushes no events. It only gives a signal, and the keyspace's Feed pulls the events from the
-// history. So no watcher can delay a write:
+// On the way to a watcher, the machine pushes no events. It only gives a signal, and the keyspace's
+// Feed pulls the events from the history. So no watcher can delay a write:
 //
-//  1. Open has registered changeSignals.applied (changesignals.go) as an mvcc.Observer. The machine calls it after each batch that
-//     has made a revision, and it wakes those who wait in Node.awaitChange.
-//  2. One of them is Feed.follow (feed.go), the one goroutine that a keyspace with watches has at this node. It waits there by way of
-//     historySource.read (historysource.go), and now reads the new events with Node.readHistory (history.go) and mvcc.Machine.Slice.
-//  3. follow passes them to watch.Hub.Publish. That queues them on each stream with a matching watch, and wakes the stream's
-//     goroutine in server/etcd.
+//  1. Open has registered changeSignals.applied (changesignals.go) as an mvcc.Observer. The machine
+//     calls it after each batch that has made a revision, and it wakes those who wait in
+//     Node.awaitChange.
+//  2. One of them is Feed.follow (feed.go), the one goroutine that a keyspace with watches has at
+//     this node. It waits there by way of historySource.read (historysource.go), and now reads the
+//     new events with Node.readHistory (history.go) and mvcc.Machine.Slice.
+//  3. follow passes them to watch.Hub.Publish. That queues them on each stream with a matching
+//     watch, and wakes the stream's goroutine in server/etcd.
 //
-// If no replica serves at this node, historySource.read asks another node, where Node.serveHistory waits for the same signal. A watch that
-// starts in the past, or whose queue was full, reads the history by itself with Feed.CatchUp until it has reached the others.
+// If no replica serves at this node, historySource.read asks another node, where Node.serveHistory
+// waits for the same signal. A watch that starts in the past, or whose queue was full, reads the
+// history by itself with Feed.CatchUp until it has reached the others.
 //
 // # Files
 //

@@ -21,13 +21,15 @@ import (
 const (
 	// eventsKept bounds the events of one name at one node.
 	eventsKept = 16
-	// deletedNamesKept bounds the names that keep their events although their keyspace is deleted. Such a name may come back, as after a restore.
+	// deletedNamesKept bounds the names that keep their events although their keyspace is deleted.
+	// Such a name may come back, as after a restore.
 	deletedNamesKept = 256
 	// eventsListed bounds those of all names in a debug bundle.
 	eventsListed = 40_000
 )
 
-// events has what this node has seen happen to each keyspace. They are kept by name, so that they survive a change of its group.
+// events has what this node has seen happen to each keyspace. They are kept by name, so that they
+// survive a change of its group.
 type events struct {
 	mu sync.Mutex
 	// byName has the oldest event first.
@@ -36,7 +38,8 @@ type events struct {
 	deletedNames []string
 }
 
-// record adds an event. A compaction replaces the one before, because a client may compact so often that nothing else would stay.
+// record adds an event. A compaction replaces the one before, because a client may compact so often
+// that nothing else would stay.
 func (e *events) record(name, code, format string, args ...any) {
 	event := protocol.KeyspaceEvent{
 		UnixMS: time.Now().UnixMilli(),
@@ -60,7 +63,8 @@ func (e *events) of(name string) []protocol.KeyspaceEvent {
 	return slices.Clone(e.byName[name])
 }
 
-// Events returns the latest events that this node has seen, by keyspace. With thousands of keyspaces, each gets fewer.
+// Events returns the latest events that this node has seen, by keyspace. With thousands of
+// keyspaces, each gets fewer.
 func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	n.events.mu.Lock()
 	defer n.events.mu.Unlock()
@@ -84,8 +88,9 @@ func (e *events) recordNameFreed(name string, now *catalog.View) {
 	}
 }
 
-// forgetUnseen drops the events of names that came and went between two views, so that recordNameFreed never heard of them. It waits until
-// there are many, because the first event of a keyspace may come before the view that has it.
+// forgetUnseen drops the events of names that came and went between two views, so that
+// recordNameFreed never heard of them. It waits until there are many, because the first event of a
+// keyspace may come before the view that has it.
 func (e *events) forgetUnseen(now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -97,8 +102,8 @@ func (e *events) forgetUnseen(now *catalog.View) {
 	}
 }
 
-// followCatalog records the changes of keyspaces in the catalog, and forgets the deleted ones. It begins when the node is ready,
-// because what the node replays before that has not happened now.
+// followCatalog records the changes of keyspaces in the catalog, and forgets the deleted ones. It
+// begins when the node is ready, because what the node replays before that has not happened now.
 func (n *Node) followCatalog() {
 	select {
 	case <-n.host.Ready():
@@ -158,8 +163,8 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 // keptAs precedes the name of the replaced keyspace at the end of an event.
 const keptAs = ", which is kept as "
 
-// noLongerKept takes a replaced keyspace that is gone out of the event that names it. It looks at all names, because a long one is
-// shortened in the name that is derived from it.
+// noLongerKept takes a replaced keyspace that is gone out of the event that names it. It looks at
+// all names, because a long one is shortened in the name that is derived from it.
 func (e *events) noLongerKept(name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -198,8 +203,9 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	}
 }
 
-// recordElection records an event if this node has become the leader of g, so each election is recorded by one node only. recorded has the
-// terms in which it is known to lead, because a replica also changes within a term, as when it falls asleep.
+// recordElection records an event if this node has become the leader of g, so each election is
+// recorded by one node only. recorded has the terms in which it is known to lead, because a replica
+// also changes within a term, as when it falls asleep.
 func (n *Node) recordElection(g flotilla.GroupID, recorded map[flotilla.GroupID]flotilla.Term) {
 	defer n.guard.Recover(g, "noting events", nil)
 	if name, term := n.leadership(g); name == "" {
@@ -223,8 +229,8 @@ func (n *Node) leadership(g flotilla.GroupID) (string, flotilla.Term) {
 	return entry.Name, replica.Term
 }
 
-// recordApplied records what a batch of commands has changed besides keys and leases. Only the leader does, because another replica may
-// apply the batch much later.
+// recordApplied records what a batch of commands has changed besides keys and leases. Only the
+// leader does, because another replica may apply the batch much later.
 func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 	if was.Quota == now.Quota &&
 		was.NoSpace == now.NoSpace &&

@@ -57,7 +57,8 @@ func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 	}
 }
 
-// A first "keyspace follow" deletes the empty keyspace that its copy replaces. After a restore, the replaced one expires.
+// A first "keyspace follow" deletes the empty keyspace that its copy replaces. After a restore, the
+// replaced one expires.
 func TestNoEventSaysThatADeletedKeyspaceIsKept(t *testing.T) {
 	var e events
 	first := &catalog.View{

@@ -56,8 +56,8 @@ func (n *Node) snapshotOf(handle exportHandle) *Snapshot {
 	}
 }
 
-// Snapshot has a file made with every write that was acknowledged before the call. While the node that would hold it is busy
-// with others, it waits. Send must follow.
+// Snapshot has a file made with every write that was acknowledged before the call. While the node
+// that would hold it is busy with others, it waits. Send must follow.
 func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, error) {
 	host := n.Host()
 	for since := time.Now(); ; {
@@ -78,7 +78,8 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 	}
 }
 
-// isRetryableExportError reports whether a request for an export that has failed with err may succeed a moment later.
+// isRetryableExportError reports whether a request for an export that has failed with err may
+// succeed a moment later.
 func isRetryableExportError(err error) bool {
 	e, ok := errors.AsType[*wire.Error](err)
 	return ok &&
@@ -87,8 +88,8 @@ func isRetryableExportError(err error) bool {
 		e.Code != wire.CodeStopped
 }
 
-// Send passes the file to send, which may keep the chunks, and frees it. The last chunk is the checksum. If send takes longer
-// than a minute, the file expires.
+// Send passes the file to send, which may keep the chunks, and frees it. The last chunk is the
+// checksum. If send takes longer than a minute, the file expires.
 func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) error {
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)

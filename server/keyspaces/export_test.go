@@ -28,7 +28,8 @@ func (n *Node) AfterSlices(f func(mvcc.Slice)) {
 	}
 }
 
-// ServeWithoutLeaps has n answer requests for history as version 0.4 does, which ignores their ranges.
+// ServeWithoutLeaps has n answer requests for history as version 0.4 does, which ignores
+// their ranges.
 func (n *Node) ServeWithoutLeaps() {
 	historyService.Serve(n.host, func(ctx context.Context, from flotilla.NodeID, q historyRequest) ([]byte, error) {
 		q.ranges = ""
@@ -36,7 +37,8 @@ func (n *Node) ServeWithoutLeaps() {
 	})
 }
 
-// ServeWholeRevisions has n answer requests for history as version 0.2 does, which ignores their size, skip and ranges.
+// ServeWholeRevisions has n answer requests for history as version 0.2 does, which ignores their
+// size, skip and ranges.
 func (n *Node) ServeWholeRevisions() {
 	historyService.Serve(n.host, func(ctx context.Context, from flotilla.NodeID, q historyRequest) ([]byte, error) {
 		q.maxBytes, q.skip, q.ranges = 0, 0, ""

@@ -19,7 +19,8 @@ import (
 
 const (
 	chunkBytes = 512 << 10
-	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so that its slow clients leave space for others.
+	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so
+	// that its slow clients leave space for others.
 	maxExports     = 8
 	maxExportsEach = 2
 	// exportIdleTimeout is how long a file is held without a read.
@@ -51,7 +52,8 @@ type tempFiles struct {
 	exports    map[uint64]*export // by ticket; nil after close
 }
 
-// export is a file that this node keeps until it is read. While it is being made, db and idle are nil.
+// export is a file that this node keeps until it is read. While it is being made, db and idle
+// are nil.
 type export struct {
 	group flotilla.GroupID
 	db    *etcdfile.Database
@@ -72,7 +74,8 @@ func newTempFiles(dir string) *tempFiles {
 	}
 }
 
-// reserve returns the ticket for an export of a group. Tickets are random, so that none outlives a restart.
+// reserve returns the ticket for an export of a group. Tickets are random, so that none outlives a
+// restart.
 func (f *tempFiles) reserve(id flotilla.GroupID) (uint64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -207,8 +210,9 @@ func (n *Node) makeExport(
 	return exportHandle{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.tempFiles.store(ticket, db)
 }
 
-// caughtUp returns this node's machine once it has all that was acknowledged before the call. CodeUnknownGroup sends the caller
-// to another member. A query would prove nothing, because the leader answers it for a replica that is stuck.
+// caughtUp returns this node's machine once it has all that was acknowledged before the call.
+// CodeUnknownGroup sends the caller to another member. A query would prove nothing, because the
+// leader answers it for a replica that is stuck.
 func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
 	absent := &wire.Error{
 		Code:   wire.CodeUnknownGroup,

@@ -18,20 +18,25 @@ import (
 const (
 	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
 	maxCatchUps = 4
-	// A batch has minBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The second size is still a small reservation, so
-	// the watches of ordinary values continue while lists wait for memory.
+	// A batch has minBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The
+	// second size is still a small reservation, so the watches of ordinary values continue while
+	// lists wait for memory.
 	minBatch    = 4 << 10
 	batchGrowth = 16
-	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of events, and as they are passed on.
+	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of
+	// events, and as they are passed on.
 	batchCopies = 3
-	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the minimum size.
+	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the
+	// minimum size.
 	feedMemory = 8<<10 + batchCopies*minBatch
 	// The backoff after a read of history that has failed grows from minBackoff to maxBackoff.
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = time.Second
-	// startWait is how long a new feed waits for a replica that serves. A keyspace that was just made has none for a moment.
+	// startWait is how long a new feed waits for a replica that serves. A keyspace that was just
+	// made has none for a moment.
 	startWait = time.Second
-	// warnAfter is the number of failed reads in a row at which a warning is logged, after about a minute.
+	// warnAfter is the number of failed reads in a row at which a warning is logged, after about
+	// a minute.
 	warnAfter = 64
 	// panicLabelFeed names this work in the report of a panic.
 	panicLabelFeed = "the watch feed"
@@ -43,8 +48,9 @@ type feeds struct {
 	byGroup map[flotilla.GroupID]*Feed
 }
 
-// Feed keeps the watch.Hub of one keyspace supplied: from the local replica while that serves, or else from another node's.
-// All watch streams of the keyspace share it and its one goroutine. Its methods are safe for concurrent use.
+// Feed keeps the watch.Hub of one keyspace supplied: from the local replica while that serves, or
+// else from another node's. All watch streams of the keyspace share it and its one goroutine. Its
+// methods are safe for concurrent use.
 type Feed struct {
 	*historySource
 	memory *budget.Account
@@ -64,15 +70,16 @@ type Feed struct {
 	sharedPosition sharedPosition
 	catchUps       *semaphore.Weighted
 
-	// mu guards the hub and all its streams, and only Do takes it. Do also copies watches and wantsPrev from the hub, so that
-	// they can be read without the lock.
+	// mu guards the hub and all its streams, and only Do takes it. Do also copies watches and
+	// wantsPrev from the hub, so that they can be read without the lock.
 	mu        sync.Mutex
 	hub       *watch.Hub
 	watches   atomic.Int64
 	wantsPrev atomic.Bool
 }
 
-// Feed returns the feed of a keyspace. It fails if no replica answers. The caller must call Release.
+// Feed returns the feed of a keyspace. It fails if no replica answers. The caller must call
+// Release.
 func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	s := &historySource{node: n, group: g}
 	began := time.Now()
@@ -135,8 +142,9 @@ func (f *Feed) Release() {
 	}
 }
 
-// Life returns the feed's context, which ends when the feed has failed after a panic. Its queues may then have a part of a revision, so its
-// streams must end without sending them. Later streams get a new feed.
+// Life returns the feed's context, which ends when the feed has failed after a panic. Its queues
+// may then have a part of a revision, so its streams must end without sending them. Later streams
+// get a new feed.
 func (f *Feed) Life() context.Context { return f.ctx }
 
 // Do runs use, which must not block, as the only user of the hub and its streams.
@@ -155,8 +163,8 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 	f.wantsPrev.Store(f.hub.WantsPrev())
 }
 
-// follow publishes the history after revision until ctx ends. When it has published everything, its read waits in
-// Node.awaitChange for the next Apply, or at another node if no replica serves here.
+// follow publishes the history after revision until ctx ends. When it has published everything, its
+// read waits in Node.awaitChange for the next Apply, or at another node if no replica serves here.
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	reservation := f.memory.ReservationFor(budget.Waiting)
 	defer reservation.Close()
@@ -186,14 +194,15 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	return err
 }
 
-// CatchUp gives s one batch of the history, which it needs from revision from on. It fails only if ctx ends or a read panics.
-// If the stream's watches want more of one revision than a batch holds, it cancels them.
+// CatchUp gives s one batch of the history, which it needs from revision from on. It fails only if
+// ctx ends or a read panics. If the stream's watches want more of one revision than a batch holds,
+// it cancels them.
 func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 	return f.CatchUpSending(ctx, s, from, nil)
 }
 
-// CatchUpSending is CatchUp for a caller that has sent the stream's queue. Events that do not fit in a batch go straight to send,
-// whose errors it returns.
+// CatchUpSending is CatchUp for a caller that has sent the stream's queue. Events that do not fit
+// in a batch go straight to send, whose errors it returns.
 func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, send SendEvents) error {
 	var plan *watch.Leap
 	f.Do(func(h *watch.Hub) {
@@ -228,11 +237,13 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 // readFunc reads history whose memory is counted in reservation.
 type readFunc = func(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error)
 
-// withBatch calls use with a batch for the revision and the ranges of q, and holds its memory meanwhile. It fails only if ctx ends or a read panics.
+// withBatch calls use with a batch for the revision and the ranges of q, and holds its memory
+// meanwhile. It fails only if ctx ends or a read panics.
 //
-// Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it first asks for minBatch, which
-// needs no memory of its own, and reserves more only if the first revision does not fit. With a backlog it begins with a whole batch,
-// if the memory for that is free now.
+// Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it
+// first asks for minBatch, which needs no memory of its own, and reserves more only if the first
+// revision does not fit. With a backlog it begins with a whole batch, if the memory for that is
+// free now.
 func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, read readFunc, use func(history)) error {
 	return f.retry(ctx, q.from, func() (again bool, err error) {
 		q.noPrev, q.maxBytes = !f.wantsPrev.Load(), minBatch
@@ -261,8 +272,8 @@ func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, re
 	})
 }
 
-// retry calls try, which reads the history at a revision, until it succeeds and does not ask to be called again. It backs off after each
-// error, and fails only if ctx ends or a read panics.
+// retry calls try, which reads the history at a revision, until it succeeds and does not ask to be
+// called again. It backs off after each error, and fails only if ctx ends or a read panics.
 func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool, err error)) error {
 	for delay, failures := minBackoff, 0; ctx.Err() == nil; {
 		switch again, err := try(); {

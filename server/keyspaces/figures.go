@@ -14,8 +14,8 @@ import (
 // rateSeconds is the number of whole seconds over which writes are averaged.
 const rateSeconds = 10
 
-// Figures returns what this node knows of every keyspace of the cluster, sorted by name. It is meant for server.Config.Keyspaces.
-// It wakes no group and opens no file.
+// Figures returns what this node knows of every keyspace of the cluster, sorted by name. It is
+// meant for server.Config.Keyspaces. It wakes no group and opens no file.
 func (n *Node) Figures() []protocol.KeyspaceStatus {
 	if !n.hasHost.Load() { // server.Open answers clients before Start can be called
 		return nil
@@ -57,7 +57,8 @@ func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
 	k.Keys = s.Keys
 	k.Revision = s.Revision
 	k.Leases, k.WritesPerSecond, k.Backup = s.Leases, n.meters.rate(k.Group), n.backupOf(k.Group)
-	// A tenant can raise the alarm at will. It concerns the operator only if a command may really not fit.
+	// A tenant can raise the alarm at will. It concerns the operator only if a command may really
+	// not fit.
 	if s.NoSpace && s.Quota-s.Size < MaxCommand {
 		k.Alarm = protocol.AlarmNoSpace
 	}
@@ -72,8 +73,9 @@ func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
 	}
 }
 
-// SetBackupFigures has Figures ask f how far the backup of each keyspace with a local replica has come. f must not block. It returns
-// nil if there is no backup or another node answers for it, and must not change a result afterwards.
+// SetBackupFigures has Figures ask f how far the backup of each keyspace with a local replica has
+// come. f must not block. It returns nil if there is no backup or another node answers for it, and
+// must not change a result afterwards.
 func (n *Node) SetBackupFigures(f func(flotilla.GroupID) *protocol.KeyspaceBackup) {
 	n.backupFigures.Store(&f)
 }
@@ -102,7 +104,8 @@ func newMeters() *meters {
 	return &meters{createdAt: time.Now(), byGroup: map[flotilla.GroupID]*meter{}}
 }
 
-// observe feeds ms from store. The revisions that a snapshot or an import brings do not count as writes.
+// observe feeds ms from store. The revisions that a snapshot or an import brings do not count
+// as writes.
 func (ms *meters) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{Advanced: ms.advance, Ended: ms.end, Replaced: func(g flotilla.GroupID) {
 		if machine := store.Lookup(g); machine != nil {
@@ -147,7 +150,8 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 	return float64(sum) / rateSeconds
 }
 
-// rotate clears the seconds that have begun since the last call, and returns the count of the one in progress.
+// rotate clears the seconds that have begun since the last call, and returns the count of the one
+// in progress.
 func (m *meter) rotate(age time.Duration) *uint32 {
 	now := int64(age / time.Second)
 	size := int64(len(m.counts))

@@ -14,8 +14,9 @@ import (
 const (
 	// historyBytes bounds the events of a batch. A revision with more is read in slices.
 	historyBytes = 1 << 20
-	// A read that begins more than liveLag revisions ago is a catch-up, and runs in a fair.Slot. So does a read of the previous
-	// records of a large revision. Its bare events do not, because all live watches wait for them.
+	// A read that begins more than liveLag revisions ago is a catch-up, and runs in a fair.Slot. So
+	// does a read of the previous records of a large revision. Its bare events do not, because all
+	// live watches wait for them.
 	liveLag = 1024
 	// historyWait is how long the call of another node waits for a revision.
 	historyWait = 2 * time.Second
@@ -39,7 +40,8 @@ func notServing(g flotilla.GroupID) error {
 	}
 }
 
-// readHistory answers q from the local replica. It does not wake the group, and opens no file while there is nothing new.
+// readHistory answers q from the local replica. It does not wake the group, and opens no file while
+// there is nothing new.
 func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, error) {
 	m, _ := n.servingMachine(q.group)
 	if m == nil {
@@ -48,7 +50,8 @@ func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, erro
 	return n.readMachine(ctx, m, q)
 }
 
-// staleMachine returns the machine of the local replica if its state is correct, though perhaps stale. It is for when no member serves.
+// staleMachine returns the machine of the local replica if its state is correct, though perhaps
+// stale. It is for when no member serves.
 func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 	if !n.Host().Group(g).Condition().HasState() {
 		return nil
@@ -109,7 +112,8 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	return h, nil
 }
 
-// serveHistory answers another node. A replica that knows no leader may be cut off, so it lets nobody wait.
+// serveHistory answers another node. A replica that knows no leader may be cut off, so it lets
+// nobody wait.
 func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyRequest) ([]byte, error) {
 	m, hasLeader := n.servingMachine(q.group)
 	if m != nil && !hasLeader && q.wait && m.Summary().Revision < q.from {
@@ -129,8 +133,9 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 	return h.encode(), nil
 }
 
-// readForPeer is readHistory with a reservation for the events and their encoding. It begins with the smallest batch, so that a read that finds
-// little waits for no memory. A node of version 0.2 names no size and needs its revision whole, which it gets if there is enough memory.
+// readForPeer is readHistory with a reservation for the events and their encoding. It begins with
+// the smallest batch, so that a read that finds little waits for no memory. A node of version 0.2
+// names no size and needs its revision whole, which it gets if there is enough memory.
 func (n *Node) readForPeer(
 	ctx context.Context,
 	q historyRequest,

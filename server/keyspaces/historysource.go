@@ -15,24 +15,26 @@ import (
 )
 
 const (
-	// replyTimeout is the time for another node's response to arrive. It doubles after each timeout, up to maxDoublings times,
-	// because one revision can be large.
+	// replyTimeout is the time for another node's response to arrive. It doubles after each
+	// timeout, up to maxDoublings times, because one revision can be large.
 	replyTimeout = 2 * time.Second
 	maxDoublings = 6
-	// maxPolls bounds the calls of this node that wait at others for a revision. The host allows only so many calls of all
-	// services. Beyond it, a source asks every pollInterval.
+	// maxPolls bounds the calls of this node that wait at others for a revision. The host allows
+	// only so many calls of all services. Beyond it, a source asks every pollInterval.
 	maxPolls     = 3072
 	pollInterval = time.Second
-	// localZoneRetryInterval is how often a source that gets its events from another zone tries its own again. If the member there lags, each try
-	// delays the watches by historyWait.
+	// localZoneRetryInterval is how often a source that gets its events from another zone tries its
+	// own again. If the member there lags, each try delays the watches by historyWait.
 	localZoneRetryInterval = time.Minute
 )
 
-// historySource reads the history of one keyspace from a replica that serves. It prefers the one here, and then one in this zone.
+// historySource reads the history of one keyspace from a replica that serves. It prefers the one
+// here, and then one in this zone.
 type historySource struct {
 	node  *Node
 	group flotilla.GroupID
-	// cursor picks the member to ask. It moves on when that member fails or has no new events, so a member that lags delays no watch.
+	// cursor picks the member to ask. It moves on when that member fails or has no new events, so a
+	// member that lags delays no watch.
 	cursor    atomic.Uint32
 	doublings atomic.Int32
 	// triedLocalZoneAt is when the cursor was last put back to this zone, in Unix seconds.
@@ -105,8 +107,9 @@ func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h his
 	return h, err
 }
 
-// otherMembers returns the members of group g other than self, and how many of them are in its zone. Those come first. Within each part,
-// the order differs from group to group, so that no node is asked for all.
+// otherMembers returns the members of group g other than self, and how many of them are in its
+// zone. Those come first. Within each part, the order differs from group to group, so that no node
+// is asked for all.
 func otherMembers(v *catalog.View, g flotilla.GroupID, self flotilla.NodeID) (members []flotilla.NodeID, inZone int) {
 	entry, _ := v.FindGroup(g)
 	all := slices.Compact(slices.Sorted(slices.Values(append(entry.Members.Members(), entry.Voters...))))
@@ -148,7 +151,8 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 		return h, err
 	}
 
-	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the offset, unless a compaction has left gaps.
+	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the
+	// offset, unless a compaction has left gaps.
 	events := h.firstRevision()
 	if h.Compacted >= q.from || int64(len(events)) < q.skip {
 		return history{}, notServing(s.group)

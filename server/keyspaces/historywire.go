@@ -7,17 +7,19 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// historyRequest asks a replica for the events from a revision on. With wait, the replica waits a while for that revision.
+// historyRequest asks a replica for the events from a revision on. With wait, the replica waits a
+// while for that revision.
 type historyRequest struct {
 	group  flotilla.GroupID
 	from   int64
 	wait   bool
 	noPrev bool
-	// With maxBytes, the response is an mvcc.Slice that begins after skip changes. Version 0.2 knows neither: it has whole revisions.
+	// With maxBytes, the response is an mvcc.Slice that begins after skip changes. Version 0.2
+	// knows neither: it has whole revisions.
 	maxBytes int
 	skip     int64
-	// With ranges, the response may leave out the events of other keys. Versions before 0.5 ignore them. They are kept as encodeRanges
-	// returns them, so that requests can be compared.
+	// With ranges, the response may leave out the events of other keys. Versions before 0.5 ignore
+	// them. They are kept as encodeRanges returns them, so that requests can be compared.
 	ranges string
 }
 
@@ -72,7 +74,8 @@ const (
 	rangeFrom
 )
 
-// encodeRanges leaves out a range's revision if that is the request's. So streams with the same keys have the same ranges, and share a leap.
+// encodeRanges leaves out a range's revision if that is the request's. So streams with the same
+// keys have the same ranges, and share a leap.
 func encodeRanges(ranges []watch.Range, from int64) string {
 	var b []byte
 	for _, r := range ranges {
@@ -104,7 +107,8 @@ func decodeRanges(encoded string) (ranges []mvcc.KeyRange, err error) {
 // history answers a historyRequest.
 type history struct {
 	watch.Batch
-	// revision and term are those of the replica. Only other nodes are told the term, and not by version 0.2.
+	// revision and term are those of the replica. Only other nodes are told the term, and not by
+	// version 0.2.
 	revision int64
 	term     flotilla.Term
 	// skip repeats that of the request. rest, need and leapt are those of an mvcc.Slice.
@@ -128,7 +132,8 @@ func (h history) firstRevision() []watch.Event {
 	return h.Events[:n]
 }
 
-// The fields of an encoded history. Put, delete and previous repeat, and a previous record follows its event.
+// The fields of an encoded history. Put, delete and previous repeat, and a previous record follows
+// its event.
 const (
 	historyThrough = iota + 1
 	historyCompacted
@@ -164,7 +169,8 @@ func (h history) encode() []byte {
 	return b
 }
 
-// decodeHistory refuses events that are out of order or outside the batch. The events are parts of b.
+// decodeHistory refuses events that are out of order or outside the batch. The events are parts
+// of b.
 func decodeHistory(from int64, b []byte) (history, error) {
 	var n [historyLeapt + 1]int64
 	if err := mvccwire.Decode(b, n[:], nil); err != nil {

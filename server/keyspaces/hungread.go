@@ -10,10 +10,12 @@ import (
 	"flotilla/server/internal/stack"
 )
 
-// hungCheckInterval is how often a read of history that takes long checks the condition of its replica.
+// hungCheckInterval is how often a read of history that takes long checks the condition of its
+// replica.
 const hungCheckInterval = 100 * time.Millisecond
 
-// hungReads counts, by machine, the reads of history that were abandoned at an unhealthy replica and have yet to return.
+// hungReads counts, by machine, the reads of history that were abandoned at an unhealthy replica
+// and have yet to return.
 type hungReads struct {
 	mu        sync.Mutex
 	byMachine map[*mvcc.Machine]int
@@ -34,11 +36,13 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	return count
 }
 
-// readOrAbandon returns the outcome of read, which uses the file of m and takes about that many bytes of memory.
+// readOrAbandon returns the outcome of read, which uses the file of m and takes about that many
+// bytes of memory.
 //
-// Nothing interrupts a read of a disk that hangs, so read runs in a goroutine of its own. readOrAbandon stops waiting for it if ctx
-// ends, or if it takes long while m does not serve. The memory of such a read counts until it returns. A replica that does not
-// serve gets no further read until then, so that hanging reads do not pile up.
+// Nothing interrupts a read of a disk that hangs, so read runs in a goroutine of its own.
+// readOrAbandon stops waiting for it if ctx ends, or if it takes long while m does not serve. The
+// memory of such a read counts until it returns. A replica that does not serve gets no further read
+// until then, so that hanging reads do not pile up.
 func (n *Node) readOrAbandon(
 	ctx context.Context,
 	g flotilla.GroupID,

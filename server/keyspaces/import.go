@@ -23,14 +23,16 @@ import (
 )
 
 const (
-	// maxImports bounds the imports that a node runs at once. Others wait. One of up to smallImport bytes stops counting once it has
-	// its data, because it then only waits for commits.
+	// maxImports bounds the imports that a node runs at once. Others wait. One of up to smallImport
+	// bytes stops counting once it has its data, because it then only waits for commits.
 	maxImports  = 2
 	smallImport = 4 << 20
-	// An import that has its file may take importTimeout, and a second for each minImportRate bytes.
+	// An import that has its file may take importTimeout, and a second for each
+	// minImportRate bytes.
 	importTimeout = 2 * time.Minute
 	minImportRate = 1 << 20
-	// pipeBufferBytes is buffered at each end of the pipe between converting and staging, so that both work at the same time.
+	// pipeBufferBytes is buffered at each end of the pipe between converting and staging, so that
+	// both work at the same time.
 	pipeBufferBytes = 512 << 10
 )
 
@@ -56,7 +58,8 @@ func (n *Node) etcdSnapshotProducer(share *fair.Share, snapshot io.Reader, quota
 	}
 }
 
-// withLimitNotes adds a note for each limit on requests that a write in a snapshot of etcd exceeds. It asks all nodes for their limits.
+// withLimitNotes adds a note for each limit on requests that a write in a snapshot of etcd exceeds.
+// It asks all nodes for their limits.
 func (n *Node) withLimitNotes(produce producer) producer {
 	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		summary, err := produce(ctx, w)
@@ -69,7 +72,8 @@ func (n *Node) withLimitNotes(produce producer) producer {
 	}
 }
 
-// create makes a keyspace of what produce writes. With replace it takes the name from the keyspace that has it.
+// create makes a keyspace of what produce writes. With replace it takes the name from the keyspace
+// that has it.
 func (n *Node) create(ctx context.Context, name string, replace bool, produce producer) (flotilla.Imported, error) {
 	share := n.tenants.scheduler.Share() // the keyspace has no group yet
 	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
@@ -161,7 +165,8 @@ func (n *Node) install(
 	return imported, nil
 }
 
-// awaitStall returns when an import of size bytes has timed out, or waits only for nodes that are down.
+// awaitStall returns when an import of size bytes has timed out, or waits only for nodes that
+// are down.
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 // memoryWait is how long a response waits for its memory before its watch is canceled.
 const memoryWait = time.Minute
 
-// SendEvents sends encoded events to the only watch of selection, as a fragment if more follow. It must close reservation, which accounts
-// for their memory.
+// SendEvents sends encoded events to the only watch of selection, as a fragment if more follow. It
+// must close reservation, which accounts for their memory.
 type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
@@ -24,9 +24,9 @@ var errTooMany = errors.New("the events of one revision do not fit in the watch'
 // errNoneLive ends the feed's walk over a large revision once all watches are behind.
 var errNoneLive = errors.New("no watch is live")
 
-// passLarge takes the hub past its next revision, which is too large for a batch. Only the watches that want some of it fall behind.
-// If it cannot tell which those are, they all do, and each stream finds out what that means for it.
-// It fails only if ctx ends or a read panics.
+// passLarge takes the hub past its next revision, which is too large for a batch. Only the watches
+// that want some of it fall behind. If it cannot tell which those are, they all do, and each stream
+// finds out what that means for it. It fails only if ctx ends or a read panics.
 func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 	var sieve *watch.Sieve
 	f.Do(func(h *watch.Hub) { sieve = h.Sieve() })
@@ -42,8 +42,8 @@ func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 	return ctx.Err()
 }
 
-// sift gives sieve the events of its revision. If the live watches want few of them, a replica finds those in its index.
-// Otherwise sift reads the whole revision.
+// sift gives sieve the events of its revision. If the live watches want few of them, a replica
+// finds those in its index. Otherwise sift reads the whole revision.
 func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) error {
 	var ranges []watch.Range
 	f.Do(func(*watch.Hub) { ranges = sieve.Ranges() })
@@ -75,8 +75,8 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 	})
 }
 
-// deliverLarge delivers to the watches of s a revision that is too large for a batch. If they want little of it, that is queued.
-// Otherwise each watch gets its part through send.
+// deliverLarge delivers to the watches of s a revision that is too large for a batch. If they want
+// little of it, that is queued. Otherwise each watch gets its part through send.
 func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
 	var (
 		selection *watch.Selection
@@ -117,7 +117,8 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		if err := f.advanceOrCancel(ctx, s, one, nil, err); err != nil {
 			return err
 		}
-		// the client must learn of the cancellation before another watch's events: it may hold fragments
+		// the client must learn of the cancellation before another watch's events: it may hold
+		// fragments
 		if err != nil {
 			break
 		}
@@ -125,7 +126,8 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 	return nil
 }
 
-// advanceOrCancel advances the watches of selection, or cancels them if err is about their revision. It returns any other error.
+// advanceOrCancel advances the watches of selection, or cancels them if err is about their
+// revision. It returns any other error.
 func (f *Feed) advanceOrCancel(
 	ctx context.Context,
 	s *watch.Stream,
@@ -166,7 +168,8 @@ func tooLarge(revision int64, err error) string {
 	return fmt.Sprintf("flotilla: revision %d is too large for a watch without fragments: %s", revision, why)
 }
 
-// sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an empty message ends the response.
+// sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an
+// empty message ends the response.
 func (f *Feed) sendFragments(ctx context.Context, selection *watch.Selection, send SendEvents) error {
 	begun := false
 	return f.walk(selection).each(ctx, func(events []watch.Event, more bool, reservation *budget.Reservation) error {
@@ -181,7 +184,8 @@ func (f *Feed) sendFragments(ctx context.Context, selection *watch.Selection, se
 	})
 }
 
-// sendWhole sends the revision in one response. It measures that first, and builds it once the budget has granted all of it.
+// sendWhole sends the revision in one response. It measures that first, and builds it once the
+// budget has granted all of it.
 func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send SendEvents) error {
 	measuring, size := f.walk(selection), int64(0)
 	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {

@@ -16,7 +16,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// startWithOneReplica returns a cluster of two nodes, the one with the replica, and the count of the events that are read from that.
+// startWithOneReplica returns a cluster of two nodes, the one with the replica, and the count of
+// the events that are read from that.
 func startWithOneReplica(t *testing.T) (w watchCluster, replica flotilla.NodeID, read *atomic.Int64) {
 	w = startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 	replica, read = w.Leader(etcd.DefaultKeyspace), new(atomic.Int64)
@@ -34,7 +35,8 @@ func TestResumingWatchesReadLittle(t *testing.T) {
 			w.check(err)
 		}
 
-		// resume has stream i watch from the revision of key i on. It expects the keys from first(i) to the last.
+		// resume has stream i watch from the revision of key i on. It expects the keys from
+		// first(i) to the last.
 		resume := func(what string, node flotilla.NodeID, maxEvents int64, first func(i int) int) {
 			read.Store(0)
 			for i := range streams {
@@ -88,8 +90,8 @@ func TestStreamsDoNotRepeatASearchThatHasFailed(t *testing.T) {
 	})
 }
 
-// The two feeds and the stream that falls behind each read one slice, to find that the revision is large. A feed reads all of it only if
-// its watches want many of the events.
+// The two feeds and the stream that falls behind each read one slice, to find that the revision is
+// large. A feed reads all of it only if its watches want many of the events.
 func TestLargeRevisionIsReadAtMostOnceForWatchesOfOtherKeys(t *testing.T) {
 	const keys, streams = 3500, 10 // two slices
 	for _, c := range []struct{ wanted, leaps, maxEvents int }{{1, 3, 3 * keys}, {200, 2, 3*keys + 400}} {

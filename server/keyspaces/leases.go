@@ -26,7 +26,8 @@ const (
 	maxExpiring = 64
 	// expireTimeout bounds one batch of expiries. It is repeated afterwards.
 	expireTimeout = 5 * time.Second
-	// rereadDelay is the wait after the leases of a machine could not be read, or their deadlines were dropped after a panic.
+	// rereadDelay is the wait after the leases of a machine could not be read, or their deadlines
+	// were dropped after a panic.
 	rereadDelay = 10 * time.Second
 	// panicLabelLeases names this work in the report of a panic.
 	panicLabelLeases = "the expiry of leases"
@@ -34,7 +35,8 @@ const (
 	leasePage = 1024
 )
 
-// leases keeps the deadlines of the node's replicas, and proposes the expiries of the keyspaces that it leads.
+// leases keeps the deadlines of the node's replicas, and proposes the expiries of the keyspaces
+// that it leads.
 type leases struct {
 	node      *Node
 	began     time.Time
@@ -48,7 +50,8 @@ type leases struct {
 	// unloaded has the groups whose leases must be read from their machine.
 	unloaded map[flotilla.GroupID]*leaseCursor
 	expiring int // goroutines in expire
-	// following has the groups whose leases expire at a source. Those in switched have stopped following, and wait for updateLeader.
+	// following has the groups whose leases expire at a source. Those in switched have stopped
+	// following, and wait for updateLeader.
 	following, switched map[flotilla.GroupID]bool
 }
 
@@ -107,8 +110,9 @@ func (l *leases) start() {
 
 func (l *leases) now() time.Duration { return time.Since(l.began) }
 
-// changeLocked makes a change to the deadlines of g. If that panics, they may be half changed, and could end a lease early or block
-// the queue. So they are dropped, and read from the machine again after a delay. The panic goes on to the caller's guard.
+// changeLocked makes a change to the deadlines of g. If that panics, they may be half changed, and
+// could end a lease early or block the queue. So they are dropped, and read from the machine again
+// after a delay. The panic goes on to the caller's guard.
 func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	returned := false
 	defer func() {
@@ -140,8 +144,8 @@ func (l *leases) replaced(g flotilla.GroupID) {
 	l.unloaded[g] = &leaseCursor{from: math.MinInt64}
 }
 
-// loadAll loads the leases of the machines that were made or restored. It reads a page of each in turn, so that a keyspace with
-// millions of leases delays no other.
+// loadAll loads the leases of the machines that were made or restored. It reads a page of each in
+// turn, so that a keyspace with millions of leases delays no other.
 func (l *leases) loadAll() {
 	for due := l.cursorsDue(); len(due) > 0; due = l.cursorsDue() {
 		for g, r := range due {
@@ -222,7 +226,8 @@ func (l *leases) search(b *expiry.Batch) error {
 	return nil
 }
 
-// usage returns the memory of the deadlines of g, and the number of its leases that did not fit there.
+// usage returns the memory of the deadlines of g, and the number of its leases that did not
+// fit there.
 func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	m := l.node.store.Lookup(g)
 	l.mu.Lock()
@@ -234,8 +239,8 @@ func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	return bytes, overflow
 }
 
-// updateLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows, and the term if
-// this node is in charge of the leases, or else 0.
+// updateLeader tells the queue whether this node leads g. It returns the leader that a replica in
+// service knows, and the term if this node is in charge of the leases, or else 0.
 func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
 	defer l.node.guard.Recover(g, panicLabelLeases, nil)
 	l.mu.Lock()
@@ -256,8 +261,9 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 	return s.Leader, s.Term
 }
 
-// updateLink keeps the leases of g from expiring while it follows a source. No keep-alive reaches them meanwhile, so they get their full
-// time afterwards. Every replica does that, because any may lead next.
+// updateLink keeps the leases of g from expiring while it follows a source. No keep-alive reaches
+// them meanwhile, so they get their full time afterwards. Every replica does that, because any may
+// lead next.
 func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -276,8 +282,9 @@ func (l *leases) justSwitched() []flotilla.GroupID {
 	return slices.Collect(maps.Keys(l.switched))
 }
 
-// followSuspensions stops the expiries of the keyspaces that were suspended since was, and gives the leases of those that were
-// resumed their full time. Every replica does that, because any may lead next. It returns the view that it has looked at.
+// followSuspensions stops the expiries of the keyspaces that were suspended since was, and gives
+// the leases of those that were resumed their full time. Every replica does that, because any may
+// lead next. It returns the view that it has looked at.
 func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 	now := l.node.host.View()
 	for g := range now.ChangedSince(was) {
@@ -296,7 +303,8 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 	return now
 }
 
-// importing reports whether g takes no commands yet. Its leases cannot be renewed then, so their time must not run.
+// importing reports whether g takes no commands yet. Its leases cannot be renewed then, so their
+// time must not run.
 func (l *leases) importing(g flotilla.GroupID) bool {
 	view := l.node.host.View()
 	_, reserved := view.FindImport(g)
@@ -331,7 +339,8 @@ func (l *leases) expireDue() {
 	}
 }
 
-// nextBatchLocked returns a batch that is due, if there is one. It passes over a keyspace for which the queue panics.
+// nextBatchLocked returns a batch that is due, if there is one. It passes over a keyspace for which
+// the queue panics.
 func (l *leases) nextBatchLocked() (b expiry.Batch, found bool) {
 	for now := l.now(); !found; {
 		g, due := l.queue.NextDue(now)
@@ -382,8 +391,8 @@ func (l *leases) expire(b *expiry.Batch) flotilla.Term {
 	return appliedIn
 }
 
-// expired reports whether the result of an expiry is final: the lease has ended, or was renewed or revoked before. Any other
-// refusal, as under the alarm CORRUPT, leaves the lease due.
+// expired reports whether the result of an expiry is final: the lease has ended, or was renewed or
+// revoked before. Any other refusal, as under the alarm CORRUPT, leaves the lease due.
 func expired(result []byte) bool {
 	_, err := mvccwire.ReadAnswer(result)
 	return err == nil || err == mvccwire.ErrLeaseNotFound

@@ -22,7 +22,8 @@ func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 		l.leased(g, lease)
 	}
 
-	// No input makes the queue panic, so the test sets the state of the keyspace that is due first to nil.
+	// No input makes the queue panic, so the test sets the state of the keyspace that is due first
+	// to nil.
 	groups := reflect.ValueOf(l.queue).Elem().FieldByName("groups")
 	groups = reflect.NewAt(groups.Type(), groups.Addr().UnsafePointer()).Elem()
 	groups.SetMapIndex(reflect.ValueOf(broken), reflect.Zero(groups.Type().Elem()))

@@ -9,11 +9,12 @@ import (
 	"flotilla/mvcc"
 )
 
-// leftoversInterval is how often a node checks whether the files that it has set aside are still needed.
+// leftoversInterval is how often a node checks whether the files that it has set aside are
+// still needed.
 const leftoversInterval = time.Second
 
-// dropLeftovers removes the damaged files of keyspaces whose replica here is intact again, or that have left this node. A file that
-// nothing has replaced stays, because it may be the last copy.
+// dropLeftovers removes the damaged files of keyspaces whose replica here is intact again, or that
+// have left this node. A file that nothing has replaced stays, because it may be the last copy.
 func (n *Node) dropLeftovers() {
 	for _, id := range n.store.Leftovers() {
 		var replacement *mvcc.Machine
@@ -37,7 +38,8 @@ func (n *Node) dropLeftovers() {
 	}
 }
 
-// Close keeps the file if the replica ends only to be rebuilt, as after damage to its log. dropLeftovers removes it later.
+// Close keeps the file if the replica ends only to be rebuilt, as after damage to its log.
+// dropLeftovers removes it later.
 func (m machine) Close() error {
 	if !m.node.hasHost.Load() || m.node.expectsReplica(m.group) {
 		return m.SetAside()
@@ -45,7 +47,8 @@ func (m machine) Close() error {
 	return m.Machine.Close()
 }
 
-// expectsReplica reports whether this node is to get a replica of a keyspace, as it is while a damaged one is rebuilt from its peers.
+// expectsReplica reports whether this node is to get a replica of a keyspace, as it is while a
+// damaged one is rebuilt from its peers.
 func (n *Node) expectsReplica(id flotilla.GroupID) bool {
 	g, found := n.host.View().FindGroup(id)
 	self := n.host.NodeID()

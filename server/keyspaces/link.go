@@ -11,14 +11,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The methods that deal with links are exported for flotilla's own packages. A program has no use for them.
+// The methods that deal with links are exported for flotilla's own packages. A program has no use
+// for them.
 
 var errNoSpaceToReplay = &flotilla.Error{
 	Code:   flotilla.CodeStorage,
 	Detail: "the disks of the keyspace's voters are nearly full: " + freeSpaceAdvice,
 }
 
-// LocalLink returns the link that the local replica has applied, from memory, and whether there is such a replica.
+// LocalLink returns the link that the local replica has applied, from memory, and whether there is
+// such a replica.
 func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {
 	if m := n.store.Lookup(g); m != nil {
 		return m.Link(), true
@@ -32,7 +34,8 @@ func (n *Node) follows(g flotilla.GroupID) bool {
 	return l.Follows()
 }
 
-// LinkChanged returns a channel that is closed when LocalLink may have changed. Take it before reading that.
+// LinkChanged returns a channel that is closed when LocalLink may have changed. Take it before
+// reading that.
 func (n *Node) LinkChanged(g flotilla.GroupID) <-chan struct{} { return n.links.signals.next(g) }
 
 // ReadLink is a linearizable read of a keyspace's link and revision, at any node.
@@ -56,8 +59,8 @@ func linkIn(encoded []byte, err error) (l linkwire.Link, revision int64, _ error
 	return l, answer.Revision, err
 }
 
-// ChangeLink commits a transition, and returns the link and the revision after it. Unless term is 0, it counts only in that term.
-// The error may be a mvccwire.Refusal.
+// ChangeLink commits a transition, and returns the link and the revision after it. Unless term is
+// 0, it counts only in that term. The error may be a mvccwire.Refusal.
 func (n *Node) ChangeLink(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -76,8 +79,9 @@ func (n *Node) ChangeLink(
 	return linkIn(n.proposeInTerm(ctx, g, term, c.Command()))
 }
 
-// Replay commits replay commands one after the other, and returns the keyspace's revision after the last. It stops at the first
-// error, which may be a mvccwire.Refusal. If the disks have too little space, that has flotilla.CodeStorage.
+// Replay commits replay commands one after the other, and returns the keyspace's revision after the
+// last. It stops at the first error, which may be a mvccwire.Refusal. If the disks have too little
+// space, that has flotilla.CodeStorage.
 func (n *Node) Replay(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -126,7 +130,8 @@ func (n *Node) proposeInTerm(
 	return result.Value, err
 }
 
-// AwaitRevision waits until the local replica has a revision. It fails with mvccwire.ErrLinkChanged once that replays no more.
+// AwaitRevision waits until the local replica has a revision. It fails with mvccwire.ErrLinkChanged
+// once that replays no more.
 func (n *Node) AwaitRevision(ctx context.Context, g flotilla.GroupID, revision int64) error {
 	for {
 		advanced, changed := n.changes.next(g), n.LinkChanged(g)

@@ -21,8 +21,9 @@ import (
 // sealTimeout bounds the commit that seals a copy for its successor.
 const sealTimeout = 30 * time.Second
 
-// ImportLinked makes a keyspace that follows a source, from a snapshot of it. The link is part of the keyspace's first state.
-// Without a snapshot the keyspace is empty, and in the state linkwire.Copying until CopyAgain replaces it.
+// ImportLinked makes a keyspace that follows a source, from a snapshot of it. The link is part of
+// the keyspace's first state. Without a snapshot the keyspace is empty, and in the state
+// linkwire.Copying until CopyAgain replaces it.
 func (n *Node) ImportLinked(
 	ctx context.Context,
 	name string,
@@ -55,7 +56,8 @@ func emptyState(quota int64) producer {
 	}
 }
 
-// withLink adds a link to the state that produce writes, and refuses a state whose revision is below minRevision.
+// withLink adds a link to the state that produce writes, and refuses a state whose revision is
+// below minRevision.
 func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
 	return edited(produce, func(h *state.Head) error {
 		if h.Revision < minRevision {
@@ -71,10 +73,12 @@ func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
 	})
 }
 
-// CopyAgain replaces keyspace g, which has not begun to switch, by a new group that is made from a snapshot of its source.
+// CopyAgain replaces keyspace g, which has not begun to switch, by a new group that is made from a
+// snapshot of its source.
 //
-// The name moves in group 0, and a switch is committed in g. If both happened, the writes after the switch would be lost. So g is
-// sealed through its own log just before the name moves, and is unsealed only after group 0 has deleted the new group.
+// The name moves in group 0, and a switch is committed in g. If both happened, the writes after the
+// switch would be lost. So g is sealed through its own log just before the name moves, and is
+// unsealed only after group 0 has deleted the new group.
 func (n *Node) CopyAgain(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -84,8 +88,8 @@ func (n *Node) CopyAgain(
 	return n.CopyAgainIf(ctx, g, snapshot, clusterID, nil)
 }
 
-// CopyAgainIf is CopyAgain, but lets check read the new group before that gets the name. If check fails, g stays and the new group
-// is deleted. check may be nil.
+// CopyAgainIf is CopyAgain, but lets check read the new group before that gets the name. If check
+// fails, g stays and the new group is deleted. check may be nil.
 func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, clusterID uint64,
 	check func(successor *flotilla.Group, s mvccwire.Summary) error,
 ) (flotilla.Imported, error) {
@@ -96,8 +100,9 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 	return n.replaceCopy(ctx, g, snapshot, summary.Revision, func(l *linkwire.Link) { l.ClusterID = clusterID }, check)
 }
 
-// CopyAnew is CopyAgain for a source that need not continue the history of g. The snapshot must have the revision minRevision, and edit
-// gives the new group its link. Without a snapshot that group is empty, and waits for its first copy.
+// CopyAnew is CopyAgain for a source that need not continue the history of g. The snapshot must
+// have the revision minRevision, and edit gives the new group its link. Without a snapshot that
+// group is empty, and waits for its first copy.
 func (n *Node) CopyAnew(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -184,8 +189,9 @@ func (n *Node) replaceCopy(
 	)
 }
 
-// retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it may have the only trace of keys that
-// the source has lost. The empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
+// retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it
+// may have the only trace of keys that the source has lost. The empty keyspace from before the
+// first copy is deleted as soon as the nodes know of its successor.
 func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
 	notified, cancel := context.WithTimeout(n.ctx, swapTimeout)
 	defer cancel()
@@ -201,7 +207,8 @@ func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
 	}
 }
 
-// unseal discards the newer copy for which the local replica is sealed, if there is one. It fails if that has taken the name.
+// unseal discards the newer copy for which the local replica is sealed, if there is one. It fails
+// if that has taken the name.
 func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 	l, _ := n.LocalLink(g)
 	if l.Successor == 0 {
@@ -216,8 +223,9 @@ func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 	return err
 }
 
-// UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its source. revision is the Auth
-// revision that the source had before the snapshot, or 0. It counts if the snapshot has no users and no roles, and so has no such revision.
+// UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its
+// source. revision is the Auth revision that the source had before the snapshot, or 0. It counts if
+// the snapshot has no users and no roles, and so has no such revision.
 func (n *Node) UsersOf(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -229,8 +237,9 @@ func (n *Node) UsersOf(
 	})
 }
 
-// ReadSnapshot is UsersOf, and also passes the snapshot's records to use, by rising revision, until that returns an error. io.EOF
-// only ends the reading. A record is valid during the call. The whole snapshot has arrived and is verified before the first one.
+// ReadSnapshot is UsersOf, and also passes the snapshot's records to use, by rising revision, until
+// that returns an error. io.EOF only ends the reading. A record is valid during the call. The whole
+// snapshot has arrived and is verified before the first one.
 func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64,
 	use func(state.Head, state.Record) error,
 ) (users [][]byte, err error) {

@@ -12,8 +12,9 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// SameHistory compares the records of the local replica of g with those in a snapshot of its source, up to the revision last. It returns
-// the compact revision after which both have them. The error is mvccwire.ErrCompacted if there are none.
+// SameHistory compares the records of the local replica of g with those in a snapshot of its
+// source, up to the revision last. It returns the compact revision after which both have them. The
+// error is mvccwire.ErrCompacted if there are none.
 func (n *Node) SameHistory(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -49,8 +50,8 @@ func (n *Node) SameHistory(
 	return ours == theirs, max(after, 0), err
 }
 
-// hashRecords hashes the records of a state up to the revision last. It begins after the revision after or after the state's compaction,
-// whichever is later, and returns that.
+// hashRecords hashes the records of a state up to the revision last. It begins after the revision
+// after or after the state's compaction, whichever is later, and returns that.
 func hashRecords(ctx context.Context, produce producer, after, last int64) (sum [sha256.Size]byte, _ int64, err error) {
 	h := sha256.New()
 	err = scanState(ctx, produce, func(saved *state.Reader) error {

@@ -13,12 +13,14 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// decideTimeout bounds the decision whether a keyspace that was set aside may expire, which may have to read all its keys.
+// decideTimeout bounds the decision whether a keyspace that was set aside may expire, which may
+// have to read all its keys.
 const decideTimeout = time.Minute
 
-// FollowInPlace gives the name, the access and the settings of keyspace g to an empty keyspace that waits for its first copy of the
-// source in l. It calls confirm just before the name moves, and expires afterwards. If that returns true, g is deleted after a day.
-// Otherwise, or if this node fails in between, g stays until an operator deletes it, and status says so.
+// FollowInPlace gives the name, the access and the settings of keyspace g to an empty keyspace that
+// waits for its first copy of the source in l. It calls confirm just before the name moves, and
+// expires afterwards. If that returns true, g is deleted after a day. Otherwise, or if this node
+// fails in between, g stays until an operator deletes it, and status says so.
 func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int64, l linkwire.Link,
 	confirm func(context.Context) error, expires func(context.Context) bool,
 ) (flotilla.Imported, error) {

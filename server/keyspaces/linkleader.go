@@ -49,7 +49,8 @@ func (n *Node) updateLink(g flotilla.GroupID) {
 	n.links.signals.notify(g)
 }
 
-// updateLinkAfter calls updateLink if a batch may have changed the link, other than by staging parts.
+// updateLinkAfter calls updateLink if a batch may have changed the link, other than by
+// staging parts.
 func (m machine) updateLinkAfter(batch []flotilla.Command, before linkwire.Link) {
 	if before.State == linkwire.None {
 		return
@@ -70,9 +71,11 @@ type linkRun struct {
 	done   chan struct{}
 }
 
-// RunLinks calls run for each linked keyspace that this node leads, once the local replica has all that earlier leaders have committed.
-// Its ctx ends with the term, the link or the node, or when the keyspace is suspended. If run returns or panics before, it is called
-// again. A node never has two calls for one group at a time, but another node may have one. Call RunLinks once, after Start.
+// RunLinks calls run for each linked keyspace that this node leads, once the local replica has all
+// that earlier leaders have committed. Its ctx ends with the term, the link or the node, or when
+// the keyspace is suspended. If run returns or panics before, it is called again. A node never has
+// two calls for one group at a time, but another node may have one. Call RunLinks once,
+// after Start.
 func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term flotilla.Term)) {
 	running := map[flotilla.GroupID]linkRun{}
 	n.runPeriodically(linksInterval, func() {
@@ -103,7 +106,8 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	view := n.host.View()
 	for _, g := range linked {
 		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
-			// A keyspace that was replaced must leave the source to its successor, even if somebody resumes it.
+			// A keyspace that was replaced must leave the source to its successor, even if somebody
+			// resumes it.
 			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !view.PausesLink(g) {
 				terms[g] = s.Term
 			}

@@ -16,11 +16,12 @@ import (
 )
 
 const (
-	// maxWriteLogBytes bounds the write log of one replica, and writeBytes is what a write takes in it besides its key.
+	// maxWriteLogBytes bounds the write log of one replica, and writeBytes is what a write takes in
+	// it besides its key.
 	maxWriteLogBytes = 256 << 10
 	writeBytes       = 64
-	// maxRejected is the number of requests that a replica keeps out of its log. Each beyond unmeteredRejected takes rejectedBytes of the
-	// keyspace's memory.
+	// maxRejected is the number of requests that a replica keeps out of its log. Each beyond
+	// unmeteredRejected takes rejectedBytes of the keyspace's memory.
 	maxRejected       = 4096
 	unmeteredRejected = 128
 	rejectedBytes     = 16
@@ -28,15 +29,18 @@ const (
 
 var errLockRequestCancelled = errors.New("the request for this claim was given up")
 
-// lockWriteTracker tracks which Lock or Campaign request wrote a lock key, so that the key of a cancelled request can be deleted safely.
+// lockWriteTracker tracks which Lock or Campaign request wrote a lock key, so that the key of a
+// cancelled request can be deleted safely.
 //
-// All requests with one lease write the same key in the same way. So a node that has not learned the outcome of its write cannot
-// see from the key whether that write has committed, or only the client's next try at another node, which may hold the lock by now.
-// Therefore the commands carry a tag with the request's id (mvccwire.ClaimMark), and each replica records in a write log which request
-// wrote at which revision, and which requests were cancelled since.
+// All requests with one lease write the same key in the same way. So a node that has not learned
+// the outcome of its write cannot see from the key whether that write has committed, or only the
+// client's next try at another node, which may hold the lock by now. Therefore the commands carry a
+// tag with the request's id (mvccwire.ClaimMark), and each replica records in a write log which
+// request wrote at which revision, and which requests were cancelled since.
 //
-// The write logs are in memory and no part of the replicated state, so they change nothing that a command does. A write log may lack
-// writes, but what it has is true. A lock key counts as abandoned only if a write log accounts for all of its writes.
+// The write logs are in memory and no part of the replicated state, so they change nothing that a
+// command does. A write log may lack writes, but what it has is true. A lock key counts as
+// abandoned only if a write log accounts for all of its writes.
 type lockWriteTracker struct {
 	writeLogs sync.Map // of *writeLog, by group
 }
@@ -45,7 +49,8 @@ type lockWriteTracker struct {
 type writeLog struct {
 	mu     sync.Mutex
 	writes []lockWrite
-	// Once bytes exceeds capacity, the log is compacted. reservation covers the capacity beyond unmeteredBytes.
+	// Once bytes exceeds capacity, the log is compacted. reservation covers the capacity beyond
+	// unmeteredBytes.
 	bytes, capacity int64
 	reservation     *budget.Reservation
 	// rejected has the requests that were cancelled before their write came, oldest first.
@@ -103,8 +108,9 @@ func (t *lockWriteTracker) forget(g flotilla.GroupID) {
 	}
 }
 
-// Vet validates a command before the leader appends it. Beyond mvcc.Vet, it refuses the write of a request that was cancelled while the
-// write was on its way to the leader, and a command above the cluster's upgrade level.
+// Vet validates a command before the leader appends it. Beyond mvcc.Vet, it refuses the write of a
+// request that was cancelled while the write was on its way to the leader, and a command above the
+// cluster's upgrade level.
 func (m machine) Vet(command []byte) error {
 	tag, _ := mvccwire.ReadClaimMark(command)
 	if len(tag.Key) > 0 && m.node.lockWrites.isRejected(m.group, tag.Request) {
@@ -131,7 +137,8 @@ func (t *lockWriteTracker) isRejected(g flotilla.GroupID, request uint64) bool {
 	return slices.Contains(l.rejected, request)
 }
 
-// reject keeps the write of request out of the log. If there is no memory for it, the keyspace's oldest rejected request is evicted.
+// reject keeps the write of request out of the log. If there is no memory for it, the keyspace's
+// oldest rejected request is evicted.
 func (l *writeLog) reject(request uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -223,8 +230,9 @@ func (t *lockWriteTracker) serve(_ context.Context, _ flotilla.NodeID, kv mvccwi
 	return found && l.(*writeLog).abandoned(kv), nil
 }
 
-// ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written the lock key kv were cancelled. It asks all
-// voters at once, and waits for silent ones until ctx ends. It is exported for package server/etcd, and of no use to other programs.
+// ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written
+// the lock key kv were cancelled. It asks all voters at once, and waits for silent ones until ctx
+// ends. It is exported for package server/etcd, and of no use to other programs.
 func (n *Node) ClaimAbandoned(ctx context.Context, g flotilla.GroupID, kv mvccwire.KeyValue) bool {
 	kv.Value, kv.Lease = nil, int64(g)
 	entry, _ := n.host.View().FindGroup(g)

@@ -13,14 +13,17 @@ import (
 	"flotilla/mvcc"
 )
 
-// A follower learns that a write is committed only after the client does, and may forget it in a crash. So without a leader, the last
-// acknowledged writes are in the tail of its log, which it never applies. An export applies that tail to a copy of the state. The replica
-// itself must stay as it is, because its leader may return and overwrite the tail.
+// A follower learns that a write is committed only after the client does, and may forget it in a
+// crash. So without a leader, the last acknowledged writes are in the tail of its log, which it
+// never applies. An export applies that tail to a copy of the state. The replica itself must stay
+// as it is, because its leader may return and overwrite the tail.
 
 const (
-	// scratchDir holds that copy, in the data directory. One name is enough, because exports are made one at a time.
+	// scratchDir holds that copy, in the data directory. One name is enough, because exports are
+	// made one at a time.
 	scratchDir = "export.tmp"
-	// scratchMemory is the copy's mvcc.Options.Memory. Its cache and its unwritten changes each take a sixteenth of that.
+	// scratchMemory is the copy's mvcc.Options.Memory. Its cache and its unwritten changes each
+	// take a sixteenth of that.
 	scratchMemory = 128 << 20
 )
 
@@ -44,7 +47,8 @@ func (f *tempFiles) removeScratch() {
 	_ = os.RemoveAll(filepath.Join(f.dir, scratchDir)) // the next export or start tries again
 }
 
-// writeWithTail is a stateWriter for the state that the whole log here leads to. The caller holds files.converting.
+// writeWithTail is a stateWriter for the state that the whole log here leads to. The caller holds
+// files.converting.
 func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvcc.Machine, w io.Writer) error {
 	last, _, err := n.host.Group(id).LogEnd()
 	if err != nil {

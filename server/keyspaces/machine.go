@@ -19,16 +19,18 @@ import (
 const (
 	// unmeteredBytes is the memory of a query or a batch that is too small to be worth reserving.
 	unmeteredBytes = 8 << 10
-	// guaranteedAnswerBytes is the memory that the responses to a batch of commands always get, so that a keyspace's lists never cost its
-	// ordinary transactions their responses.
+	// guaranteedAnswerBytes is the memory that the responses to a batch of commands always get, so
+	// that a keyspace's lists never cost its ordinary transactions their responses.
 	guaranteedAnswerBytes = 8 << 20
 	// changeCopies allows for the lists by which a change is undone and written.
 	changeCopies = 2
-	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot meanwhile.
+	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot
+	// meanwhile.
 	queryWait = 5 * time.Second
 )
 
-// machine is a replica as the engine sees it. All its work counts in its keyspace's memory and CPU share, whichever node asked for it.
+// machine is a replica as the engine sees it. All its work counts in its keyspace's memory and CPU
+// share, whichever node asked for it.
 type machine struct {
 	*mvcc.Machine
 	node     *Node
@@ -47,7 +49,8 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(quotaLogger)}, nil
 }
 
-// Apply never waits for the memory budget. From its return on, a response is counted by the node that delivers it to the client.
+// Apply never waits for the memory budget. From its return on, a response is counted by the node
+// that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	// The pause comes before the meter starts, because it is no load.
 	m.Pace()
@@ -76,13 +79,15 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return results, err
 }
 
-// mayBump reports whether a command may raise the revision without a write, as a recovery and a promotion do.
+// mayBump reports whether a command may raise the revision without a write, as a recovery and a
+// promotion do.
 func mayBump(c flotilla.Command) bool {
 	return len(c.Data) > 0 &&
 		(mvccwire.Op(c.Data[0]) == mvccwire.OpRecover || mvccwire.Op(c.Data[0]) == mvccwire.OpLink)
 }
 
-// Restore yields between its reads while keyspaces compete for the processors, because an import makes every replica restore.
+// Restore yields between its reads while keyspaces compete for the processors, because an import
+// makes every replica restore.
 func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.ctx, from))
 	if err == nil {
@@ -111,7 +116,8 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.ctx, w))
 }
 
-// QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Reservation, that has the response's memory afterwards.
+// QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Reservation,
+// that has the response's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
 	stack.Grow8KiB() // a query has a new goroutine as a rule
 	meter := &memoryMeter{

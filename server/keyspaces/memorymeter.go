@@ -10,8 +10,9 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// memoryMeter implements mvcc.Meter for one query or batch: it takes the memory that the machine asks for from the keyspace's
-// account. It never waits inside the machine. A query that is refused ends, waits in await, and runs again.
+// memoryMeter implements mvcc.Meter for one query or batch: it takes the memory that the machine
+// asks for from the keyspace's account. It never waits inside the machine. A query that is refused
+// ends, waits in await, and runs again.
 type memoryMeter struct {
 	ctx         context.Context
 	account     *budget.Account
@@ -22,7 +23,8 @@ type memoryMeter struct {
 	stopwatch *diagnose.Stopwatch
 	// copies is how many times the response will be in memory.
 	copies int64
-	// Totals, as mvcc counts them: what is never refused, what the reservation covers, and what was refused last.
+	// Totals, as mvcc counts them: what is never refused, what the reservation covers, and what was
+	// refused last.
 	guaranteed, covered, refused int64
 }
 
@@ -52,7 +54,8 @@ func (m *memoryMeter) Insist(total int64) {
 	m.covered = total
 }
 
-// Stage overdraws the budget for changes if no memory is free. That delays other requests until the batch has written them.
+// Stage overdraws the budget for changes if no memory is free. That delays other requests until the
+// batch has written them.
 func (m *memoryMeter) Stage(total int64) (available bool) {
 	if m.changes == nil {
 		m.changes = m.account.Reservation()
@@ -79,8 +82,9 @@ func (m *memoryMeter) shrink(total int64) {
 	}
 }
 
-// await is where a query waits for memory, for queryWait at most. It first gives back what the query had, so that two queries
-// never wait for each other, and then asks for the whole amount that was refused.
+// await is where a query waits for memory, for queryWait at most. It first gives back what the
+// query had, so that two queries never wait for each other, and then asks for the whole amount that
+// was refused.
 func (m *memoryMeter) await() error {
 	m.stopwatch.Enter(diagnose.Admission)
 	m.shrink(0)

@@ -17,11 +17,13 @@ import (
 const (
 	// labelledHolders is how many of the largest holders of memory have a series of their own.
 	labelledHolders = 10
-	// noKeyspace is the holder of what counts for no keyspace, such as operators' connections and logins. It is no valid name.
+	// noKeyspace is the holder of what counts for no keyspace, such as operators' connections and
+	// logins. It is no valid name.
 	noKeyspace = "(no keyspace)"
 )
 
-// memoryReport says who holds the memory of this node, and who lacks some. What counts for no keyspace is under group 0.
+// memoryReport says who holds the memory of this node, and who lacks some. What counts for no
+// keyspace is under group 0.
 type memoryReport struct {
 	used     map[flotilla.GroupID]int64 // bytes of the budget
 	nodeFull bool
@@ -68,7 +70,8 @@ func (n *Node) holderName(g flotilla.GroupID) string {
 	return fmt.Sprint("group ", g) // it was deleted a moment ago
 }
 
-// nameLargest lists the keyspaces with the largest amounts. format gets the name, and the amount in units.
+// nameLargest lists the keyspaces with the largest amounts. format gets the name, and the amount
+// in units.
 func (n *Node) nameLargest(amounts map[flotilla.GroupID]int64, format string, unit float64) string {
 	var list []string
 	for _, g := range largest(amounts, namedLargest) {
@@ -113,7 +116,8 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	return list
 }
 
-// Collector returns the metrics of the node's memory budget, of its leases' memory, of the limit on users and of paused writes.
+// Collector returns the metrics of the node's memory budget, of its leases' memory, of the limit on
+// users and of paused writes.
 func (n *Node) Collector() prometheus.Collector { return memoryCollector{n} }
 
 type memoryCollector struct{ node *Node }

@@ -46,15 +46,16 @@ type Node struct {
 	// freeSpace is mvcc.Options.FreeSpace.
 	freeSpace func(dir string) (int64, error)
 
-	// The host comes later, with Start, but replicas are made and may end while flotilla.Open runs. Code that can run that
-	// early must check hasHost or wait for started before it uses host.
+	// The host comes later, with Start, but replicas are made and may end while flotilla.Open runs.
+	// Code that can run that early must check hasHost or wait for started before it uses host.
 
 	host    *flotilla.Host
 	hasHost atomic.Bool
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
 
-	// The background work. None of it runs before firstReplica is closed, and none after Close or Abandon has returned.
+	// The background work. None of it runs before firstReplica is closed, and none after Close or
+	// Abandon has returned.
 
 	// firstReplica is closed when the first replica of a keyspace is made here.
 	firstReplica chan struct{}
@@ -76,7 +77,8 @@ type Node struct {
 	events        events
 	prefixCounts  *prefixCounts
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
-	// retired has the last response of Retired, by group, for the keyspaces that a restore has replaced.
+	// retired has the last response of Retired, by group, for the keyspaces that a restore has
+	// replaced.
 	retired sync.Map
 
 	// What proposals consult. Likewise safe for concurrent use.
@@ -84,14 +86,16 @@ type Node struct {
 	lockWrites lockWriteTracker
 	links      links
 
-	// requestLimits are for the notes of imports and the checks of links. Likewise safe for concurrent use.
+	// requestLimits are for the notes of imports and the checks of links. Likewise safe for
+	// concurrent use.
 	requestLimits requestLimits
 
 	// shipper is nil without a continuous backup.
 	shipper atomic.Pointer[Shipper]
 }
 
-// Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A Node serves one host, once.
+// Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A
+// Node serves one host, once.
 func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if _, taken := cfg.Kinds[mvccwire.Kind]; taken {
 		return nil, fmt.Errorf("keyspaces: the Config already has the kind %q", mvccwire.Kind)
@@ -213,7 +217,8 @@ func (n *Node) runLoop(work string, loop func()) {
 
 var _ hooks.Keyspaces = (*Node)(nil)
 
-// Identify implements flotilla.KeyspaceFiles. It also has Start begin the removal of the files that were set aside.
+// Identify implements flotilla.KeyspaceFiles. It also has Start begin the removal of the files that
+// were set aside.
 func (n *Node) Identify(cluster wire.ClusterID) {
 	n.store.Identify(cluster)
 	n.compactor.file.cluster = cluster
@@ -229,7 +234,8 @@ func (n *Node) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err 
 	return n.store.Scrub(wait)
 }
 
-// Mender is the interface through which the host repairs damaged files. A program has no use for it.
+// Mender is the interface through which the host repairs damaged files. A program has no use
+// for it.
 func (n *Node) Mender() repairapi.FileRepairer { return n.store.Mender() }
 
 // Store returns the machines of this node's replicas.
@@ -238,7 +244,8 @@ func (n *Node) Store() *mvcc.Store { return n.store }
 // Host returns the host that Start was given.
 func (n *Node) Host() *flotilla.Host { return n.host }
 
-// Close flushes and closes the keyspaces' files. Call it after Host.Close, or after a flotilla.Open that failed.
+// Close flushes and closes the keyspaces' files. Call it after Host.Close, or after a flotilla.Open
+// that failed.
 func (n *Node) Close() error {
 	n.stop()
 	n.compactor.save()

@@ -13,22 +13,23 @@ import (
 )
 
 const (
-	// panicIsFault is how long status shows a panic as a fault, and not as a warning. It exceeds the longest backoff of work
-	// that keeps panicking.
+	// panicIsFault is how long status shows a panic as a fault, and not as a warning. It exceeds
+	// the longest backoff of work that keeps panicking.
 	panicIsFault = 2 * time.Minute
 	// maxPanicFindings bounds those of one node, because one bug may hit a thousand keyspaces.
 	maxPanicFindings = 8
 )
 
-// Guard returns the guard under which all work for this node's keyspaces runs. It is exported for the host and the servers, and of
-// no use to other programs.
+// Guard returns the guard under which all work for this node's keyspaces runs. It is exported for
+// the host and the servers, and of no use to other programs.
 func (n *Node) Guard() *guard.Guard { return n.guard }
 
 func (n *Node) isSuspended(g flotilla.GroupID) bool {
 	return n.hasHost.Load() && n.host.View().IsSuspended(g)
 }
 
-// guardFindings names the keyspaces that are left closed, and the work that has panicked. Deleted keyspaces are left out.
+// guardFindings names the keyspaces that are left closed, and the work that has panicked. Deleted
+// keyspaces are left out.
 func (n *Node) guardFindings() (list []protocol.Finding) {
 	if !n.hasHost.Load() {
 		return nil

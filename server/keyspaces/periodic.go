@@ -8,13 +8,15 @@ import (
 	"flotilla/mvcc"
 )
 
-// Housekeeping that takes longer than slowHousekeeping has probably used the disk. The next jitteredTicks rounds then run off the shared tick.
+// Housekeeping that takes longer than slowHousekeeping has probably used the disk. The next
+// jitteredTicks rounds then run off the shared tick.
 const (
 	slowHousekeeping = time.Millisecond
 	jitteredTicks    = 5 * mvcc.TicksPerSecond
 )
 
-// runPeriodically calls do at intervals in a goroutine of its own, from the first replica of a keyspace until the node ends.
+// runPeriodically calls do at intervals in a goroutine of its own, from the first replica of a
+// keyspace until the node ends.
 func (n *Node) runPeriodically(interval time.Duration, do func()) {
 	n.withTicker(interval, func(*ticks.Ticker) { do() })
 }
@@ -34,8 +36,8 @@ func (n *Node) withTicker(interval time.Duration, do func(*ticks.Ticker)) {
 	})
 }
 
-// doHousekeeping ticks the store. The replicas of a keyspace have the same housekeeping. If they wrote their files at the same instant, no
-// majority would be left with a free disk for the log.
+// doHousekeeping ticks the store. The replicas of a keyspace have the same housekeeping. If they
+// wrote their files at the same instant, no majority would be left with a free disk for the log.
 func (n *Node) doHousekeeping(ticker *ticks.Ticker) {
 	began := time.Now()
 	n.store.Tick()

@@ -14,13 +14,15 @@ import (
 )
 
 const (
-	// positionTimeout is how long Position waits for a quorum. After a timeout it asks no quorum for positionBackoff.
+	// positionTimeout is how long Position waits for a quorum. After a timeout it asks no quorum
+	// for positionBackoff.
 	positionTimeout = 2 * time.Second
 	positionBackoff = 5 * time.Second
 )
 
-// sharedPosition lets the streams of a keyspace share linearizable reads. One read is in progress at a time. It may miss a write that
-// was acknowledged after it began, so callers that arrive meanwhile wait, and share the next.
+// sharedPosition lets the streams of a keyspace share linearizable reads. One read is in progress
+// at a time. It may miss a write that was acknowledged after it began, so callers that arrive
+// meanwhile wait, and share the next.
 type sharedPosition struct {
 	reading *semaphore.Weighted // a lock that can be waited for with a context; held during a read
 	begun   atomic.Uint64       // counts the reads
@@ -60,8 +62,9 @@ func (p *sharedPosition) get(
 	return now, err == nil
 }
 
-// Position returns the keyspace's current position. A node may acknowledge a forwarded write before its own replica applies it, so
-// a node that does not lead asks the leader. Without a quorum the response is that of LocalPosition.
+// Position returns the keyspace's current position. A node may acknowledge a forwarded write before
+// its own replica applies it, so a node that does not lead asks the leader. Without a quorum the
+// response is that of LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host, group := f.node.Host(), f.replicas
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
@@ -76,7 +79,8 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 	return f.LocalPosition()
 }
 
-// Term returns the highest term of the replicas that have supplied the feed with events or positions.
+// Term returns the highest term of the replicas that have supplied the feed with events or
+// positions.
 func (f *Feed) Term() flotilla.Term { return max(f.replicas.Term(), flotilla.Term(f.term.Load())) }
 
 // LocalPosition returns the position of the local replica. It is zero if none serves.

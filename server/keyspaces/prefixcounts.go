@@ -15,21 +15,23 @@ import (
 )
 
 const (
-	// countWaitTimeout is how long a caller waits for a count of the prefixes. The count continues without it, until countTimeout.
+	// countWaitTimeout is how long a caller waits for a count of the prefixes. The count continues
+	// without it, until countTimeout.
 	countWaitTimeout = 1500 * time.Millisecond
 	countTimeout     = 2 * time.Minute
 	// maxCounting bounds the counts that run at once, and so those that a hung disk can hold.
 	maxCounting = 2
 	// maxCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
 	maxCounts = 256
-	// countReuse is how many times its own duration a count is reused while the keyspace changes little. So watching a busy keyspace
-	// takes at most 1 % of a core.
+	// countReuse is how many times its own duration a count is reused while the keyspace changes
+	// little. So watching a busy keyspace takes at most 1 % of a core.
 	countReuse = 100
 )
 
 var errTooManyCounts = errors.New("too many keyspaces are being counted, so try again")
 
-// prefixCounts has the latest count of each keyspace that somebody has asked about. All callers share it.
+// prefixCounts has the latest count of each keyspace that somebody has asked about. All callers
+// share it.
 type prefixCounts struct {
 	running *semaphore.Weighted
 	mu      sync.Mutex
@@ -62,8 +64,9 @@ func (c *prefixCount) ended() bool {
 	}
 }
 
-// describes reports whether a count that has ended will do for the state s. It does not once a tenth of the data has changed, so
-// that an operator sees the effect of a deletion or a compaction at once.
+// describes reports whether a count that has ended will do for the state s. It does not once a
+// tenth of the data has changed, so that an operator sees the effect of a deletion or a compaction
+// at once.
 func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
 	if c.err != nil || s.Compacted != c.state.Compacted {
 		return false
@@ -102,7 +105,8 @@ func (cs *prefixCounts) evict() bool {
 	return false
 }
 
-// largestPrefixes returns the prefixes of the replica m. If counting them takes long, it returns the previous ones and pending.
+// largestPrefixes returns the prefixes of the replica m. If counting them takes long, it returns
+// the previous ones and pending.
 func (n *Node) largestPrefixes(
 	ctx context.Context,
 	g flotilla.GroupID,

@@ -12,16 +12,19 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Propose is Group.Propose for a client's command to a keyspace. It refuses with mvccwire.ErrNoSpace what would make the keyspace
-// grow while too few of its voters have space on their disks, and what would exceed the quota by the values that it stores again.
+// Propose is Group.Propose for a client's command to a keyspace. It refuses with
+// mvccwire.ErrNoSpace what would make the keyspace grow while too few of its voters have space on
+// their disks, and what would exceed the quota by the values that it stores again.
 //
-// Both checks come before the log, so that replicas of all versions compute the same state from it. But a check here misses
-// concurrent commands, and a node without a replica cannot measure values. So from upgrade level 3 on, the command also tells
-// the machine to measure them (mvccwire.Exact). A put never raises the level.
+// Both checks come before the log, so that replicas of all versions compute the same state from it.
+// But a check here misses concurrent commands, and a node without a replica cannot measure values.
+// So from upgrade level 3 on, the command also tells the machine to measure them (mvccwire.Exact).
+// A put never raises the level.
 //
 // Any other command is refused only if it would stop the keyspace for lack of space (diskfit.go).
 //
-// A keep-alive of a short lease usually needs no entry in the log. Its result then has only a Value.
+// A keep-alive of a short lease usually needs no entry in the log. Its result then has only
+// a Value.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 	if err := n.requireLevel(command); err != nil {
 		return flotilla.Result{}, err
@@ -51,7 +54,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
 	if demand.DeletesMany {
-		// The request to a slow voter may outlast this call, after which the caller may reuse command.
+		// The request to a slow voter may outlast this call, after which the caller may reuse
+		// command.
 		err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]
 		if err != nil {
 			return flotilla.Result{}, err
@@ -73,8 +77,9 @@ func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
 	return entry.Members.Voters
 }
 
-// requireLevel refuses a command whose operation waits for the operator to finalize an upgrade. An older replica would skip it
-// while the others apply it. Both the proposer and the keyspace's leader ask.
+// requireLevel refuses a command whose operation waits for the operator to finalize an upgrade. An
+// older replica would skip it while the others apply it. Both the proposer and the keyspace's
+// leader ask.
 func (n *Node) requireLevel(command []byte) error {
 	if len(command) == 0 {
 		return nil
@@ -90,7 +95,8 @@ func (n *Node) requireLevel(command []byte) error {
 	return n.host.View().Require(needed, fmt.Sprintf("operation %d of a keyspace", command[0]))
 }
 
-// AdmitKeyspace fails with CodeConflict while too few nodes have space. The host calls it before it makes or imports a keyspace.
+// AdmitKeyspace fails with CodeConflict while too few nodes have space. The host calls it before it
+// makes or imports a keyspace.
 func (n *Node) AdmitKeyspace(ctx context.Context) error {
 	if n.leases.diskSpace.admit(ctx, newKeyspace, n.leases.diskSpace.nodes(), 1) {
 		return nil

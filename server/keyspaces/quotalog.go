@@ -9,10 +9,11 @@ import (
 )
 
 const (
-	// nearlyFull is the share of its quota from which the log names a keyspace. The status warns from the same.
+	// nearlyFull is the share of its quota from which the log names a keyspace. The status warns
+	// from the same.
 	nearlyFull = 0.8
-	// freedLogInterval is how long after a line the log omits that space was freed. So a tenant that stays at its quota causes
-	// a few lines a minute at most.
+	// freedLogInterval is how long after a line the log omits that space was freed. So a tenant
+	// that stays at its quota causes a few lines a minute at most.
 	freedLogInterval = time.Minute
 )
 

@@ -6,7 +6,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// Released programs can name these members of internal types, which testdata/api.txt does not list. This has only to compile.
+// Released programs can name these members of internal types, which testdata/api.txt does not list.
+// This has only to compile.
 var _ = func(host *flotilla.Host, node *keyspaces.Node, tenant keyspaces.Tenant, store *mvcc.Store) []any {
 	names, memory := host.Names(), tenant.Memory
 	return []any{

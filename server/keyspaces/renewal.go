@@ -17,8 +17,8 @@ const (
 	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
 	maxRenewals     = 256
 	maxRenewalBytes = 2 << 10
-	// renewTimeout bounds one call, and the wait for a slot in one. A leader that is silent must not delay the keep-alives that come
-	// after its successor's election.
+	// renewTimeout bounds one call, and the wait for a slot in one. A leader that is silent must
+	// not delay the keep-alives that come after its successor's election.
 	renewTimeout = 500 * time.Millisecond
 )
 
@@ -28,17 +28,21 @@ type renewRequest struct {
 	Commands [][]byte
 }
 
-// renewReply has the response to each command. An empty one says that the command must go through the log.
+// renewReply has the response to each command. An empty one says that the command must go through
+// the log.
 type renewReply struct{ Answers [][]byte }
 
-// renewals carries keep-alives to their leaders, which renew the leases in memory (expiry.Queue.Extend).
+// renewals carries keep-alives to their leaders, which renew the leases in memory
+// (expiry.Queue.Extend).
 //
-// A keyspace has one call in progress, and the keep-alives that come meanwhile share the next. So a busy keyspace costs few calls and
-// few read rounds, and takes no calls away from its neighbours. Whatever goes wrong, the response is "use the log", which is always
-// right: it orders the keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
+// A keyspace has one call in progress, and the keep-alives that come meanwhile share the next. So a
+// busy keyspace costs few calls and few read rounds, and takes no calls away from its neighbours.
+// Whatever goes wrong, the response is "use the log", which is always right: it orders the
+// keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
 type renewals struct {
 	mu sync.Mutex
-	// waiting has an entry, perhaps an empty one, while sendRenewals runs or is about to run for that keyspace.
+	// waiting has an entry, perhaps an empty one, while sendRenewals runs or is about to run for
+	// that keyspace.
 	waiting map[flotilla.GroupID][]renewal
 	batcher renewalBatcher
 }
@@ -49,7 +53,8 @@ type renewal struct {
 	since   time.Time
 }
 
-// renewInMemory returns the response to a command of mvccwire.OpLeaseRenew, or nothing if that must go through the log.
+// renewInMemory returns the response to a command of mvccwire.OpLeaseRenew, or nothing if that must
+// go through the log.
 func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command []byte) []byte {
 	var ttl int64
 	guard.Locked(&l.mu, func() {
@@ -101,8 +106,9 @@ func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, se
 	return delay, sending
 }
 
-// take returns the next keep-alives of g. If there are none, the caller stops being the sender. Those that have waited too long
-// go to the log, which takes more of them in a round trip to a distant leader than a call does.
+// take returns the next keep-alives of g. If there are none, the caller stops being the sender.
+// Those that have waited too long go to the log, which takes more of them in a round trip to a
+// distant leader than a call does.
 func (r *renewals) take(g flotilla.GroupID) []renewal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -197,7 +203,8 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewReque
 	return renewReply{answers}, err
 }
 
-// extend carries out keep-alives at the leader. One linearizable read confirms the leadership for all, and brings the machine up to date.
+// extend carries out keep-alives at the leader. One linearizable read confirms the leadership for
+// all, and brings the machine up to date.
 func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]byte) (answers [][]byte, err error) {
 	leader, term := l.updateLeader(g)
 	if leader != l.node.host.NodeID() {
@@ -210,7 +217,8 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		return answers, nil
 	}
 
-	// A tenant can make the check of its rights as costly as it likes. So that counts in its share, and ends when the caller gives up.
+	// A tenant can make the check of its rights as costly as it likes. So that counts in its share,
+	// and ends when the caller gives up.
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	metered := machine{Machine: stored, tenant: l.node.Tenant(g)}
@@ -247,7 +255,8 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	return answers, nil
 }
 
-// readRenewal returns the TTL in the response to a keep-alive. It is 0 if the lease is gone, or with an error.
+// readRenewal returns the TTL in the response to a keep-alive. It is 0 if the lease is gone, or
+// with an error.
 func readRenewal(reply []byte) (ttl int64, _ error) {
 	var fields [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
 	answer, err := mvccwire.ReadAnswer(reply)

@@ -9,18 +9,22 @@ import (
 const (
 	// batchWindow is the longest that a keep-alive waits for those of other keyspaces.
 	batchWindow = 25 * time.Millisecond
-	// minBatchKeyspaces is how many keyspaces must renew in that time for the wait to be worthwhile.
+	// minBatchKeyspaces is how many keyspaces must renew in that time for the wait to be
+	// worthwhile.
 	minBatchKeyspaces = 4
 )
 
-// renewalBatcher sends the keep-alives of many keyspaces together, so that their calls and heartbeats share datagrams, and the nodes
-// wake once for all. Time is cut into windows, and a keep-alive may be held until the end of its window. That is harmless, because a
-// holder renews seconds before its lease ends.
+// renewalBatcher sends the keep-alives of many keyspaces together, so that their calls and
+// heartbeats share datagrams, and the nodes wake once for all. Time is cut into windows, and a
+// keep-alive may be held until the end of its window. That is harmless, because a holder renews
+// seconds before its lease ends.
 //
-// Nobody waits while few keyspaces renew. Nor does a keyspace that has just renewed, because its clients may be waiting in a loop.
+// Nobody waits while few keyspaces renew. Nor does a keyspace that has just renewed, because its
+// clients may be waiting in a loop.
 type renewalBatcher struct {
 	window time.Time // when the present one began
-	// present and previous have the keyspaces that have renewed in this window and in the one before.
+	// present and previous have the keyspaces that have renewed in this window and in the
+	// one before.
 	present, previous map[flotilla.GroupID]bool
 }
 

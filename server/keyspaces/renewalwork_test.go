@@ -11,8 +11,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// The rights to a lease cost a seek for each of its keys and each of the user's roles. A tenant chooses both numbers.
-// This runs on the real clock, because a computation takes no simulated time.
+// The rights to a lease cost a seek for each of its keys and each of the user's roles. A tenant
+// chooses both numbers. This runs on the real clock, because a computation takes no simulated time.
 func TestCostlyKeepAlivesEndWithTheirCall(t *testing.T) {
 	t.Parallel()
 	const roles, keys = 400, 400

@@ -16,15 +16,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// copyRestored copies a saved state, and gives it the head and the revisions that it has after a restore.
+// copyRestored copies a saved state, and gives it the head and the revisions that it has after a
+// restore.
 func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *restorePlan) (etcdfile.Summary, error) {
 	saved, r, err := carry.Peek(r)
 	if err != nil {
 		return etcdfile.Summary{}, err
 	}
 
-	// Once a restore has given the name short revisions, an old backup must not bring long ones back. A keyspace that was merely
-	// created again is different: the clients of the lost one may still remember long revisions. A recovery sets nothing back.
+	// Once a restore has given the name short revisions, an old backup must not bring long ones
+	// back. A keyspace that was merely created again is different: the clients of the lost one may
+	// still remember long revisions. A recovery sets nothing back.
 	liveRevision := p.liveRevision
 	renumbers := revisions.Long(saved.Revision) && !p.Recover && (p.Renumber || revisions.FromClock(liveRevision))
 	revisionDrops := p.Renumber && revisions.Long(liveRevision)
@@ -62,8 +64,8 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *re
 	}, rewrite)(ctx, w)
 }
 
-// renumber copies a state, with fresh short revisions above liveRevision in place of its long ones. It reads the state twice, so it keeps it
-// in a temporary file in dir.
+// renumber copies a state, with fresh short revisions above liveRevision in place of its long ones.
+// It reads the state twice, so it keeps it in a temporary file in dir.
 func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 	file, err := os.CreateTemp(dir, ".renumber-*")
 	if err != nil {
@@ -86,13 +88,15 @@ func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 	return m.copy(w, file)
 }
 
-// revisionBlock is how many consecutive revisions are moved together. It keeps a renumbering small: a billion writes make 250,000 blocks.
+// revisionBlock is how many consecutive revisions are moved together. It keeps a renumbering small:
+// a billion writes make 250,000 blocks.
 const revisionBlock = 4096
 
-// renumbering maps long revisions to short ones. It keeps their order, on which locks, elections and queues depend. Each restore has
-// left a wide gap, so one offset for all would not do.
+// renumbering maps long revisions to short ones. It keeps their order, on which locks, elections
+// and queues depend. Each restore has left a wide gap, so one offset for all would not do.
 type renumbering struct {
-	// blocks are the sorted numbers of the blocks that the state refers to. They are placed one after the other, from first on.
+	// blocks are the sorted numbers of the blocks that the state refers to. They are placed one
+	// after the other, from first on.
 	blocks []int64
 	first  int64
 }

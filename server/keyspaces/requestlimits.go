@@ -18,12 +18,13 @@ import (
 const (
 	// MaxRequestBytes is the largest request of a client that a keyspace's log takes.
 	MaxRequestBytes = MaxCommand - 1<<10
-	// reuseLimitsFor is how long the nodes' limits are remembered, so that the checks of many keyspaces share one round of calls.
+	// reuseLimitsFor is how long the nodes' limits are remembered, so that the checks of many
+	// keyspaces share one round of calls.
 	reuseLimitsFor = 2 * time.Second
 )
 
-// RequestLimits are the limits on one request that etcd has too: its size, and the operations of a transaction.
-// They are exported for flotilla's own packages.
+// RequestLimits are the limits on one request that etcd has too: its size, and the operations of a
+// transaction. They are exported for flotilla's own packages.
 type RequestLimits struct{ Bytes, TxnOps int64 }
 
 // DefaultRequestLimits returns those of etcd.
@@ -45,8 +46,9 @@ func (n *Node) serveRequestLimits(context.Context, flotilla.NodeID, peerrpc.None
 	return n.requestLimits.own.Load(), nil
 }
 
-// LowestRequestLimits returns the limits within which every node takes a request. It leaves out the nodes that are down, and those
-// before version 0.5, which do not answer. If none has an etcd port, the defaults count.
+// LowestRequestLimits returns the limits within which every node takes a request. It leaves out the
+// nodes that are down, and those before version 0.5, which do not answer. If none has an etcd port,
+// the defaults count.
 func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	r := &n.requestLimits
 	if err := r.gate.Acquire(ctx, 1); err != nil {
@@ -92,8 +94,9 @@ func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest e
 	return largest, err
 }
 
-// Excess returns a sentence for each limit that some write of a history has exceeded, and that says what to do. A revision is only a strong
-// hint, because nested transactions can put more keys than the limit, and a put with ignore_value stores bytes that it does not send.
+// Excess returns a sentence for each limit that some write of a history has exceeded, and that says
+// what to do. A revision is only a strong hint, because nested transactions can put more keys than
+// the limit, and a put with ignore_value stores bytes that it does not send.
 func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
 	switch {
 	case largest.PairBytes > l.Bytes:

@@ -26,16 +26,19 @@ import (
 )
 
 const (
-	// swapTimeout is how long a restore waits for the nodes to learn of it, and queryTimeout for the keyspace that it replaces.
+	// swapTimeout is how long a restore waits for the nodes to learn of it, and queryTimeout for
+	// the keyspace that it replaces.
 	swapTimeout  = 5 * time.Second
 	queryTimeout = 2 * time.Second
-	// regrantedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its own TTL is no longer known.
+	// regrantedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its
+	// own TTL is no longer known.
 	regrantedTTL = 60
 )
 
 var _ steward.Restorer = (*Node)(nil)
 
-// RestoreKeyspace implements steward.Restorer, as do the next methods. Programs call those of Admin.
+// RestoreKeyspace implements steward.Restorer, as do the next methods. Programs call those
+// of Admin.
 func (n *Node) RestoreKeyspace(
 	ctx context.Context,
 	name string,
@@ -73,7 +76,8 @@ func (n *Node) RestoreKeyspace(
 	return imported, err
 }
 
-// copyState copies a state with another head, and describes the result. edit returns notes for the operator.
+// copyState copies a state with another head, and describes the result. edit returns notes for the
+// operator.
 func copyState(
 	w io.Writer,
 	r io.Reader,
@@ -90,7 +94,8 @@ func copyState(
 	return s, err
 }
 
-// edited returns a producer of a copy of the state that produce writes, with another head and further leases.
+// edited returns a producer of a copy of the state that produce writes, with another head and
+// further leases.
 func edited(produce producer, edit func(*state.Head) error, added ...state.Lease) producer {
 	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
@@ -141,7 +146,8 @@ func scanState(ctx context.Context, produce producer, scan func(*state.Reader) e
 	return err
 }
 
-// replace makes a keyspace of a state, gives it a name that may be taken, and waits until the nodes serve it under that name.
+// replace makes a keyspace of a state, gives it a name that may be taken, and waits until the nodes
+// serve it under that name.
 func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported flotilla.Imported, err error) {
 	var oldName string
 	imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r)
@@ -187,8 +193,9 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	return imported, nil
 }
 
-// succeedLost gives a name to a new keyspace, and deletes the one that had it. That one must have lost voters for good. Any other may be
-// the result of the same recovery, run twice at once, and have later writes. The transfer may take long, so that is checked after it too.
+// succeedLost gives a name to a new keyspace, and deletes the one that had it. That one must have
+// lost voters for good. Any other may be the result of the same recovery, run twice at once, and
+// have later writes. The transfer may take long, so that is checked after it too.
 func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
 	old, exists := n.host.View().Keyspace(name)
 	checkLost := func(context.Context, flotilla.GroupID) error {
@@ -258,7 +265,8 @@ type copyRequest struct {
 	Revision int64
 }
 
-// CopyKeyspace has a node with a replica do the work, so the data travels only to the voters of the copy.
+// CopyKeyspace has a node with a replica do the work, so the data travels only to the voters of
+// the copy.
 func (n *Node) CopyKeyspace(
 	ctx context.Context,
 	from flotilla.GroupID,
@@ -346,8 +354,8 @@ func writeCopy(
 	return s, err
 }
 
-// unfenced returns a producer of the state that produce writes, without its fences. A copy is a new tenant, from which no keyspace has
-// taken over.
+// unfenced returns a producer of the state that produce writes, without its fences. A copy is a new
+// tenant, from which no keyspace has taken over.
 func unfenced(produce producer) producer {
 	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {

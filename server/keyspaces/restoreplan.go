@@ -20,14 +20,16 @@ type restorePlan struct {
 	flotilla.RestoreOptions
 	name string
 	path property.Path
-	// live is the head of that keyspace, and nil if there is none or no replica has told it. Likewise, liveRevision may be 0.
+	// live is the head of that keyspace, and nil if there is none or no replica has told it.
+	// Likewise, liveRevision may be 0.
 	live         *state.Head
 	liveRevision int64
 	// notedLink says that the restore has recorded the link as missing.
 	notedLink bool
 }
 
-// planRestore refuses to replace a keyspace that follows a source, since both sides would then take writes.
+// planRestore refuses to replace a keyspace that follows a source, since both sides would then
+// take writes.
 func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreOptions) (*restorePlan, error) {
 	p := &restorePlan{RestoreOptions: o, name: name, path: property.Copy}
 	id, exists := n.host.View().Keyspace(name)
@@ -89,8 +91,8 @@ func (n *Node) serveHead(ctx context.Context, _ flotilla.NodeID, id flotilla.Gro
 	return replicaHead{index, machine.Head().Append(nil)}, nil
 }
 
-// askReplicas returns the progress and the head of the most advanced replica that answers. It needs no quorum. The head is nil if
-// no replica that has applied anything tells it.
+// askReplicas returns the progress and the head of the most advanced replica that answers. It needs
+// no quorum. The head is nil if no replica that has applied anything tells it.
 func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) (best replicaProgress, head *state.Head) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -113,8 +115,8 @@ func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) (best repli
 	return best, head
 }
 
-// followsAsKnown reports whether the keyspace with that head follows a source. Without a head it asks any replica, because those of
-// version 0.4 tell their link but not their head.
+// followsAsKnown reports whether the keyspace with that head follows a source. Without a head it
+// asks any replica, because those of version 0.4 tell their link but not their head.
 func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *state.Head) (bool, error) {
 	if head != nil {
 		l, err := linkwire.Read([]byte(head.Link))
@@ -129,8 +131,8 @@ func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *st
 	return l.Follows(), err
 }
 
-// carryHead gives a saved head what the restore's path carries over. If the tenant loses its link by that, status says so before
-// the keyspace can take a write.
+// carryHead gives a saved head what the restore's path carries over. If the tenant loses its link
+// by that, status says so before the keyspace can take a write.
 func (n *Node) carryHead(
 	ctx context.Context,
 	p *restorePlan,

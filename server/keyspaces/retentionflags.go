@@ -14,7 +14,8 @@ import (
 	"flotilla/internal/tenant/retention"
 )
 
-// compareFlagsInterval is how often a node with a retention in its flags asks for the others'. If any differ, one node has a retention.
+// compareFlagsInterval is how often a node with a retention in its flags asks for the others'. If
+// any differ, one node has a retention.
 const compareFlagsInterval = 15 * time.Second
 
 func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (retention.Policy, error) {
@@ -35,7 +36,8 @@ func (c *compactor) flagsApply() bool {
 	return false
 }
 
-// compareFlags leaves out the nodes that are down, and those before version 0.4, which do not answer.
+// compareFlags leaves out the nodes that are down, and those before version 0.4, which do
+// not answer.
 func (c *compactor) compareFlags() {
 	var flags map[flotilla.NodeID]retention.Policy
 	n := c.node
@@ -47,7 +49,8 @@ func (c *compactor) compareFlags() {
 	c.flagsDiffer.Store(differenceOf(flags))
 }
 
-// differenceOf names the first two nodes that differ. The text is the same at every node, so a survey has it once.
+// differenceOf names the first two nodes that differ. The text is the same at every node, so a
+// survey has it once.
 func differenceOf(flags map[flotilla.NodeID]retention.Policy) *protocol.Finding {
 	ids := slices.Sorted(maps.Keys(flags))
 	for _, id := range ids {

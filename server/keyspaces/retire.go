@@ -19,14 +19,17 @@ import (
 	"flotilla/server/survey"
 )
 
-// A restore moves a name in group 0, but the group that had the name commits without group 0. So a node that is cut off from there
-// would continue acknowledging writes that the restored keyspace lacks. To end that, the old group is retired through its own log. It then
-// takes writes only from nodes that know it under its new name (ADR 0026).
+// A restore moves a name in group 0, but the group that had the name commits without group 0. So a
+// node that is cut off from there would continue acknowledging writes that the restored keyspace
+// lacks. To end that, the old group is retired through its own log. It then takes writes only from
+// nodes that know it under its new name (ADR 0026).
 
-// askRetiredInterval is how often a node asks a replaced keyspace that has not yet confirmed its retirement.
+// askRetiredInterval is how often a node asks a replaced keyspace that has not yet confirmed its
+// retirement.
 const askRetiredInterval = 15 * time.Second
 
-// retire reports whether group id was retired before ctx has ended. It asks all members, because any may be the only way to the leader.
+// retire reports whether group id was retired before ctx has ended. It asks all members, because
+// any may be the only way to the leader.
 func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
 	for a := range retireService.Each(ctx, n.host, n.membersOf(id), id) {
 		if a.Err == nil {
@@ -50,8 +53,8 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 	}
 }
 
-// Retired reports whether the majority of keyspace id confirms that a restore has ended its writes. The steward asks before it
-// deletes a keyspace that was replaced.
+// Retired reports whether the majority of keyspace id confirms that a restore has ended its writes.
+// The steward asks before it deletes a keyspace that was replaced.
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -63,8 +66,8 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	return errors.Is(err, mvccwire.ErrRetired)
 }
 
-// watchReplaced keeps n.retired up to date until the node ends. Every node asks, also one without a replica, because the nodes of
-// such a keyspace may all be out of reach.
+// watchReplaced keeps n.retired up to date until the node ends. Every node asks, also one without a
+// replica, because the nodes of such a keyspace may all be out of reach.
 func (n *Node) watchReplaced() {
 	for ticks.Sleep(n.ctx, askRetiredInterval) == nil {
 		for id := range n.retired.Range {
@@ -85,7 +88,8 @@ func (n *Node) watchReplaced() {
 	}
 }
 
-// replacedFindings names the replaced keyspaces that the steward does not delete. The text names no node, so that a survey has it once.
+// replacedFindings names the replaced keyspaces that the steward does not delete. The text names no
+// node, so that a survey has it once.
 func (n *Node) replacedFindings() []protocol.Finding {
 	var kept []string
 	for id, retired := range n.retired.Range {
@@ -102,7 +106,8 @@ func (n *Node) replacedFindings() []protocol.Finding {
 			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it")}
 }
 
-// proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was resumed under its new name.
+// proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was
+// resumed under its new name.
 func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 	if n.isResumed(g.ID()) {
 		return g.Propose(ctx, mvccwire.DespiteRetirement(command))

@@ -13,21 +13,23 @@ import (
 )
 
 const (
-	// sharedBatchTTL is how long a batch stays for other streams. Clients that resume together ask for the same batches, and all streams
-	// meet a large revision at the same moment.
+	// sharedBatchTTL is how long a batch stays for other streams. Clients that resume together ask
+	// for the same batches, and all streams meet a large revision at the same moment.
 	sharedBatchTTL = time.Second
 	// sharedMemoryDivisor is the fraction of a keyspace's memory limit up to which batches stay.
 	sharedMemoryDivisor = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
-	// maxSearched is how many of the newest batches are searched for one that serves a request for another revision.
+	// maxSearched is how many of the newest batches are searched for one that serves a request for
+	// another revision.
 	maxSearched = 512
 )
 
 // sharedBatches has the batches that the streams of a keyspace are reading or have just read.
 //
-// No stream waits for another's client: a batch leaves when its time is up or newer ones need its memory, and a stream that comes
-// later reads it again. Nor does one wait for another's memory, because a stream has reserved memory before it asks for a batch.
+// No stream waits for another's client: a batch leaves when its time is up or newer ones need its
+// memory, and a stream that comes later reads it again. Nor does one wait for another's memory,
+// because a stream has reserved memory before it asks for a batch.
 type sharedBatches struct {
 	mu    sync.Mutex
 	byKey map[batchKey]*sharedBatch
@@ -46,15 +48,17 @@ type sharedBatch struct {
 	read chan struct{} // closed once history and err are set
 	history
 	err error
-	// leapFailed says that the replica has given up its search for the ranges of key, and has answered with all events.
+	// leapFailed says that the replica has given up its search for the ranges of key, and has
+	// answered with all events.
 	leapFailed bool
 	// While it is kept.
 	reservation *budget.Reservation
 	expiry      *time.Timer
 }
 
-// readShared is read for a stream. The events must not be changed. The caller has reserved memory for them. If it passes its reservation, a
-// batch that stays for others takes its memory from there.
+// readShared is read for a stream. The events must not be changed. The caller has reserved memory
+// for them. If it passes its reservation, a batch that stays for others takes its memory
+// from there.
 func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error) {
 	all, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
 	all.mu.Lock()
@@ -93,7 +97,8 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 		}
 		q := b.key.historyRequest
 		if f.shared.leapHasFailed(b.key) {
-			// This is how a replica answers when its search gives up. It is not kept, or it would count as another failure.
+			// This is how a replica answers when its search gives up. It is not kept, or it would
+			// count as another failure.
 			q.ranges, q.maxBytes = "", minBatch
 			b.history, b.err = f.read(ctx, q)
 			return
@@ -104,8 +109,9 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	kept = f.reserveToKeep(b, reservation)
 }
 
-// tailFor answers a request with the end of a kept batch that has the same ranges and contains its revision, or else with an empty
-// batch. The stream's next request is then that of the batch's reader. So streams that begin at different revisions fall into step.
+// tailFor answers a request with the end of a kept batch that has the same ranges and contains its
+// revision, or else with an empty batch. The stream's next request is then that of the batch's
+// reader. So streams that begin at different revisions fall into step.
 func (all *sharedBatches) tailFor(key batchKey) history {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -125,8 +131,9 @@ func (all *sharedBatches) tailFor(key batchKey) history {
 	return h
 }
 
-// leapHasFailed reports whether a replica has just given up its search for the ranges of key. Each stream with those ranges would
-// pay for such a search again. One that is more than twice as far behind gets its own, because a longer history is worth a longer search.
+// leapHasFailed reports whether a replica has just given up its search for the ranges of key. Each
+// stream with those ranges would pay for such a search again. One that is more than twice as far
+// behind gets its own, because a longer history is worth a longer search.
 func (all *sharedBatches) leapHasFailed(key batchKey) bool {
 	if key.ranges == "" {
 		return false
@@ -141,7 +148,8 @@ func (all *sharedBatches) leapHasFailed(key batchKey) bool {
 	return false
 }
 
-// like yields the newest kept batches whose requests differ from key at most in the revision. The caller holds the lock.
+// like yields the newest kept batches whose requests differ from key at most in the revision. The
+// caller holds the lock.
 func (all *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
 	return func(yield func(*sharedBatch) bool) {
 		for _, b := range all.kept[max(len(all.kept)-maxSearched, 0):] {

@@ -62,7 +62,8 @@ func (w watchCluster) open(node flotilla.NodeID, r *pb.WatchCreateRequest) pb.Wa
 	return stream
 }
 
-// expectKeys wants one event for each key from first to before end, with a previous value of that size.
+// expectKeys wants one event for each key from first to before end, with a previous value of
+// that size.
 func expectKeys(stream pb.Watch_WatchClient, first, end, prevBytes int) error {
 	for first < end {
 		r, err := stream.Recv()
@@ -218,7 +219,8 @@ func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
 	})
 }
 
-// A walk counts the events of a slice to know its position, unless the slice reports a compaction that may have removed some.
+// A walk counts the events of a slice to know its position, unless the slice reports a compaction
+// that may have removed some.
 func TestSliceReportsACompactionJustBeforeIt(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{})

@@ -9,7 +9,8 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// serveSizes answers from memory, so it wakes no group and opens no file. A replica that still replays its log is left out.
+// serveSizes answers from memory, so it wakes no group and opens no file. A replica that still
+// replays its log is left out.
 func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.GroupID) (sizes []dryrun.Size, _ error) {
 	for _, id := range ids {
 		replica, here := n.host.Replica(id)
@@ -39,12 +40,14 @@ func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.G
 	return sizes, nil
 }
 
-// Describe carries out ops.Describe at this node. It is exported for flotilla's own packages, as is Site.
+// Describe carries out ops.Describe at this node. It is exported for flotilla's own packages, as
+// is Site.
 func (n *Node) Describe(ctx context.Context, q ops.Declaration) (ops.Description, error) {
 	return dryrun.Describe(ctx, n.host, q)
 }
 
-// Site describes this cluster as it would to a standby. If the description has the digest known, the result has nothing else.
+// Site describes this cluster as it would to a standby. If the description has the digest known,
+// the result has nothing else.
 func (n *Node) Site(ctx context.Context, port ops.Port, known []byte) (*ops.Site, error) {
 	return dryrun.Site(ctx, n.host, port, known)
 }

@@ -9,28 +9,34 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// compactedAt says that a revision was compacted while it was read. Its value is the compact revision.
+// compactedAt says that a revision was compacted while it was read. Its value is the compact
+// revision.
 type compactedAt int64
 
 func (c compactedAt) Error() string { return fmt.Sprint("the history is compacted at ", int64(c)) }
 
 // sliceWalk delivers to some watches a revision that is too large for a batch.
 //
-// Streams share what they read, so no slice depends on what a watch wants. All walk over the same bare slices, which have every
-// event without its previous record. Previous records can be gigabytes, so a walk reads a full slice, which has them, only from an
-// event on whose previous record it wants. Walks that want the same ones share those too.
+// Streams share what they read, so no slice depends on what a watch wants. All walk over the same
+// bare slices, which have every event without its previous record. Previous records can be
+// gigabytes, so a walk reads a full slice, which has them, only from an event on whose previous
+// record it wants. Walks that want the same ones share those too.
 //
-// Between two steps a walk has only its position. So a stream whose client is slow keeps no slice in memory.
+// Between two steps a walk has only its position. So a stream whose client is slow keeps no slice
+// in memory.
 type sliceWalk struct {
 	feed     *Feed
 	revision int64
-	// wants is like watch.Selection.Wants. If it is nil, the walk yields the bare slices themselves.
+	// wants is like watch.Selection.Wants. If it is nil, the walk yields the bare slices
+	// themselves.
 	wants func(key []byte, deleted bool) (event, prev bool)
 	// reserved says that the caller has reserved memory for all steps.
 	reserved bool
-	// sliceBytes is the size of the largest slice that a step may read. It grows if one event is larger.
+	// sliceBytes is the size of the largest slice that a step may read. It grows if one event
+	// is larger.
 	sliceBytes int
-	// at counts the changes that are done, and bare those before the bare slice that has the next one.
+	// at counts the changes that are done, and bare those before the bare slice that has the
+	// next one.
 	at, bare int64
 	done     bool
 }
@@ -47,8 +53,8 @@ func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
 // stepBytes returns the memory that a step needs.
 func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes) }
 
-// each yields the events that the watches want, slice by slice, with the reservation that covers them and one copy. If the caller has
-// reserved the memory, yield gets no reservation.
+// each yields the events that the watches want, slice by slice, with the reservation that covers
+// them and one copy. If the caller has reserved the memory, yield gets no reservation.
 func (w *sliceWalk) each(
 	ctx context.Context,
 	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
@@ -82,13 +88,15 @@ func (w *sliceWalk) each(
 	return err
 }
 
-// next moves on, and returns the events that it has passed. Unless ok, it has only found out what to read next.
+// next moves on, and returns the events that it has passed. Unless ok, it has only found out what
+// to read next.
 func (w *sliceWalk) next(
 	ctx context.Context,
 	reservation *budget.Reservation,
 ) (events []watch.Event, ok bool, err error) {
 	bare, ok, err := w.read(ctx, w.bare, true, reservation)
-	// A compaction at this very revision may remove some of its changes, and then the events do not reveal their positions.
+	// A compaction at this very revision may remove some of its changes, and then the events do not
+	// reveal their positions.
 	countable := bare.Compacted < bare.From
 	switch {
 	case !ok:
@@ -120,7 +128,8 @@ func (w *sliceWalk) next(
 	return full.Events, ok, err
 }
 
-// read returns the slice after skip changes, without the events of later revisions. Unless ok, the step must begin again.
+// read returns the slice after skip changes, without the events of later revisions. Unless ok, the
+// step must begin again.
 func (w *sliceWalk) read(
 	ctx context.Context,
 	skip int64,

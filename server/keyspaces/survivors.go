@@ -49,8 +49,9 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 	return machine, nil
 }
 
-// ExportRemains implements steward.Restorer: it exports from the best surviving replica. It also asks nodes that are no members by the
-// local catalog, because without a quorum the catalog may never learn of the last move.
+// ExportRemains implements steward.Restorer: it exports from the best surviving replica. It also
+// asks nodes that are no members by the local catalog, because without a quorum the catalog may
+// never learn of the last move.
 func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
 	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.membersOf(id), n.host.Reached()))))
 	handle, err := exportFurthest(ctx, n.host, nodes, id)
@@ -64,9 +65,11 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 
 // survivorSearch is the search for the best export of a keyspace that has no quorum.
 //
-// A replica can fail between reporting its progress and making the export. For example, one that was just removed from the group serves
-// until its node learns of that. Any replica that is equally advanced can take its place. But the operator is about to restore from
-// the file, so an older state is taken only after every node with a newer one has said that it no longer has that in service.
+// A replica can fail between reporting its progress and making the export. For example, one that
+// was just removed from the group serves until its node learns of that. Any replica that is equally
+// advanced can take its place. But the operator is about to restore from the file, so an older
+// state is taken only after every node with a newer one has said that it no longer has that in
+// service.
 type survivorSearch struct {
 	via   peerrpc.Caller
 	group flotilla.GroupID
@@ -139,8 +142,8 @@ func exportFurthest(
 	}
 }
 
-// survey updates the progress of each replica. A node that is overloaded or in another epoch is asked again for twice queryTimeout, because
-// a silent node takes up the first.
+// survey updates the progress of each replica. A node that is overloaded or in another epoch is
+// asked again for twice queryTimeout, because a silent node takes up the first.
 func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
@@ -169,8 +172,8 @@ func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	}
 }
 
-// exportAt has node make an export. It refuses one that is older than the progress that the node reported, as that of a replica which is
-// being rebuilt.
+// exportAt has node make an export. It refuses one that is older than the progress that the node
+// reported, as that of a replica which is being rebuilt.
 func (r *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (exportHandle, error) {
 	handle, err := staleExportService.Call(ctx, r.via, node, r.group)
 	if err != nil || handle.Revision >= r.progress[node].Revision {
@@ -185,8 +188,9 @@ func (r *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (ex
 	}
 }
 
-// best returns the nodes with the newest log, sorted. A node that has not reported the end of its log, as one before 0.4, exports only
-// what it has applied. It is among the best only if no other log goes beyond that.
+// best returns the nodes with the newest log, sorted. A node that has not reported the end of its
+// log, as one before 0.4, exports only what it has applied. It is among the best only if no other
+// log goes beyond that.
 func (r *survivorSearch) best() []flotilla.NodeID {
 	var newest logEnd
 	for node := range r.progress {

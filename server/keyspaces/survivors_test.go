@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// scriptedReplica has its replies to progressService and staleExportService. Each is a revision or a wire.Code, and the last one repeats.
+// scriptedReplica has its replies to progressService and staleExportService. Each is a revision or
+// a wire.Code, and the last one repeats.
 type scriptedReplica struct{ progress, exports []any }
 
 // scriptedNodes are nodes 1 and up.

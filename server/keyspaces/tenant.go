@@ -14,15 +14,16 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// Clients and their requests may hold three eighths of a node's memory, and the deadlines of leases a sixteenth. The store takes up to
-// three sixteenths for its caches and recent changes. The rest is for the logs, the transport, and the garbage between two collections.
+// Clients and their requests may hold three eighths of a node's memory, and the deadlines of leases
+// a sixteenth. The store takes up to three sixteenths for its caches and recent changes. The rest
+// is for the logs, the transport, and the garbage between two collections.
 const (
 	budgetEighths      = 3
 	leaseMemoryDivisor = 16
 )
 
-// Tenant is a keyspace's part of the node's memory and processors, and the count of what it uses. It is exported for package
-// server/etcd, and of no use to other programs.
+// Tenant is a keyspace's part of the node's memory and processors, and the count of what it uses.
+// It is exported for package server/etcd, and of no use to other programs.
 type Tenant struct {
 	Memory *budget.Account
 	Share  *fair.Share
@@ -57,8 +58,9 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	return t.(*Tenant)
 }
 
-// forgetDeleted drops the tenants whose keyspaces view has as deleted. It visits all, because work that ends late may have made one again.
-// One that still holds memory waits for the next call, so that the memory is reported.
+// forgetDeleted drops the tenants whose keyspaces view has as deleted. It visits all, because work
+// that ends late may have made one again. One that still holds memory waits for the next call, so
+// that the memory is reported.
 func (ts *tenants) forgetDeleted(view *catalog.View) {
 	for id, t := range ts.byGroup.Range {
 		if g, _ := peek.Group(view, id.(flotilla.GroupID)); g.Deleted && t.(*Tenant).Memory.Used() == 0 {
@@ -75,7 +77,8 @@ func (ts *tenants) meter(id flotilla.GroupID) *activity.Meter {
 	return nil
 }
 
-// observe counts a keyspace as being at work while its replica applies writes, whichever node they came through.
+// observe counts a keyspace as being at work while its replica applies writes, whichever node they
+// came through.
 func (ts *tenants) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{
 		Advanced: func(id flotilla.GroupID, _ int64) { ts.of(id).Share.Touch() },
@@ -83,6 +86,6 @@ func (ts *tenants) observe(store *mvcc.Store) {
 	})
 }
 
-// Tenant returns what the requests of a keyspace are counted in, whether it has a local replica or not. Work that belongs to no
-// keyspace counts under group 0.
+// Tenant returns what the requests of a keyspace are counted in, whether it has a local replica or
+// not. Work that belongs to no keyspace counts under group 0.
 func (n *Node) Tenant(id flotilla.GroupID) *Tenant { return n.tenants.of(id) }

@@ -11,13 +11,15 @@ import (
 const (
 	// revisionStep is the time between two compactions by the number of revisions, as in etcd.
 	revisionStep = 5 * time.Minute
-	// revisionGrace delays the first of them. A restore or `flotilla apply` may be about to give the keyspace a setting of its own.
+	// revisionGrace delays the first of them. A restore or `flotilla apply` may be about to give
+	// the keyspace a setting of its own.
 	revisionGrace = 5 * time.Second
 	// maxSteps bounds the samples within one retention, and so the memory of a timeline.
 	maxSteps = 100
 )
 
-// stepOf returns the time between two compactions of a keyspace that keeps changing. History outlives its retention by that much.
+// stepOf returns the time between two compactions of a keyspace that keeps changing. History
+// outlives its retention by that much.
 func stepOf(p retention.Policy) time.Duration {
 	if p.Age <= 0 {
 		return revisionStep
@@ -25,7 +27,8 @@ func stepOf(p retention.Policy) time.Duration {
 	return max(min(p.Age/10, time.Hour), p.Age/maxSteps, time.Millisecond)
 }
 
-// revisionSample says that a keyspace had reached a revision at some time. Every earlier revision was outdated by then.
+// revisionSample says that a keyspace had reached a revision at some time. Every earlier revision
+// was outdated by then.
 type revisionSample struct {
 	at       time.Time
 	revision int64
@@ -33,7 +36,8 @@ type revisionSample struct {
 
 // timeline tracks the age of one keyspace's history.
 type timeline struct {
-	// samples are in the order of time. After record there is at least one, and only the first can be older than the retention.
+	// samples are in the order of time. After record there is at least one, and only the first can
+	// be older than the retention.
 	samples []revisionSample
 	// policy is that of the last call of record, and since is when it was first seen.
 	policy retention.Policy
@@ -85,7 +89,8 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	return revision
 }
 
-// revisionAge is a sample as it is stored and sent. An age needs no agreement between clocks, and a delay only understates it.
+// revisionAge is a sample as it is stored and sent. An age needs no agreement between clocks, and a
+// delay only understates it.
 type revisionAge struct {
 	Millis   int64 `max:"millis"`
 	Revision int64

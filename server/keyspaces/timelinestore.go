@@ -19,9 +19,11 @@ import (
 )
 
 const (
-	// agesFile keeps the timelines over a restart. Without it, nodes that restart more often than the retention would never compact.
+	// agesFile keeps the timelines over a restart. Without it, nodes that restart more often than
+	// the retention would never compact.
 	agesFile = "history-ages"
-	// saveAgesInterval is the most running time that a crash takes off the ages, unless the file is large.
+	// saveAgesInterval is the most running time that a crash takes off the ages, unless the file
+	// is large.
 	saveAgesInterval = time.Minute
 	// agesBytesPerSecond bounds the mean rate at which the file is written.
 	agesBytesPerSecond = 64 << 10
@@ -43,7 +45,8 @@ type keyspaceAges struct {
 	Ages  []revisionAge
 }
 
-// storedAges is the content of agesFile. A damaged age could discard history early, hence the checksum.
+// storedAges is the content of agesFile. A damaged age could discard history early, hence the
+// checksum.
 type storedAges struct {
 	Format  uint64
 	Cluster wire.ClusterID
@@ -104,7 +107,8 @@ func (c *compactor) load() {
 	}
 }
 
-// save stores the timelines while history is waiting to reach the retention age. An outdated file may stay, because it only understates ages.
+// save stores the timelines while history is waiting to reach the retention age. An outdated file
+// may stay, because it only understates ages.
 func (c *compactor) save() {
 	waiting := false
 	for _, timeline := range c.timelines {
@@ -136,8 +140,8 @@ func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesReques
 	return c.agesOf(q.Groups), nil
 }
 
-// inheritAges asks the other voters once about each new timeline. They know older samples if the replica has just moved here, or
-// if this node was down.
+// inheritAges asks the other voters once about each new timeline. They know older samples if the
+// replica has just moved here, or if this node was down.
 func (c *compactor) inheritAges() {
 	n, peers := c.node, map[flotilla.NodeID]bool{}
 	var q agesRequest

@@ -17,8 +17,8 @@ type leaseRequest struct {
 	Lease int64 `max:"any"`
 }
 
-// TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's leader.
-// It is 0 for a lease that is due or gone. Errors are *flotilla.Error.
+// TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's
+// leader. It is 0 for a lease that is due or gone. Errors are *flotilla.Error.
 func (n *Node) TimeToLive(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -54,7 +54,8 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 		return new(uint64(left)), nil
 	}
 
-	// The lease has just ended, its time does not run yet, or the queue is full or has not been notified of it yet.
+	// The lease has just ended, its time does not run yet, or the queue is full or has not been
+	// notified of it yet.
 	query := mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease))
 	// under a fence, only a link gets this far
 	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query))

@@ -28,8 +28,8 @@ const (
 	tightQuota = 5 * keptValue / 2
 )
 
-// withTopLevel makes the nodes of a test tell each other that they know only the levels up to top. Below level.Top, their cluster begins
-// at level 2.
+// withTopLevel makes the nodes of a test tell each other that they know only the levels up to top.
+// Below level.Top, their cluster begins at level 2.
 type withTopLevel struct {
 	testing.TB
 	top level.Level
@@ -39,7 +39,8 @@ func (o withTopLevel) Context() context.Context {
 	return probe.With(o.TB.Context(), &probe.Node{TopLevel: o.top})
 }
 
-// nearlyFull is a keyspace with space for one more version of its only key. One of its two nodes has no replica.
+// nearlyFull is a keyspace with space for one more version of its only key. One of its two nodes
+// has no replica.
 type nearlyFull struct {
 	cluster            *etcdtest.Cluster
 	group              flotilla.GroupID
@@ -94,7 +95,8 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 	})
 }
 
-// A replica of version 0.2 would apply the put, so the others must too. Nor may a tenant's put end the way back to that version.
+// A replica of version 0.2 would apply the put, so the others must too. Nor may a tenant's put end
+// the way back to that version.
 func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		k := startNearlyFull(t, level.Tenants)

@@ -4,7 +4,8 @@ import (
 	"flotilla/internal/status/headroom"
 )
 
-// userLimit returns the limit on users and roles for the keyspace that has most of them among the replicas here.
+// userLimit returns the limit on users and roles for the keyspace that has most of them among the
+// replicas here.
 func (n *Node) userLimit() headroom.Limit {
 	fullest, most := "", int64(0)
 	if n.hasHost.Load() {

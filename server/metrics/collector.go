@@ -1,6 +1,7 @@
 // Package metrics exports a node's counters to Prometheus.
 //
-// It keeps no counters of its own and reads the host's at each scrape. No metric has a label per group, so ten thousand groups add no series.
+// It keeps no counters of its own and reads the host's at each scrape. No metric has a label per
+// group, so ten thousand groups add no series.
 //
 //	registry.MustRegister(metrics.New(host))
 package metrics
@@ -23,7 +24,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Collector implements prometheus.Collector for one host. Register it; unregister it when the host is closed.
+// Collector implements prometheus.Collector for one host. Register it; unregister it when the host
+// is closed.
 type Collector struct {
 	host  *flotilla.Host
 	short shortGroups
@@ -46,8 +48,8 @@ type scrape struct {
 	limits    []headroom.Limit
 }
 
-// Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so the set includes those that a
-// scrape leaves out.
+// Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so
+// the set includes those that a scrape leaves out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	// has every metric
 	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})}
@@ -76,7 +78,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	r.collect(ch)
 }
 
-// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names (docs/reference/metrics.md).
+// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names
+// (docs/reference/metrics.md).
 type sendFunc func(name, help string, value float64, labels ...string)
 
 func sender(ch chan<- prometheus.Metric, kind prometheus.ValueType) sendFunc {

@@ -25,7 +25,8 @@ func (null) Apply(batch []flotilla.Command) ([][]byte, error) {
 
 func (null) Query([]byte) ([]byte, error) { return nil, nil }
 
-// TestNamesScriptsRelyOn: the metrics of docs/reference/interfaces.md exist, count, and none has a label per group.
+// TestNamesScriptsRelyOn: the metrics of docs/reference/interfaces.md exist, count, and none has a
+// label per group.
 func TestNamesScriptsRelyOn(t *testing.T) {
 	host := openNode(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

@@ -16,10 +16,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNoAnswer says that a node let the time for its report pass. That is a fault. A refusal is not, because a node need not serve clients.
+// ErrNoAnswer says that a node let the time for its report pass. That is a fault. A refusal is not,
+// because a node need not serve clients.
 var ErrNoAnswer = errors.New("no answer in time")
 
-// NodeFailed is the code of the finding by which a node says that its loop or its log has stopped. None of its replicas votes then.
+// NodeFailed is the code of the finding by which a node says that its loop or its log has stopped.
+// None of its replicas votes then.
 const NodeFailed = findings.NodeFailedCode
 
 // Foreign is the finding for a member at whose address a node of another cluster answers.
@@ -30,14 +32,16 @@ func Foreign(id wire.NodeID) protocol.Finding {
 			"at a first start, give all nodes the same list and CA, and empty data directories")
 }
 
-// Reverted is the finding for a member that has stopped taking part because its data directory went back in time.
+// Reverted is the finding for a member that has stopped taking part because its data directory went
+// back in time.
 func Reverted(id wire.NodeID) protocol.Finding {
 	return emit.Finding(findings.NodeReverted,
 		fmt.Sprintf("node %d runs, but its data directory is an older copy", id),
 		"keep all nodes running: it rejoins by itself once every group has a quorum without it")
 }
 
-// groupFindings has the finding for groups in the state that its code ends with. Their names follow the text.
+// groupFindings has the finding for groups in the state that its code ends with. Their names follow
+// the text.
 var groupFindings = []protocol.Finding{
 	emit.Finding(findings.GroupLeaderless, "no leader in ", ""),
 	emit.Finding(findings.GroupStuck, "no progress in ", "see the leader's log, and check its disk"),
@@ -58,7 +62,8 @@ var replicaFindings = map[string]struct {
 
 var levels = []string{protocol.LevelOutage, protocol.LevelFault, protocol.LevelWarning}
 
-// evaluate gives the view its findings and its verdict. Within a level, causes come before their effects.
+// evaluate gives the view its findings and its verdict. Within a level, causes come before their
+// effects.
 func (m *merger) evaluate() {
 	for _, id := range m.reporters {
 		for _, f := range m.reports[id].Findings {
@@ -119,7 +124,8 @@ func (m *merger) addFinding(kind *findings.Kind, text, next string) {
 	m.add(emit.Finding(kind, text, next))
 }
 
-// has reports whether the view has a finding with the text of f. Nodes of other versions may word its next step differently.
+// has reports whether the view has a finding with the text of f. Nodes of other versions may word
+// its next step differently.
 func (m *merger) has(f protocol.Finding) bool {
 	return slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool {
 		return old.Text == f.Text
@@ -222,7 +228,8 @@ func (m *merger) checkLinks(r *protocol.Status) {
 	}
 }
 
-// checkReplicas adds one finding for each node and replica state, with the first reason given. An unhealthy voter is always a fault.
+// checkReplicas adds one finding for each node and replica state, with the first reason given. An
+// unhealthy voter is always a fault.
 func (m *merger) checkReplicas() {
 	type key struct {
 		node  wire.NodeID
@@ -258,16 +265,18 @@ func (m *merger) checkReplicas() {
 	}
 }
 
-// isCatchingUp reports whether r lags because it is new, as after a join or during a drain. It gets its vote once it has caught up.
-// If that takes too long, its node and its leader report it themselves.
+// isCatchingUp reports whether r lags because it is new, as after a join or during a drain. It gets
+// its vote once it has caught up. If that takes too long, its node and its leader report it
+// themselves.
 func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 	return r.State == protocol.ReplicaLagging &&
 		!slices.Contains(g.Voters, r.Node) &&
 		slices.Contains(g.WantedVoters, r.Node)
 }
 
-// checkMajorities finds the groups that have too few replicas in service to elect a leader, which alone can replace a replica.
-// Waiting repairs such a group only if enough of them are getting the state of a peer.
+// checkMajorities finds the groups that have too few replicas in service to elect a leader, which
+// alone can replace a replica. Waiting repairs such a group only if enough of them are getting the
+// state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	var lost, repairing []wire.GroupID
 	var names, replaced []string
@@ -324,8 +333,8 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	)
 }
 
-// votersOutOfService returns the voters of g that are out of service on a node that works. notFetching are those of them that are not getting
-// the state of a peer.
+// votersOutOfService returns the voters of g that are out of service on a node that works.
+// notFetching are those of them that are not getting the state of a peer.
 func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, notFetching []wire.NodeID) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOutOfService &&
@@ -340,7 +349,8 @@ func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, notFetching [
 	return out, notFetching
 }
 
-// maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits protocol.MaxTextBytes.
+// maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits
+// protocol.MaxTextBytes.
 const (
 	maxNames     = 16
 	maxNameBytes = 384

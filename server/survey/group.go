@@ -10,13 +10,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A replica lags if it or its leader reports that it is behind (multiraft.GroupStatus.Behind). Nodes of older releases report no such
-// thing, so it also lags beyond maxLag entries. Nodes report at slightly different moments, so a busy group always shows some lag.
+// A replica lags if it or its leader reports that it is behind (multiraft.GroupStatus.Behind).
+// Nodes of older releases report no such thing, so it also lags beyond maxLag entries. Nodes report
+// at slightly different moments, so a busy group always shows some lag.
 const maxLag = 5000
 
 // replicaReports combines what the replicas of one group report.
 type replicaReports struct {
-	// furthest is the replica that has applied most, so it has the newest membership. It is nil if no replica has reported.
+	// furthest is the replica that has applied most, so it has the newest membership. It is nil if
+	// no replica has reported.
 	furthest *protocol.GroupStatus
 	term     wire.Term
 	leader   wire.NodeID // of term
@@ -144,7 +146,8 @@ func hasFailed(report *protocol.Status) bool {
 		})
 }
 
-// problemIn returns what g says of the replica on node. A report lists only replicas with a problem, so others have no state.
+// problemIn returns what g says of the replica on node. A report lists only replicas with a
+// problem, so others have no state.
 func problemIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus {
 	for _, r := range g.Replicas {
 		if r.Node == node {

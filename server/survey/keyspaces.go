@@ -11,11 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// nearlyFull is the share of its quota from which a keyspace gets a warning. The alert rules and the page use the same.
+// nearlyFull is the share of its quota from which a keyspace gets a warning. The alert rules and
+// the page use the same.
 const nearlyFull = 0.8
 
-// mergeKeyspaces gives the view the keyspaces of the newest catalog that lists any. Reports are matched by group, because a name may
-// have been reused. The groups must be merged already.
+// mergeKeyspaces gives the view the keyspaces of the newest catalog that lists any. Reports are
+// matched by group, because a name may have been reused. The groups must be merged already.
 func (m *merger) mergeKeyspaces() {
 	var newest *protocol.Status
 	for _, id := range m.reporters {
@@ -64,7 +65,8 @@ func (m *merger) mergeKeyspaces() {
 				sum.Backup = k.Backup
 			}
 
-			// The leader's figures come first, because a replica that catches up counts old writes as new.
+			// The leader's figures come first, because a replica that catches up counts old writes
+			// as new.
 			leads := groupIn(m.view, k.Group).Leader == id
 			if k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
 				reported[i] = k.State
@@ -88,8 +90,8 @@ func (m *merger) mergeKeyspaces() {
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
 }
 
-// noteRefusal gives k the state in which its nodes refuse writes, if any. If its group has no leader, that state stays, and then only
-// the finding names a fence.
+// noteRefusal gives k the state in which its nodes refuse writes, if any. If its group has no
+// leader, that state stays, and then only the finding names a fence.
 func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
 	if state != "" && serving.HasLeader(k.State) {
 		k.State = state
@@ -99,7 +101,8 @@ func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
 	}
 }
 
-// checkKeyspaces only warns. A full keyspace is not a fault of the cluster, and must not delay a rolling restart.
+// checkKeyspaces only warns. A full keyspace is not a fault of the cluster, and must not delay a
+// rolling restart.
 func (m *merger) checkKeyspaces() {
 	var full, filling []string
 	for _, k := range m.view.Keyspaces {
@@ -153,7 +156,8 @@ func QuotaUsed(k protocol.KeyspaceStatus) float64 {
 	return float64(k.SizeBytes) / float64(k.QuotaBytes)
 }
 
-// Busiest returns up to limit keyspaces, ordered by reads, writes and refusals together, then watches, then size.
+// Busiest returns up to limit keyspaces, ordered by reads, writes and refusals together, then
+// watches, then size.
 func Busiest(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
 	return slices.SortedFunc(slices.Values(list), busier)[:min(len(list), limit)]
 }

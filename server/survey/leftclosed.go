@@ -7,8 +7,8 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// reportedLeftClosed reports whether r is left closed, and its node has a finding that says so. Further findings would only send the
-// operator looking for another cause.
+// reportedLeftClosed reports whether r is left closed, and its node has a finding that says so.
+// Further findings would only send the operator looking for another cause.
 func (m *merger) reportedLeftClosed(r protocol.ReplicaStatus) bool {
 	return r.Reason == protocol.ReasonLeftClosed &&
 		slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool {

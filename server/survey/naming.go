@@ -14,9 +14,10 @@ var (
 	number       = regexp.MustCompile(`\d+( \()?`)
 )
 
-// NameGroups adds the names of keyspaces to a sentence for people: "group 7" becomes "group 7 (team-a)". name returns "" for
-// a group that is not a keyspace. Working on the finished text also covers the reasons of lower layers and the findings of older nodes.
-// It adds no name that would take the text beyond protocol.MaxTextBytes, and none before a bracket.
+// NameGroups adds the names of keyspaces to a sentence for people: "group 7" becomes "group 7
+// (team-a)". name returns "" for a group that is not a keyspace. Working on the finished text also
+// covers the reasons of lower layers and the findings of older nodes. It adds no name that would
+// take the text beyond protocol.MaxTextBytes, and none before a bracket.
 func NameGroups(text string, name func(wire.GroupID) string) string {
 	bytesLeft := protocol.MaxTextBytes - len(text)
 	return groupsInText.ReplaceAllStringFunc(text, func(list string) string {
@@ -40,7 +41,8 @@ func NameGroups(text string, name func(wire.GroupID) string) string {
 	})
 }
 
-// setLastApart rewrites "groups 3, 4, 7 (a)", which reads as three groups of a, to "groups 3, 4 and group 7 (a)".
+// setLastApart rewrites "groups 3, 4, 7 (a)", which reads as three groups of a, to "groups 3, 4 and
+// group 7 (a)".
 func setLastApart(list string) string {
 	i := strings.LastIndex(list, ", ")
 	if i < 0 || strings.Contains(list[:i], "(") || !strings.HasSuffix(list, ")") {

@@ -10,7 +10,8 @@ import (
 	"flotilla/client/protocol"
 )
 
-// orders has the figure behind each order of Sorted. Keyspaces with the same figure are sorted by name.
+// orders has the figure behind each order of Sorted. Keyspaces with the same figure are sorted
+// by name.
 var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	"name":  func(*protocol.KeyspaceStatus) float64 { return 0 },
 	"load":  work,
@@ -48,16 +49,17 @@ var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	},
 }
 
-// work returns the reads, writes and refusals of k in a second. Writes are its new revisions or its clients' proposals, whichever are
-// more: a replica applies writes that came through other nodes, and the renewal of a lease makes no revision.
+// work returns the reads, writes and refusals of k in a second. Writes are its new revisions or its
+// clients' proposals, whichever are more: a replica applies writes that came through other nodes,
+// and the renewal of a lease makes no revision.
 func work(k *protocol.KeyspaceStatus) float64 {
 	l := &k.Usage.Recent
 	return float64(l.Reads+l.Refusals)/protocol.LoadSeconds +
 		max(k.WritesPerSecond, float64(l.Writes)/protocol.LoadSeconds)
 }
 
-// Sorted returns a copy of list with the highest of a figure first, such as "reads". The order "name" is alphabetical. A "-" before
-// the order reverses it. The error names all orders.
+// Sorted returns a copy of list with the highest of a figure first, such as "reads". The order
+// "name" is alphabetical. A "-" before the order reverses it. The error names all orders.
 func Sorted(list []protocol.KeyspaceStatus, order string) ([]protocol.KeyspaceStatus, error) {
 	name, reversed := strings.CutPrefix(order, "-")
 	figure := orders[name]

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the advice on a lost quorum. All findings that it causes name the same command, with the same nodes.
+// This file has the advice on a lost quorum. All findings that it causes name the same command,
+// with the same nodes.
 
 const deleteReplaced = "no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; " +
 	"once you have checked the data there, use `flotilla keyspace delete NAME --unsafe-force`"
@@ -30,8 +31,9 @@ func (m *merger) absent() (absent []wire.NodeID) {
 	return absent
 }
 
-// recoverCommand returns the command that goes on without the absent nodes. It names every member that is down, because the command
-// refuses while one is silent. A node that was removed or has never started is named only if it still has a vote.
+// recoverCommand returns the command that goes on without the absent nodes. It names every member
+// that is down, because the command refuses while one is silent. A node that was removed or has
+// never started is named only if it still has a vote.
 func (m *merger) recoverCommand() string {
 	var gone []string
 	for _, n := range m.view.Nodes {
@@ -65,7 +67,8 @@ func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
 	})
 }
 
-// adviseRecovery replaces the advice to remove the nodes that are down. A removal is refused while a group needs them for its quorum.
+// adviseRecovery replaces the advice to remove the nodes that are down. A removal is refused while
+// a group needs them for its quorum.
 func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
 	if !m.needsRecovery(nameOf) {
 		return
@@ -86,7 +89,8 @@ func withName(next string, keyspaces []string) string {
 	return strings.ReplaceAll(next, "NAME", keyspaces[0])
 }
 
-// leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a recovery only if absent nodes are the cause.
+// leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a
+// recovery only if absent nodes are the cause.
 func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
 	var down, removed, unexplained bool
 	var replaced []string
@@ -160,7 +164,8 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 	}
 }
 
-// MajorityRemoved reports whether so many voters of g were removed from the cluster that no wait gives it a quorum again.
+// MajorityRemoved reports whether so many voters of g were removed from the cluster that no wait
+// gives it a quorum again.
 func MajorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
 	var removed []wire.NodeID
 	for _, n := range st.Nodes {

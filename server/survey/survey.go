@@ -1,8 +1,10 @@
-// Package survey merges the reports of nodes into one view of their cluster, and evaluates its health. The command line, /v1/status and the
-// page only display the result. The package does no I/O and reads no clock.
+// Package survey merges the reports of nodes into one view of their cluster, and evaluates its
+// health. The command line, /v1/status and the page only display the result. The package does no
+// I/O and reads no clock.
 //
-// The same reports give the same view, whichever node merges them. The exceptions are the fields that protocol.Status defines as
-// those of the answering node. A report without a verdict comes from an older node; it still has leaders and indexes.
+// The same reports give the same view, whichever node merges them. The exceptions are the fields
+// that protocol.Status defines as those of the answering node. A report without a verdict comes
+// from an older node; it still has leaders and indexes.
 package survey
 
 import (
@@ -27,8 +29,9 @@ type merger struct {
 	fenced []string
 }
 
-// Merge returns the view of the cluster. own is the report of the answering node, and failures says why nodes that were asked gave
-// none. Groups in reports must be sorted by id. The reports are not changed.
+// Merge returns the view of the cluster. own is the report of the answering node, and failures says
+// why nodes that were asked gave none. Groups in reports must be sorted by id. The reports are not
+// changed.
 func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
 	m := merger{
 		own:      own,

@@ -16,7 +16,8 @@ import (
 // testCluster has a report for each node that answers.
 type testCluster map[wire.NodeID]*protocol.Status
 
-// healthy returns five nodes and a removed one. Node 1 leads group 0 on all five, and the other groups on nodes 1 to 3.
+// healthy returns five nodes and a removed one. Node 1 leads group 0 on all five, and the other
+// groups on nodes 1 to 3.
 func healthy(groups wire.GroupID) testCluster {
 	w, all := testCluster{}, []wire.NodeID{1, 2, 3, 4, 5}
 	for _, id := range all {

@@ -134,7 +134,8 @@ func wholeArchive(t testing.TB) []byte {
 	return b.Bytes()
 }
 
-// An archive restores the manifest, the catalog, and every group's state with its kind. Deleted groups are not asked for.
+// An archive restores the manifest, the catalog, and every group's state with its kind. Deleted
+// groups are not asked for.
 func TestRoundTrip(t *testing.T) {
 	b := wholeArchive(t)
 	r, err := NewReader(iotest.OneByteReader(bytes.NewReader(b)))
@@ -173,7 +174,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// Every changed bit, every truncation and any added byte is detected; a later version is reported as such.
+// Every changed bit, every truncation and any added byte is detected; a later version is reported
+// as such.
 func TestDamage(t *testing.T) {
 	b := wholeArchive(t)
 	_, err := Inspect(bytes.NewReader(append(bytes.Clone(b), 0)))
@@ -213,7 +215,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// A snapshot of another group, a damaged one, one whose state is no catalog of its index, and missing ones are all refused.
+// A snapshot of another group, a damaged one, one whose state is no catalog of its index, and
+// missing ones are all refused.
 func TestWrongSnapshots(t *testing.T) {
 	all := streams(t)
 	flipped := bytes.Clone(all[0])
@@ -278,8 +281,8 @@ func (l *limitedWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A file gets its final name only when it is complete. An existing file is replaced only on request, even if it
-// appeared meanwhile. Only the owner may read the file.
+// A file gets its final name only when it is complete. An existing file is replaced only on
+// request, even if it appeared meanwhile. Only the owner may read the file.
 func TestFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "backup")
 	absent := func() {
@@ -338,7 +341,8 @@ func TestFile(t *testing.T) {
 	}
 }
 
-// Only regular files and links are replaced, because a rename onto a device would destroy it. The target of a link is left alone.
+// Only regular files and links are replaced, because a rename onto a device would destroy it. The
+// target of a link is left alone.
 func TestOnlyFilesAreReplaced(t *testing.T) {
 	dir := t.TempDir()
 	pipe := filepath.Join(dir, "pipe")

@@ -19,7 +19,8 @@ const (
 	Replace
 )
 
-// File writes an archive to a file. Until Commit, the data is in PATH.flotilla-partial, which the next Create removes.
+// File writes an archive to a file. Until Commit, the data is in PATH.flotilla-partial, which the
+// next Create removes.
 type File struct {
 	*Writer
 	path   string
@@ -27,7 +28,8 @@ type File struct {
 	buffer *bufio.Writer
 }
 
-// Create begins an archive that is to be at path, mode 0600. Errors: fs.ErrExist, ErrManifest, the file system's.
+// Create begins an archive that is to be at path, mode 0600. Errors: fs.ErrExist, ErrManifest, the
+// file system's.
 func Create(path string, m Manifest, policy Policy) (*File, error) {
 	file, err := fileutil.CreatePending(path, policy == Replace)
 	if err != nil {
@@ -41,8 +43,8 @@ func Create(path string, m Manifest, policy Policy) (*File, error) {
 	return f, nil
 }
 
-// Commit ends the archive and durably gives the file its final name. After an error the new archive is either absent or, if only
-// the last steps failed, complete but perhaps not durable.
+// Commit ends the archive and durably gives the file its final name. After an error the new archive
+// is either absent or, if only the last steps failed, complete but perhaps not durable.
 func (f *File) Commit() error {
 	err := f.Close()
 	if err == nil {

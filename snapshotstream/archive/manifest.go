@@ -97,7 +97,8 @@ func Begins(lead []byte) bool {
 	return len(lead) >= LeadBytes && binary.BigEndian.Uint32(lead) == headerMagic
 }
 
-// readHeader reads an archive header of at most maxHeader bytes. It accepts only the encoding that appendHeader writes.
+// readHeader reads an archive header of at most maxHeader bytes. It accepts only the encoding that
+// appendHeader writes.
 func readHeader(r io.Reader) (Manifest, error) {
 	b := make([]byte, headerFixed, 256)
 	if err := readFull(r, b, "lead", 0); err != nil {

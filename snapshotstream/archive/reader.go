@@ -13,8 +13,9 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Reader reads an archive sequentially and rejects anything that a Writer would not have written. Errors are permanent. Trust
-// the data only after Next has returned io.EOF. A Reader is not safe for concurrent use.
+// Reader reads an archive sequentially and rejects anything that a Writer would not have written.
+// Errors are permanent. Trust the data only after Next has returned io.EOF. A Reader is not safe
+// for concurrent use.
 type Reader struct {
 	in       io.Reader
 	seen     *hashingWriter // all that was read from in
@@ -28,7 +29,8 @@ type Reader struct {
 	err      error
 }
 
-// Group is one group's snapshot. Read returns its state, which is verified once Read has returned io.EOF.
+// Group is one group's snapshot. Read returns its state, which is verified once Read has
+// returned io.EOF.
 type Group struct {
 	snapshotstream.Header
 	// Kind names the group's state machine.
@@ -39,8 +41,8 @@ type Group struct {
 // Read implements io.Reader. Errors are those of a snapshotstream.Decoder.
 func (g *Group) Read(p []byte) (int, error) { return g.body.Read(p) }
 
-// NewReader reads the manifest and group 0's state. Errors: *snapshotstream.CorruptError, *snapshotstream.VersionError, or r's,
-// wrapped.
+// NewReader reads the manifest and group 0's state. Errors: *snapshotstream.CorruptError,
+// *snapshotstream.VersionError, or r's, wrapped.
 func NewReader(r io.Reader) (*Reader, error) {
 	seen := &hashingWriter{w: io.Discard, sum: sha256.New()}
 	x := &Reader{in: io.TeeReader(bufio.NewReaderSize(r, bufferBytes), seen), seen: seen}
@@ -80,11 +82,12 @@ func (x *Reader) Catalog() *catalog.View { return x.catalog }
 // Bytes returns the number of bytes read so far.
 func (x *Reader) Bytes() uint64 { return x.seen.n }
 
-// Sum is the checksum of the whole, which tells archives apart; known once Next has returned io.EOF.
+// Sum is the checksum of the whole, which tells archives apart; known once Next has
+// returned io.EOF.
 func (x *Reader) Sum() [32]byte { return x.sum }
 
-// Next skips the rest of the current group and returns the next data group. It returns io.EOF once the whole archive is
-// verified.
+// Next skips the rest of the current group and returns the next data group. It returns io.EOF once
+// the whole archive is verified.
 func (x *Reader) Next() (*Group, error) {
 	if x.err == nil {
 		x.current, x.err = x.next()

@@ -11,8 +11,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Add is like Writer.Add, but can be retried. If r fails or holds a bad snapshot, Add removes what it wrote of the group, and
-// may be called again for that group. An error of the file is permanent.
+// Add is like Writer.Add, but can be retried. If r fails or holds a bad snapshot, Add removes what
+// it wrote of the group, and may be called again for that group. An error of the file is permanent.
 func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 	if f.err != nil {
 		return snapshotstream.Header{}, f.err

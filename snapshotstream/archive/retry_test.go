@@ -11,7 +11,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// A snapshot that is truncated or damaged is rolled back. In the end the file is byte for byte what it would be without the failures.
+// A snapshot that is truncated or damaged is rolled back. In the end the file is byte for byte what
+// it would be without the failures.
 func TestAddAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a")
 	f, err := Create(path, manifest(), Fresh)

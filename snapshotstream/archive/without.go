@@ -15,8 +15,9 @@ import (
 // chunkBytes is the chunk size of the snapshots that this package makes itself.
 const chunkBytes = 256 << 10
 
-// Without reads a snapshot of group 0, and returns one in which the groups ids are deleted. An archive that begins with it needs none of
-// theirs. The keys that were routed to one of them go to another group; if there is none, it is an error.
+// Without reads a snapshot of group 0, and returns one in which the groups ids are deleted. An
+// archive that begins with it needs none of theirs. The keys that were routed to one of them go to
+// another group; if there is none, it is an error.
 func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
 	d, err := snapshotstream.NewDecoder(r)
 	if err != nil {
@@ -55,7 +56,8 @@ func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
 	return &out, Encode(&out, d.Header().State, bytes.NewReader(state.Bytes()))
 }
 
-// Encode writes the snapshot that has body as the state s, as Writer.Add takes it. It reads body twice.
+// Encode writes the snapshot that has body as the state s, as Writer.Add takes it. It reads
+// body twice.
 func Encode(w io.Writer, s snapshotstream.State, body io.ReadSeeker) error {
 	h, err := snapshotstream.HeaderOf(s, body, chunkBytes)
 	if err == nil {

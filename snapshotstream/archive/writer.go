@@ -14,11 +14,13 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// ErrGroup means that a snapshot is not of the expected group, or that group 0's state is not a valid catalog.
+// ErrGroup means that a snapshot is not of the expected group, or that group 0's state is not a
+// valid catalog.
 var ErrGroup = errors.New("snapshot does not belong here")
 
-// Writer writes an archive: first group 0's snapshot, then one for each group in its catalog, in order of id. An error is
-// permanent and leaves the archive incomplete. A Writer is not safe for concurrent use.
+// Writer writes an archive: first group 0's snapshot, then one for each group in its catalog, in
+// order of id. An error is permanent and leaves the archive incomplete. A Writer is not safe for
+// concurrent use.
 type Writer struct {
 	out     *hashingWriter
 	catalog *catalog.View // nil before group 0
@@ -77,8 +79,8 @@ func (x *Writer) Bytes() uint64 { return x.out.n }
 // Sum returns the archive's checksum, the same as Reader.Sum. It is valid after Close.
 func (x *Writer) Sum() [32]byte { return x.sum }
 
-// Add verifies and copies the snapshot of the group that Next names. r must hold exactly that snapshot. Errors: ErrGroup; those
-// of a snapshotstream.Decoder; I/O errors.
+// Add verifies and copies the snapshot of the group that Next names. r must hold exactly that
+// snapshot. Errors: ErrGroup; those of a snapshotstream.Decoder; I/O errors.
 func (x *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 	assert.That(len(x.left) > 0 && !x.closed, "an archive has all its groups already")
 	if x.err != nil {
@@ -155,7 +157,8 @@ func dataGroups(s *catalog.View) (ids []wire.GroupID) {
 	return ids
 }
 
-// Close writes the trailer. It does not close what it writes to. It fails with ErrGroup while groups are missing.
+// Close writes the trailer. It does not close what it writes to. It fails with ErrGroup while
+// groups are missing.
 func (x *Writer) Close() error {
 	if x.closed || x.err != nil {
 		return x.err

@@ -59,7 +59,8 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
-// A snapshot that the receiver already has is not sent again, but the engine is asked to install it, since that is why it was offered.
+// A snapshot that the receiver already has is not sent again, but the engine is asked to install
+// it, since that is why it was offered.
 func TestStoredSnapshotIsInstalled(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 50*chunk)
@@ -73,7 +74,8 @@ func TestStoredSnapshotIsInstalled(t *testing.T) {
 	})
 }
 
-// A receiver that lacks nothing says so before it gets any data, and the sender's engine learns it with its code.
+// A receiver that lacks nothing says so before it gets any data, and the sender's engine learns it
+// with its code.
 func TestNotWanted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 50*chunk)
@@ -106,8 +108,8 @@ func TestNotWanted(t *testing.T) {
 	})
 }
 
-// The connection breaks at 20 places, senders take turns, the receiver is killed now and then; all sessions together send
-// little more than the snapshot.
+// The connection breaks at 20 places, senders take turns, the receiver is killed now and then; all
+// sessions together send little more than the snapshot.
 func TestRepeatedlyBrokenConnections(t *testing.T) {
 	const size = 2000 * chunk
 	bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
@@ -141,8 +143,8 @@ func TestRepeatedlyBrokenConnections(t *testing.T) {
 	})
 }
 
-// A partly received snapshot is resumed although there is a newer one, by any node that holds it, as long as the log continues from it and
-// the receiver still needs it.
+// A partly received snapshot is resumed although there is a newer one, by any node that holds it,
+// as long as the log continues from it and the receiver still needs it.
 func TestResumesPartialSnapshot(t *testing.T) {
 	for name, c := range map[string]struct {
 		minIndex, lacks, want wire.Index
@@ -184,8 +186,8 @@ func TestResumesPartialSnapshot(t *testing.T) {
 	}
 }
 
-// Announcements and chunks require the current epoch. A sender that has not applied the epoch is refused, before the data and during
-// it, and has observed the epoch then.
+// Announcements and chunks require the current epoch. A sender that has not applied the epoch is
+// refused, before the data and during it, and has observed the epoch then.
 func TestSenderBehindIsRefused(t *testing.T) {
 	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 4<<20)
@@ -254,7 +256,8 @@ func TestTransfersAreShown(t *testing.T) {
 	})
 }
 
-// Close ends what is in progress on either side at once, the peer learns why, and nothing begins after it.
+// Close ends what is in progress on either side at once, the peer learns why, and nothing begins
+// after it.
 func TestClose(t *testing.T) {
 	for _, receiver := range []bool{false, true} {
 		bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, w *testNetwork, a, b *node) {

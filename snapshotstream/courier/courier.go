@@ -35,27 +35,31 @@ type Config struct {
 	Open func(ctx context.Context, to wire.NodeID) (Stream, error)
 	// Fence holds the node's epochs.
 	Fence *epoch.Holder
-	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per second. 0 means 32 MiB/s; a
-	// negative rate means no limit.
+	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per
+	// second. 0 means 32 MiB/s; a negative rate means no limit.
 	Rate int64
-	// Yield, if it is not nil, takes the place of Rate for the snapshots that are not urgent (Hurry). They then move at full speed, and
-	// sleep for most of the time while it returns true. It is multiraft.Engine's Yielding.
+	// Yield, if it is not nil, takes the place of Rate for the snapshots that are not urgent
+	// (Hurry). They then move at full speed, and sleep for most of the time while it returns true.
+	// It is multiraft.Engine's Yielding.
 	Yield func() bool
-	// Hurry picks the urgent snapshots, which somebody waits for. They share a limit of their own, of 16 times Rate, which falls to Rate
-	// while the node is busy. May be nil.
+	// Hurry picks the urgent snapshots, which somebody waits for. They share a limit of their own,
+	// of 16 times Rate, which falls to Rate while the node is busy. May be nil.
 	Hurry func(wire.GroupID, wire.Index) bool
-	// Busy reports whether more urgent work waits, which halves the rate for a while. It may be nil.
+	// Busy reports whether more urgent work waits, which halves the rate for a while. It may
+	// be nil.
 	Busy func() bool
-	// Offer returns nil if the snapshot that m announces is wanted. Install hands over a snapshot that is complete and durable.
-	// They are multiraft.Engine's OfferSnapshot and InstallSnapshot, and must return soon after ctx ends.
+	// Offer returns nil if the snapshot that m announces is wanted. Install hands over a snapshot
+	// that is complete and durable. They are multiraft.Engine's OfferSnapshot and InstallSnapshot,
+	// and must return soon after ctx ends.
 	Offer   func(ctx context.Context, m wire.Message) error
 	Install func(ctx context.Context, g wire.GroupID, s wire.Snapshot) error
-	// Events is called from many goroutines and must not block. Failures before both sides have agreed on a
-	// snapshot are only counted, because a peer could flood the log with them.
+	// Events is called from many goroutines and must not block. Failures before both sides have
+	// agreed on a snapshot are only counted, because a peer could flood the log with them.
 	Events func(Event)
 	// Patience is the timeout: how long a peer may take for a step; 0 is 30 s.
 	Patience time.Duration
-	// Go runs f, a send or an install, in the background; nil starts a goroutine. A simulator puts its scheduler here.
+	// Go runs f, a send or an install, in the background; nil starts a goroutine. A simulator puts
+	// its scheduler here.
 	Go func(f func())
 }
 
@@ -68,7 +72,8 @@ var errClosed = errors.New("courier closed")
 // Courier sends and receives the snapshots of one node. It is safe for concurrent use.
 type Courier struct {
 	cfg Config
-	// out and in pace the two directions. Without in, the rates of several senders would add up at this node's disk.
+	// out and in pace the two directions. Without in, the rates of several senders would add up at
+	// this node's disk.
 	out, in *throttle.Pacer
 	urgent  *throttle.Pacer
 	ctx     context.Context
@@ -87,7 +92,8 @@ type Courier struct {
 type Stats struct {
 	// SentBytes and ReceivedBytes count snapshot bodies, without framing.
 	SentBytes, ReceivedBytes uint64
-	// Resumed counts transfers that continued an earlier one. Refused counts those refused in the greeting.
+	// Resumed counts transfers that continued an earlier one. Refused counts those refused in the
+	// greeting.
 	Resumed, Refused uint64
 }
 
@@ -119,8 +125,8 @@ func (c *Courier) pacing(usual *throttle.Pacer, g wire.GroupID, at wire.Index) (
 	return usual, nil
 }
 
-// Close cancels all transfers and waits for their goroutines. It tells peers that the node is stopping, but does not wait
-// for them. Close is idempotent.
+// Close cancels all transfers and waits for their goroutines. It tells peers that the node is
+// stopping, but does not wait for them. Close is idempotent.
 func (c *Courier) Close() {
 	c.cancel(errClosed)
 	c.mu.Lock()

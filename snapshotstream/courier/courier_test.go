@@ -221,7 +221,8 @@ func TestSend(t *testing.T) {
 	}
 }
 
-// A sender that has not applied the receiver's epoch is refused before anything is looked at, and learns the epoch.
+// A sender that has not applied the receiver's epoch is refused before anything is looked at, and
+// learns the epoch.
 func TestStaleSenderIsRefused(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1000))
@@ -264,8 +265,8 @@ func (c *cuttingStream) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// Connections that break at random points, restarts of the receiver, and other senders of the same snapshot cost what was in
-// flight: all in all less than a fifth more than the snapshot is sent.
+// Connections that break at random points, restarts of the receiver, and other senders of the same
+// snapshot cost what was in flight: all in all less than a fifth more than the snapshot is sent.
 func TestTransferResumes(t *testing.T) {
 	const size = 2 << 20
 	for name, between := range map[string]func(hosts map[wire.NodeID]*host) *host{
@@ -312,7 +313,8 @@ func TestTransferResumes(t *testing.T) {
 	}
 }
 
-// A reference is the same snapshot as a file of that state, so each sender goes on where the last has stopped.
+// A reference is the same snapshot as a file of that state, so each sender goes on where the last
+// has stopped.
 func TestTransferOfAReferenceResumes(t *testing.T) {
 	const size = 1 << 20
 	hosts := newHosts(t, 4)

@@ -12,13 +12,15 @@ import (
 // Event is an event of a snapshot transfer, one of the types below.
 type Event any
 
-// TransferStarted reports that both sides have agreed on a snapshot. Exactly one TransferEnded follows.
+// TransferStarted reports that both sides have agreed on a snapshot. Exactly one TransferEnded
+// follows.
 type TransferStarted struct {
 	Group     wire.GroupID
 	Peer      wire.NodeID
 	Direction Direction
 	Index     wire.Index
-	// BytesBefore of BytesTotal were durable at the receiver already; the total is 0 when it ended before that was known.
+	// BytesBefore of BytesTotal were durable at the receiver already; the total is 0 when it ended
+	// before that was known.
 	BytesBefore, BytesTotal uint64
 }
 
@@ -35,8 +37,8 @@ type TransferEnded struct {
 	Err error
 }
 
-// Trouble reports whether the outcome is a problem that an operator should look at. It is false if all bytes arrived, a
-// newer snapshot exists, another transfer took over, or the peer cancelled.
+// Trouble reports whether the outcome is a problem that an operator should look at. It is false if
+// all bytes arrived, a newer snapshot exists, another transfer took over, or the peer cancelled.
 func (e TransferEnded) Trouble() bool {
 	refused, isRefused := errors.AsType[*snapshotstream.RefusedError](e.Err)
 	reset, isReset := errors.AsType[*quictransport.ResetError](e.Err)

@@ -55,7 +55,8 @@ func same(t *testing.T, what string, got []Event, want ...Event) {
 	}
 }
 
-// Each transfer has one start event and one end event on either side, with the bytes that were there before, those done, and the total.
+// Each transfer has one start event and one end event on either side, with the bytes that were
+// there before, those done, and the total.
 func TestTransfersEmitEvents(t *testing.T) {
 	const size, limit = 4 << 20, 1 << 20
 	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, w *testNetwork, a, b *node) {
@@ -137,8 +138,8 @@ func TestCloseEmitsEndEvents(t *testing.T) {
 	})
 }
 
-// These outcomes are no problem on either side: a newer snapshot is here already, a later session takes over, the peer cancels, or an error
-// follows the last byte.
+// These outcomes are no problem on either side: a newer snapshot is here already, a later session
+// takes over, the peer cancels, or an error follows the last byte.
 func TestTrouble(t *testing.T) {
 	if (TransferEnded{BytesDone: 9, BytesTotal: 9, Err: errors.New("connection is cut")}).Trouble() {
 		t.Error("a complete transfer counts as a problem")

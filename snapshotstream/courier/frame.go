@@ -14,9 +14,11 @@ import (
 const (
 	// version is the version of the greeting. Any other is refused.
 	version = 1
-	// maxFrame bounds a frame of the greeting: a message without entries and a few offers, or an error.
+	// maxFrame bounds a frame of the greeting: a message without entries and a few offers, or
+	// an error.
 	maxFrame = 4 << 10
-	// maxOffers bounds the snapshots that are offered at once: a Store keeps two, and those that are being read.
+	// maxOffers bounds the snapshots that are offered at once: a Store keeps two, and those that
+	// are being read.
 	maxOffers = 8
 
 	// How many fields a request, an offer and a reply have.
@@ -28,7 +30,8 @@ const (
 // errFrame reports a malformed greeting.
 var errFrame = errors.New("not a frame of the snapshot protocol")
 
-// greetingRequest is the sender's greeting: its epochs, its Raft message and the snapshots it can send. docs/internals/format.md has the layout.
+// greetingRequest is the sender's greeting: its epochs, its Raft message and the snapshots it can
+// send. docs/internals/format.md has the layout.
 type greetingRequest struct {
 	stamp  epoch.Stamp
 	m      wire.Message
@@ -56,7 +59,8 @@ func readStamp(r *wire.Reader) epoch.Stamp {
 	return epoch.Stamp{Observed: epoch.Epoch(r.Uint()), Applied: epoch.Epoch(r.Uint())}
 }
 
-// readVersion checks the version, then the number of fields, because another version may have other fields.
+// readVersion checks the version, then the number of fields, because another version may have
+// other fields.
 func readVersion(r *wire.Reader, fields int) error {
 	n := r.ArrayLen(maxFrame)
 	if v := r.Uint(); r.Err() == nil && v != version {

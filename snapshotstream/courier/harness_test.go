@@ -26,10 +26,11 @@ var must = testenv.Must
 type testNetwork struct {
 	t     *testing.T
 	nodes map[wire.NodeID]*node
-	// limit is how many bytes may pass from the node that opens a stream before it is cut; 0 for any number.
+	// limit is how many bytes may pass from the node that opens a stream before it is cut; 0 for
+	// any number.
 	limit int
-	// onOpen, when not nil, sees the sender's end of a stream before anybody uses it; serve, when not nil, has the other one instead of
-	// the receiver's Courier.
+	// onOpen, when not nil, sees the sender's end of a stream before anybody uses it; serve, when
+	// not nil, has the other one instead of the receiver's Courier.
 	onOpen func(sender *pipe)
 	serve  func(receiver *pipe)
 	served sync.WaitGroup
@@ -249,7 +250,8 @@ func (n *node) send(to wire.NodeID, i, minIndex wire.Index) *sendResult {
 	return t
 }
 
-// deliver is carry on simulated time. The sender is answered first, so deliver also lets the receiver finish and begin the install.
+// deliver is carry on simulated time. The sender is answered first, so deliver also lets the
+// receiver finish and begin the install.
 func (n *node) deliver(to wire.NodeID, i, minIndex wire.Index) error {
 	defer synctest.Wait()
 	return n.carry(to, i, minIndex)

@@ -60,8 +60,8 @@ func TestStoreRefuses(t *testing.T) {
 	})
 }
 
-// A group's machine installs one snapshot at a time. What came meanwhile, or could not be installed, is not lost: it is installed when any is
-// offered again, even an older one.
+// A group's machine installs one snapshot at a time. What came meanwhile, or could not be
+// installed, is not lost: it is installed when any is offered again, even an older one.
 func TestInstalls(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 		c := w.node(3, nil)
@@ -97,7 +97,8 @@ func TestInstalls(t *testing.T) {
 			t.Errorf("installed %v", got)
 		}
 
-		// An engine installs only what was announced since its start, and the earlier announcement may have preceded a restart.
+		// An engine installs only what was announced since its start, and the earlier announcement
+		// may have preceded a restart.
 		if last := b.offered[len(b.offered)-1]; last.Index != 30 || last.LogTerm != 3 || last.From != 3 {
 			t.Errorf("announced last: %+v", last)
 		}
@@ -202,7 +203,8 @@ func TestFlippedBitsInFlight(t *testing.T) {
 	}
 }
 
-// Senders that violate the protocol are refused or ignored. They leave no files behind and cause no events.
+// Senders that violate the protocol are refused or ignored. They leave no files behind and cause
+// no events.
 func TestHostileSenders(t *testing.T) {
 	with := func(change func(*greetingRequest)) []byte {
 		c := greetingRequest{
@@ -306,7 +308,8 @@ func TestOtherThanAgreed(t *testing.T) {
 	}
 }
 
-// A receiver that violates the protocol causes ErrPeer, and is not mistaken for a damaged local file.
+// A receiver that violates the protocol causes ErrPeer, and is not mistaken for a damaged
+// local file.
 func TestHostileReceivers(t *testing.T) {
 	encode := func(p greetingReply) []byte {
 		p.stamp = epoch.Stamp{Observed: 5, Applied: 5}

@@ -19,8 +19,8 @@ const (
 	killSize = 24 << 20
 )
 
-// runKilledChild is the process that TestKill kills: it sends a snapshot from one directory to another, and prints the
-// offset at which it resumed and the durable offsets.
+// runKilledChild is the process that TestKill kills: it sends a snapshot from one directory to
+// another, and prints the offset at which it resumed and the durable offsets.
 func runKilledChild(t *testing.T, dir string) {
 	from := openDir(t, filepath.Join(dir, "from"))
 	to := openDir(t, filepath.Join(dir, "to"))
@@ -41,8 +41,9 @@ func openDir(t *testing.T, dir string) *snapshotstream.Store {
 	return s
 }
 
-// TestKill kills a process that sends and receives, on the operating system's files, at random moments. Each run resumes
-// at the durable offset of the one before, and in the end the snapshot is there, the only file.
+// TestKill kills a process that sends and receives, on the operating system's files, at random
+// moments. Each run resumes at the durable offset of the one before, and in the end the snapshot is
+// there, the only file.
 func TestKill(t *testing.T) {
 	if dir := os.Getenv(killDir); dir != "" {
 		runKilledChild(t, dir)
@@ -82,8 +83,8 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// runChild starts the child and kills it a little after it has reported some progress. It returns the durable offset,
-// and whether it finished instead.
+// runChild starts the child and kills it a little after it has reported some progress. It returns
+// the durable offset, and whether it finished instead.
 func runChild(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable uint64, done bool) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestKill$")

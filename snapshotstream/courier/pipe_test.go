@@ -9,8 +9,8 @@ import (
 	"flotilla/quictransport"
 )
 
-// pipe is a Stream that buffers 64 KiB in each direction, as QUIC's have: a response leaves though the peer is writing, and what was
-// written before a close can be read after it.
+// pipe is a Stream that buffers 64 KiB in each direction, as QUIC's have: a response leaves though
+// the peer is writing, and what was written before a close can be read after it.
 type pipe struct {
 	mu       *sync.Mutex // of both ends
 	moved    *sync.Cond

@@ -219,7 +219,8 @@ func (s *countingStream) Write(p []byte) (int, error) {
 	return s.Stream.Write(p)
 }
 
-// waitInstalled waits until the engine was asked to install the snapshot at i, and of nothing after it.
+// waitInstalled waits until the engine was asked to install the snapshot at i, and of nothing
+// after it.
 func (m *member) waitInstalled(i wire.Index) {
 	m.c.t.Helper()
 	tick := time.NewTicker(time.Millisecond)
@@ -236,8 +237,8 @@ func (m *member) waitInstalled(i wire.Index) {
 	m.c.t.Fatalf("snapshot %d was not installed; failed %v", i, m.failed)
 }
 
-// deliverWhenFree tries again while the receiver is overloaded, as the loop does. On a slow disk, streams that were cut keep their
-// slots until their parts are synced.
+// deliverWhenFree tries again while the receiver is overloaded, as the loop does. On a slow disk,
+// streams that were cut keep their slots until their parts are synced.
 func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -250,8 +251,8 @@ func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
 	}
 }
 
-// Over real connections that are cut at 20 random points, with receivers that are killed there, with senders that take turns: what is sent
-// in all is less than a fifth above the snapshot.
+// Over real connections that are cut at 20 random points, with receivers that are killed there,
+// with senders that take turns: what is sent in all is less than a fifth above the snapshot.
 func TestOverQUIC(t *testing.T) {
 	const size = 4000 * chunk
 	for name, cut := range map[string]func(c *cluster, sender, receiver *member){
@@ -299,7 +300,8 @@ func TestOverQUIC(t *testing.T) {
 	}
 }
 
-// A node that stops waits for no peer that stalls, whichever of courier and transport goes first, and the peer learns that it stops.
+// A node that stops waits for no peer that stalls, whichever of courier and transport goes first,
+// and the peer learns that it stops.
 func TestCloseOverQUIC(t *testing.T) {
 	for name, stop := range map[string]func(m *member){
 		"courier first": func(m *member) {

@@ -14,11 +14,13 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// greetingTimeout bounds what comes before the session: opening a stream, two frames, and a turn of the receiver's loop.
+// greetingTimeout bounds what comes before the session: opening a stream, two frames, and a turn of
+// the receiver's loop.
 const greetingTimeout = 10 * time.Second
 
-// Send implements multiraft.Courier. Neither onProgress nor done may wait for Close. done gets an ErrCorrupt if the local file is
-// damaged, and a *snapshotstream.RefusedError or *wire.Error if the receiver refused.
+// Send implements multiraft.Courier. Neither onProgress nor done may wait for Close. done gets an
+// ErrCorrupt if the local file is damaged, and a *snapshotstream.RefusedError or *wire.Error if the
+// receiver refused.
 func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func(), done func(error)) {
 	if !c.begin() {
 		done(errClosed)
@@ -37,7 +39,8 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 
 func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func()) error {
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
-	// The greeting names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
+	// The greeting names each snapshot by its ID, which for a reference may take a pass through the
+	// whole state to learn.
 	references, err := c.cfg.Store.OpenReferences(m.Group, minIndex, m.Index, func(bytes int) error {
 		onProgress()
 		duty.Record(ctx, bytes)
@@ -108,8 +111,8 @@ func closeAllBut(all []*snapshotstream.Snapshot, keep *snapshotstream.Snapshot) 
 	}
 }
 
-// negotiate runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of references, or a file
-// that it opens.
+// negotiate runs the sender's side of the greeting, and returns the snapshot that the receiver
+// chose: one of references, or a file that it opens.
 func (c *Courier) negotiate(
 	ctx context.Context,
 	stream Stream,
@@ -168,7 +171,8 @@ func (c *Courier) negotiate(
 		m.To, resp.index, m.Group, ErrPeer)
 }
 
-// withGreetingTimeout runs f. Its reads and writes fail when the time for a greeting is over or ctx ends.
+// withGreetingTimeout runs f. Its reads and writes fail when the time for a greeting is over or
+// ctx ends.
 func withGreetingTimeout(ctx context.Context, stream Stream, f func() error) error {
 	if err := stream.SetDeadline(time.Now().Add(greetingTimeout)); err != nil {
 		return err
@@ -192,11 +196,12 @@ type sentRange struct {
 	From, Bytes uint64
 }
 
-// sendSnapshot runs the sender's side of a session: it offers x and sends the chunks that the receiver lacks. If it returns nil,
-// the receiver holds the complete snapshot durably.
+// sendSnapshot runs the sender's side of a session: it offers x and sends the chunks that the
+// receiver lacks. If it returns nil, the receiver holds the complete snapshot durably.
 //
-// Errors: *RefusedError; ErrCorrupt, only if the local file is damaged; ErrPeer; errors of Admit and of the connection. Except
-// after the first two, any node that holds the snapshot can resume on a new connection.
+// Errors: *RefusedError; ErrCorrupt, only if the local file is damaged; ErrPeer; errors of Admit
+// and of the connection. Except after the first two, any node that holds the snapshot can resume on
+// a new connection.
 func sendSnapshot(ctx context.Context, conn link, x *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
 	s := &sending{session: newSession(ctx, conn, cfg), x: x, h: x.Header()}
 	defer s.release()
@@ -294,8 +299,9 @@ func (s *sending) finish() error {
 	return err
 }
 
-// keepReporting reports progress until stop is called. The engine replaces a transfer that is silent for ten election timeouts,
-// and the next one would have the receiver verify from the beginning again.
+// keepReporting reports progress until stop is called. The engine replaces a transfer that is
+// silent for ten election timeouts, and the next one would have the receiver verify from the
+// beginning again.
 func (s *sending) keepReporting() (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var running sync.WaitGroup
@@ -332,7 +338,8 @@ func (s *sending) readResponse(more time.Duration) (response, error) {
 	return a, nil
 }
 
-// preferRefusal replaces a write error with the receiver's refusal, if the receiver sent one before it stopped reading.
+// preferRefusal replaces a write error with the receiver's refusal, if the receiver sent one before
+// it stopped reading.
 func (s *sending) preferRefusal(err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err

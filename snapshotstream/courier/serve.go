@@ -30,7 +30,8 @@ func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	c.receive(ctx, from, stream, &request, want)
 }
 
-// respondToGreeting runs the receiver's side of the greeting. A refusal is both sent to the peer and returned as the error.
+// respondToGreeting runs the receiver's side of the greeting. A refusal is both sent to the peer
+// and returned as the error.
 func (c *Courier) respondToGreeting(
 	ctx context.Context,
 	from wire.NodeID,
@@ -62,7 +63,8 @@ func (c *Courier) respondToGreeting(
 	return request, want, err
 }
 
-// refusal converts err to the refusal for the sender. It returns nil if there is no error or the connection has failed.
+// refusal converts err to the refusal for the sender. It returns nil if there is no error or the
+// connection has failed.
 func refusal(g wire.GroupID, err error) *wire.Error {
 	var typed *wire.Error
 	switch {
@@ -93,7 +95,8 @@ func (c *Courier) acceptOffer(ctx context.Context, request *greetingRequest) (of
 	return c.choose(ctx, request), nil
 }
 
-// askEngine asks the engine whether it wants the snapshot. The engine gets half the time that the sender waits.
+// askEngine asks the engine whether it wants the snapshot. The engine gets half the time that the
+// sender waits.
 func (c *Courier) askEngine(ctx context.Context, m wire.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, greetingTimeout/2)
 	defer cancel()
@@ -104,7 +107,8 @@ func (c *Courier) askEngine(ctx context.Context, m wire.Message) error {
 	return &wire.Error{Code: wire.CodeInternal, Group: m.Group, Detail: err.Error(), Cause: err}
 }
 
-// choose prefers the offer that is here in part, if the engine still wants it. Otherwise it picks the newest.
+// choose prefers the offer that is here in part, if the engine still wants it. Otherwise it picks
+// the newest.
 func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
 	newest := slices.MaxFunc(request.offers, func(a, b offer) int {
 		return cmp.Compare(a.index, b.index)
@@ -121,7 +125,8 @@ func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
 	return newest
 }
 
-// retarget rewrites the announcement m to name snapshot s. That is safe because every snapshot ends at a committed entry.
+// retarget rewrites the announcement m to name snapshot s. That is safe because every snapshot ends
+// at a committed entry.
 func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 	m.Index, m.LogTerm = s.Index, s.Term
 	return m
@@ -172,8 +177,9 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	c.install(from, h)
 }
 
-// install hands a stored snapshot to the engine in the background, because that is slow and needs no stream. If the group is
-// already installing one, this snapshot waits in the store until the leader offers it again.
+// install hands a stored snapshot to the engine in the background, because that is slow and needs
+// no stream. If the group is already installing one, this snapshot waits in the store until the
+// leader offers it again.
 func (c *Courier) install(from wire.NodeID, h snapshotstream.Header) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -202,10 +208,12 @@ func (c *Courier) isInstalling(g wire.GroupID) bool {
 // ErrNotWanted says that Wants refused a snapshot.
 var ErrNotWanted = errors.New("snapshot is not wanted")
 
-// receiveSnapshot runs the receiver's side of a session. If it returns nil or an ErrHeld, store holds the complete snapshot
-// durably. After other errors the next session resumes, unless the store has discarded the part.
+// receiveSnapshot runs the receiver's side of a session. If it returns nil or an ErrHeld, store
+// holds the complete snapshot durably. After other errors the next session resumes, unless the
+// store has discarded the part.
 //
-// Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said; *VersionError; the connection's.
+// Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said;
+// *VersionError; the connection's.
 func receiveSnapshot(
 	ctx context.Context,
 	conn link,
@@ -266,7 +274,8 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 	return h, errors.Join(err, r.Close())
 }
 
-// receiveBody receives all chunks. At the start and after each window it tells the sender where to continue.
+// receiveBody receives all chunks. At the start and after each window it tells the sender where to
+// continue.
 func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 	h, windowBegan := r.Header(), time.Now()
 	for {
@@ -302,7 +311,8 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 			return err
 		}
 
-		// A checkpoint takes two syncs. On a network disk, they would take most of the time of a narrow window.
+		// A checkpoint takes two syncs. On a network disk, they would take most of the time of a
+		// narrow window.
 		if s.cfg.Duty != nil &&
 			r.Durable() == r.Offset() &&
 			time.Since(arrived) > max(slowCheckpoint, arrived.Sub(windowBegan)) {

@@ -13,14 +13,18 @@ import (
 )
 
 const (
-	// defaultTimeout is how long either side waits for the next frame to move: longer than any pause of an honest peer,
-	// short enough that a stalled one does not hold a transfer's slot for long.
+	// defaultTimeout is how long either side waits for the next frame to move: longer than any
+	// pause of an honest peer, short enough that a stalled one does not hold a transfer's slot
+	// for long.
 	defaultTimeout = 30 * time.Second
-	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the sender's wait for the last response.
+	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the
+	// sender's wait for the last response.
 	verifyBytesPerSecond = 16 << 20
-	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports progress every verifyReportInterval.
+	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports
+	// progress every verifyReportInterval.
 	verifyReportInterval = 100 * time.Millisecond
-	// slowCheckpoint is the duration of a checkpoint above which a wider window is worth what a broken connection then loses.
+	// slowCheckpoint is the duration of a checkpoint above which a wider window is worth what a
+	// broken connection then loses.
 	slowCheckpoint = 4 * time.Millisecond
 )
 
@@ -35,16 +39,19 @@ type sessionConfig struct {
 	// Stamp returns the epochs for each outgoing frame. Admit checks those of each incoming frame.
 	Stamp func() epoch.Stamp
 	Admit func(epoch.Stamp) error
-	// Progress is called with how many bytes of the body are durable at the receiver, from the first response on.
+	// Progress is called with how many bytes of the body are durable at the receiver, from the
+	// first response on.
 	Progress func(durable uint64)
-	// Wants lets a receiver refuse a snapshot by its header. The sender is told the text of the error.
+	// Wants lets a receiver refuse a snapshot by its header. The sender is told the text of
+	// the error.
 	Wants func(snapshotstream.Header) error
 }
 
-// session is the part of a transfer that follows the greeting. It reads and writes frames for either side.
+// session is the part of a transfer that follows the greeting. It reads and writes frames for
+// either side.
 //
-// The connection must buffer one response (1 KiB), as QUIC and TCP do, because a refusal may arrive while the sender is writing.
-// A stalled peer or the end of ctx interrupts a blocked read or write.
+// The connection must buffer one response (1 KiB), as QUIC and TCP do, because a refusal may arrive
+// while the sender is writing. A stalled peer or the end of ctx interrupts a blocked read or write.
 type session struct {
 	ctx     context.Context // of the call that runs the session
 	conn    link
@@ -77,8 +84,8 @@ func interruptAfter(ctx context.Context, conn link) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 }
 
-// extendDeadline sets the deadline for the next frame to the timeout plus more. It checks the context afterwards, because it
-// may have overwritten the deadline that interruptAfter set.
+// extendDeadline sets the deadline for the next frame to the timeout plus more. It checks the
+// context afterwards, because it may have overwritten the deadline that interruptAfter set.
 func (s *session) extendDeadline(more time.Duration) error {
 	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Timeout, defaultTimeout) + more)); err != nil {
 		return &linkError{"set deadline", err}
@@ -103,8 +110,8 @@ func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)
 	return nil
 }
 
-// read returns the payload of the next frame. The frame must have the given kind, pass the fence, and hold minSize to maxSize
-// bytes. The payload is valid until the next read or write.
+// read returns the payload of the next frame. The frame must have the given kind, pass the fence,
+// and hold minSize to maxSize bytes. The payload is valid until the next read or write.
 func (s *session) read(kind frameKind, minSize, maxSize int, more time.Duration) ([]byte, error) {
 	if err := s.extendDeadline(more); err != nil {
 		return nil, err

@@ -24,7 +24,8 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// tamperConn is a connection whose bytes can be looked at and changed on their way: touch gets their position in the stream.
+// tamperConn is a connection whose bytes can be looked at and changed on their way: touch gets
+// their position in the stream.
 type tamperConn struct {
 	io.ReadWriteCloser
 	at    int64
@@ -115,8 +116,9 @@ func TestSession(t *testing.T) {
 	}
 }
 
-// A connection that breaks anywhere costs what was in flight. All sessions together send little more than the
-// snapshot, though each breaks after a few chunks and the receiver is killed each time.
+// A connection that breaks anywhere costs what was in flight. All sessions together send little
+// more than the snapshot, though each breaks after a few chunks and the receiver is killed
+// each time.
 func TestBrokenConnections(t *testing.T) {
 	const chunks = 200
 	one, other := source(t, 4, 12, chunks*chunk), source(t, 4, 12, chunks*chunk)
@@ -272,8 +274,8 @@ func TestSenderLearnsOfTheQuarantine(t *testing.T) {
 	}
 }
 
-// Each frame of the sender carries its epochs as of when it is written, and is checked against the fence: a
-// node whose epoch becomes stale in the middle of a transfer is stopped there.
+// Each frame of the sender carries its epochs as of when it is written, and is checked against the
+// fence: a node whose epoch becomes stale in the middle of a transfer is stopped there.
 func TestFramesCarryEpochs(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk)
 	s := open(t, snapshottest.NewDisk())
@@ -390,7 +392,8 @@ func TestCancelledSessions(t *testing.T) {
 	})
 }
 
-// Neither side holds a snapshot in memory: a transfer of 64 MiB allocates a small part of it on both sides together.
+// Neither side holds a snapshot in memory: a transfer of 64 MiB allocates a small part of it on
+// both sides together.
 func TestMemoryIsBounded(t *testing.T) {
 	cfg := snapshotstream.Config{Dir: t.TempDir()}
 	from, err := snapshotstream.Open(cfg)
@@ -433,7 +436,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	testenv.NoError(t, again.Drop(4))
 }
 
-// BenchmarkTransfer is a session over a pipe from one directory to another, making and verifying included.
+// BenchmarkTransfer is a session over a pipe from one directory to another, making and verifying
+// included.
 func BenchmarkTransfer(b *testing.B) {
 	const size = 64 << 20
 	from, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
@@ -453,7 +457,8 @@ func BenchmarkTransfer(b *testing.B) {
 	}
 }
 
-// Released nodes speak these bytes. A change that fails this test needs a new version of the session.
+// Released nodes speak these bytes. A change that fails this test needs a new version of the
+// session.
 func TestSessionBytesOfVersion1(t *testing.T) {
 	var there, back []byte
 	record := func(to *[]byte) func(int64, []byte) error {

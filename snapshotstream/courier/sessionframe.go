@@ -42,7 +42,8 @@ func appendPrefix(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
-// readPrefix reads the prefix of the next frame, which has to be of kind. It returns the length of the payload, and the stamp.
+// readPrefix reads the prefix of the next frame, which has to be of kind. It returns the length of
+// the payload, and the stamp.
 func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	b := make([]byte, framePrefix)
 	switch _, err := io.ReadFull(r, b); {
@@ -69,7 +70,8 @@ func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 type outcome uint8
 
 const (
-	// outcomeContinue: the body is durable up to the offset; send from there, a window at most, and wait.
+	// outcomeContinue: the body is durable up to the offset; send from there, a window at most,
+	// and wait.
 	outcomeContinue outcome = 1
 	// outcomeStored: the receiver holds the complete snapshot durably.
 	outcomeStored outcome = 2
@@ -128,7 +130,8 @@ func parseResponse(b []byte) (response, error) {
 // ErrPeer means that the peer has violated the protocol.
 var ErrPeer = errors.New("snapshot session: peer breaks the protocol")
 
-// linkError is a failure of the connection. It cannot be reported to the peer and does not count against the snapshot.
+// linkError is a failure of the connection. It cannot be reported to the peer and does not count
+// against the snapshot.
 type linkError struct {
 	what string
 	err  error

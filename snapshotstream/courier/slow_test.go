@@ -61,8 +61,8 @@ func TestRateOfReceivers(t *testing.T) {
 	})
 }
 
-// 1,000 random bit flips in what goes over the connection, in either direction: each is found; nothing but
-// the snapshot itself is ever installed; and the next session succeeds.
+// 1,000 random bit flips in what goes over the connection, in either direction: each is found;
+// nothing but the snapshot itself is ever installed; and the next session succeeds.
 func TestThousandFlipsOnTheWay(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk+9)
 	length, answers := traffic(t, x)

@@ -23,13 +23,14 @@ type Transfer struct {
 	Peer      wire.NodeID
 	Direction Direction
 	Index     wire.Index
-	// Done is how many bytes of the body are durable at the receiver, and Before how many were when the transfer began. Total is
-	// the body's length, or 0 while unknown.
+	// Done is how many bytes of the body are durable at the receiver, and Before how many were when
+	// the transfer began. Total is the body's length, or 0 while unknown.
 	Done, Before, Total uint64
 	Since               time.Time
 }
 
-// activeTransfer is a row in the table of running transfers. Only the transfer's own goroutine changes it.
+// activeTransfer is a row in the table of running transfers. Only the transfer's own goroutine
+// changes it.
 type activeTransfer struct {
 	c     *Courier
 	begun bool
@@ -55,7 +56,8 @@ func (u *activeTransfer) change(f func(x *Transfer)) {
 // size records the body's length.
 func (u *activeTransfer) size(total uint64) { u.change(func(x *Transfer) { x.Total = total }) }
 
-// advance records how much is durable at the receiver and returns the increase. The first call sets the baseline and returns 0.
+// advance records how much is durable at the receiver and returns the increase. The first call sets
+// the baseline and returns 0.
 func (u *activeTransfer) advance(durable uint64) (more uint64) {
 	if !u.begun {
 		if durable > 0 {

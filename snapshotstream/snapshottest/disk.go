@@ -182,7 +182,8 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	}
 }
 
-// Kill returns the disk as the next process finds it: everything is there, and what was not synced can still be lost.
+// Kill returns the disk as the next process finds it: everything is there, and what was not synced
+// can still be lost.
 func (d *Disk) Kill() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -209,7 +210,8 @@ func (n *node) copy(copies map[*node]*node) *node {
 	return c
 }
 
-// survivorTree decides once per node what survives. A rename therefore takes effect for both names or neither, as with a journal.
+// survivorTree decides once per node what survives. A rename therefore takes effect for both names
+// or neither, as with a journal.
 type survivorTree struct {
 	survives Survival
 	copies   map[*node]*node

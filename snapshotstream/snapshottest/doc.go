@@ -1,7 +1,9 @@
-// Package snapshottest is for tests only: a file system in memory for a snapshotstream.Store, which knows what is durable
-// and what is not. It can lose its power at every step, run full, and flip bits.
+// Package snapshottest is for tests only: a file system in memory for a snapshotstream.Store, which
+// knows what is durable and what is not. It can lose its power at every step, run full, and
+// flip bits.
 //
-// A power cut keeps everything that was synced. As POSIX allows, each other sector and directory entry may or may not survive.
+// A power cut keeps everything that was synced. As POSIX allows, each other sector and directory
+// entry may or may not survive.
 //
 //	disk := snapshottest.NewDisk()
 //	disk.CutAfter(17)                       // the 17th change from now on fails, and everything after it

@@ -1,9 +1,11 @@
-// Command catalogloss shows with real processes that tenants outlive the loss of group 0. Start it with scripts/catalog-loss.sh.
+// Command catalogloss shows with real processes that tenants outlive the loss of group 0. Start it
+// with scripts/catalog-loss.sh.
 //
-// It kills three voters of group 0 for good, restarts each survivor and then all, recovers group 0 and all keyspaces with one command,
-// and lets the dead nodes return.
-// Throughout, a client of each keyspace writes, reads, watches and holds a lease, and the bucket is compared with what was
-// acknowledged. A bound that is missed fails the run but does not end it, so one run gives all figures.
+// It kills three voters of group 0 for good, restarts each survivor and then all, recovers group 0
+// and all keyspaces with one command, and lets the dead nodes return. Throughout, a client of each
+// keyspace writes, reads, watches and holds a lease, and the bucket is compared with what was
+// acknowledged. A bound that is missed fails the run but does not end it, so one run gives all
+// figures.
 package main
 
 import (

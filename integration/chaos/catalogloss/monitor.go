@@ -11,10 +11,12 @@ import (
 	"flotilla/server/backup"
 )
 
-// pollInterval is the time between two polls of the bucket or of a node. A figure may be too low by about that much.
+// pollInterval is the time between two polls of the bucket or of a node. A figure may be too low by
+// about that much.
 const pollInterval = 500 * time.Millisecond
 
-// expectUp says which nodes are up. It is called before nodes are stopped, and as soon as started ones listen.
+// expectUp says which nodes are up. It is called before nodes are stopped, and as soon as started
+// ones listen.
 func (s *scenario) expectUp(up []*cluster.Node) {
 	s.up.Store(&up)
 	for _, t := range s.tenants {
@@ -28,7 +30,8 @@ func (s *scenario) expectUp(up []*cluster.Node) {
 	}
 }
 
-// followTenants measures the delays of all keyspaces until ctx ends. It reads the bucket itself, and asks no node.
+// followTenants measures the delays of all keyspaces until ctx ends. It reads the bucket itself,
+// and asks no node.
 func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 	defer reader.Close()
 	for testbed.Sleep(ctx, pollInterval) {

@@ -28,7 +28,8 @@ type scenario struct {
 
 	gone, survivors []*cluster.Node
 	up              atomic.Pointer[[]*cluster.Node]
-	// withQuorum are the tenants that have a majority among the survivors, and withoutQuorum are the others.
+	// withQuorum are the tenants that have a majority among the survivors, and withoutQuorum are
+	// the others.
 	tenants, withQuorum, withoutQuorum []*tenant
 
 	background sync.WaitGroup
@@ -80,7 +81,8 @@ func (s *scenario) retryForEach(
 
 func tenantName(i int) string { return fmt.Sprint("tenant-", i) }
 
-// bootstrap starts the cluster with its keyspaces and its backup, and chooses the nodes that will die. The leader of group 0 is among them.
+// bootstrap starts the cluster with its keyspaces and its backup, and chooses the nodes that will
+// die. The leader of group 0 is among them.
 func (s *scenario) bootstrap(ctx context.Context) error {
 	all := s.cluster.Members()
 	if err := cluster.Start(all...); err != nil {
@@ -124,7 +126,8 @@ func (s *scenario) bootstrap(ctx context.Context) error {
 	})
 }
 
-// startClients gives each keyspace a client at two survivors, whether those have its replicas or not.
+// startClients gives each keyspace a client at two survivors, whether those have its replicas
+// or not.
 func (s *scenario) startClients(ctx context.Context) (err error) {
 	for i := range s.keyspaces {
 		t := &tenant{name: tenantName(i), stats: &s.stats, events: map[int64]string{}}
@@ -193,8 +196,9 @@ func (s *scenario) learnGroups(ctx context.Context) error {
 	})
 }
 
-// outage is the time without group 0. Nothing restarts in its first two fifths, nor in its last two. At the full length, each of those
-// is more than the five minutes after which a node that is alone stops serving.
+// outage is the time without group 0. Nothing restarts in its first two fifths, nor in its last
+// two. At the full length, each of those is more than the five minutes after which a node that is
+// alone stops serving.
 func (s *scenario) outage(ctx context.Context) error {
 	if len(s.withQuorum) == 0 {
 		return errors.New("no keyspace would keep its majority; raise --keyspaces")
@@ -244,7 +248,8 @@ func (s *scenario) outage(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// startSurvivors starts those that are down, and waits until every keyspace with a majority has taken a write.
+// startSurvivors starts those that are down, and waits until every keyspace with a majority has
+// taken a write.
 func (s *scenario) startSurvivors(ctx context.Context) error {
 	if err := cluster.Start(s.survivors...); err != nil {
 		return err
@@ -312,7 +317,8 @@ func (s *scenario) audit(ctx context.Context, tenants []*tenant) {
 	}
 }
 
-// recoverAll gives the one command, and waits until all keyspaces serve and the cluster has replaced their dead voters.
+// recoverAll gives the one command, and waits until all keyspaces serve and the cluster has
+// replaced their dead voters.
 func (s *scenario) recoverAll(ctx context.Context) error {
 	for _, t := range s.withoutQuorum {
 		t.expectRecovery()
@@ -373,7 +379,8 @@ func (s *scenario) useNewKeyspace(ctx context.Context, name string) error {
 	})
 }
 
-// restartDeadNodes starts the dead nodes with their disks. Together they are a majority of the old group 0, and of the recovered keyspaces.
+// restartDeadNodes starts the dead nodes with their disks. Together they are a majority of the old
+// group 0, and of the recovered keyspaces.
 func (s *scenario) restartDeadNodes(ctx context.Context) error {
 	s.stats.begin("the dead nodes return", noneMayFail)
 	if err := cluster.Start(s.gone...); err != nil {

@@ -32,7 +32,8 @@ func (l *longest) observe(d time.Duration, of string) {
 	}
 }
 
-// phase has the statistics of one part of the run. They count a keyspace only while a majority of its voters runs.
+// phase has the statistics of one part of the run. They count a keyspace only while a majority of
+// its voters runs.
 type phase struct {
 	name             string
 	failurePolicy    failurePolicy
@@ -41,7 +42,8 @@ type phase struct {
 	firstFailure     error
 	// gap is how long a client has waited for a turn to succeed, or for an event.
 	gap, unready longest
-	// age is that of the oldest acknowledged write that the bucket lacks. lag is the part of it since the majority last returned.
+	// age is that of the oldest acknowledged write that the bucket lacks. lag is the part of it
+	// since the majority last returned.
 	age, lag longest
 }
 

@@ -21,7 +21,8 @@ const (
 	requestTimeout = 10 * time.Second
 	// retryBackoff lies between a failure and the next try.
 	retryBackoff = time.Second
-	// renewedKey has a lease that the client renews at each turn, and orphanKey one that nobody renews.
+	// renewedKey has a lease that the client renews at each turn, and orphanKey one that
+	// nobody renews.
 	renewedKey, renewedSeconds = "held", 60
 	orphanKey, orphanSeconds   = "orphan", 5
 )
@@ -39,19 +40,22 @@ type tenant struct {
 	client *clientv3.Client
 	stats  *stats
 	lease  clientv3.LeaseID
-	// group is the keyspace's group when the voters of group 0 were killed. Only the scenario's goroutine uses it.
+	// group is the keyspace's group when the voters of group 0 were killed. Only the scenario's
+	// goroutine uses it.
 	group protocol.GroupStatus
 
 	mu     sync.Mutex
 	writes []write
-	// events has the key of each revision that the watch has brought, and watched is the last of these revisions.
+	// events has the key of each revision that the watch has brought, and watched is the last of
+	// these revisions.
 	events  map[int64]string
 	watched int64
 	// shipped is the last revision that was seen in the bucket.
 	shipped int64
 	// recovering lets the watch end once with a compaction, as a recovery makes it.
 	recovering bool
-	// majority is since when a majority of the voters runs, or zero. waiting is since when the client waits for a turn to succeed.
+	// majority is since when a majority of the voters runs, or zero. waiting is since when the
+	// client waits for a turn to succeed.
 	majority, waiting time.Time
 }
 
@@ -65,7 +69,8 @@ func (t *tenant) putLeased(ctx context.Context, key string, seconds int64) (clie
 	return lease.ID, err
 }
 
-// watch follows all keys until ctx ends. Each revision has one event, so a lost or repeated one shows at the next.
+// watch follows all keys until ctx ends. Each revision has one event, so a lost or repeated one
+// shows at the next.
 func (t *tenant) watch(ctx context.Context) {
 	for from := int64(1); ; {
 		var response clientv3.WatchResponse
@@ -97,7 +102,8 @@ func (t *tenant) watch(ctx context.Context) {
 	}
 }
 
-// expectRecovery prepares for the recovery of a keyspace without a majority. Writes that the bucket lacks may be lost with it.
+// expectRecovery prepares for the recovery of a keyspace without a majority. Writes that the bucket
+// lacks may be lost with it.
 func (t *tenant) expectRecovery() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -123,8 +129,9 @@ func (t *tenant) work(ctx context.Context, pace time.Duration) {
 	}
 }
 
-// request reports whether send succeeds, and counts it if the keyspace had its majority all the while. The requests use the bare
-// connection, because etcd's client would hide a failed read or renewal by repeating it.
+// request reports whether send succeeds, and counts it if the keyspace had its majority all the
+// while. The requests use the bare connection, because etcd's client would hide a failed read or
+// renewal by repeating it.
 func (t *tenant) request(ctx context.Context, key string, send func(context.Context, string) error) bool {
 	began := time.Now()
 	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -227,7 +234,8 @@ func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Durati
 	return min(gap, now.Sub(t.majority)), min(age, now.Sub(t.majority)), age
 }
 
-// readBack returns nil if the keyspace and the watch have every write up to the revision, and only the renewed lease is left.
+// readBack returns nil if the keyspace and the watch have every write up to the revision, and only
+// the renewed lease is left.
 func (t *tenant) readBack(ctx context.Context, revision int64) error {
 	all, err := t.client.Get(ctx, "", clientv3.WithPrefix())
 	if err != nil {

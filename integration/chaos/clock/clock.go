@@ -1,10 +1,11 @@
-// Package clock makes the clocks of one Go process jump and drift while it runs. It needs Linux, but no root, and it never
-// touches the machine's clock.
+// Package clock makes the clocks of one Go process jump and drift while it runs. It needs Linux,
+// but no root, and it never touches the machine's clock.
 //
-// Go reads the time without libc and without a system call, so nothing can be put in between from outside at little cost.
-// Instead the program is built with Overlay, which patches the Go runtime to take offset and rate from a shared file. The
-// program's own source is unchanged. time.Now, timers, tickers and deadlines follow the file. What the kernel times does not,
-// such as TCP's retransmissions and the dates of files.
+// Go reads the time without libc and without a system call, so nothing can be put in between from
+// outside at little cost. Instead the program is built with Overlay, which patches the Go runtime
+// to take offset and rate from a shared file. The program's own source is unchanged. time.Now,
+// timers, tickers and deadlines follow the file. What the kernel times does not, such as TCP's
+// retransmissions and the dates of files.
 //
 //	flag, err := clock.Overlay(ctx, dir) // then: go build FLAG ./cmd/server
 //	c, err := clock.New(filepath.Join(dir, "node1.clock"))
@@ -26,10 +27,12 @@ import (
 )
 
 const (
-	// variable names the shared file to a patched runtime. Without it, that has the machine's clocks.
-	// It lacks the prefix FLOTILLA_, because a node warns of such variables if they are no settings.
+	// variable names the shared file to a patched runtime. Without it, that has the machine's
+	// clocks. It lacks the prefix FLOTILLA_, because a node warns of such variables if they are no
+	// settings.
 	variable = "CHAOS_CLOCK"
-	// million is the unit of a rate: the runtime reads the time in places where it must not use floating point.
+	// million is the unit of a rate: the runtime reads the time in places where it must not use
+	// floating point.
 	million = 1_000_000
 
 	minRate, maxRate = 0.01, 100
@@ -37,9 +40,10 @@ const (
 
 // shared is the content of the file, in the machine's byte order. runtime.go.txt declares the same.
 //
-// When the machine's monotonic clock shows t nanoseconds, the process's is ahead by lead + (t-since) * excess / million. Its wall
-// clock is ahead by that plus jump. A change of rate moves since to the present, so the monotonic clock neither jumps nor goes back.
-// For that, a reader must not pair the old rate with a later t. So version is odd during a change, both sides read the
+// When the machine's monotonic clock shows t nanoseconds, the process's is ahead by lead +
+// (t-since) * excess / million. Its wall clock is ahead by that plus jump. A change of rate moves
+// since to the present, so the monotonic clock neither jumps nor goes back. For that, a reader must
+// not pair the old rate with a later t. So version is odd during a change, both sides read the
 // machine's clock between two accesses to it, and a reader that saw it odd or changed tries again.
 type shared struct {
 	version, since, lead, excess, jump atomic.Int64
@@ -47,8 +51,9 @@ type shared struct {
 	processes atomic.Int64
 }
 
-// A Clock is the time of the processes that were started with its Env. It goes on while none runs, so a restarted node finds
-// its clock as wrong as before. Its methods may be called from any goroutine. After Close they have no effect.
+// A Clock is the time of the processes that were started with its Env. It goes on while none runs,
+// so a restarted node finds its clock as wrong as before. Its methods may be called from any
+// goroutine. After Close they have no effect.
 type Clock struct {
 	path string
 
@@ -59,7 +64,8 @@ type Clock struct {
 	}
 }
 
-// New creates the file of a clock that is right. The file must not exist, and should not be on a disk that gets faults.
+// New creates the file of a clock that is right. The file must not exist, and should not be on a
+// disk that gets faults.
 func New(path string) (*Clock, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -89,20 +95,22 @@ func New(path string) (*Clock, error) {
 // Env returns the entry for the environment of a process that is to have this clock.
 func (c *Clock) Env() string { return variable + "=" + c.path }
 
-// Processes counts the processes that have started with this clock. A program that was built without Overlay ignores the clock,
-// and is not counted.
+// Processes counts the processes that have started with this clock. A program that was built
+// without Overlay ignores the clock, and is not counted.
 func (c *Clock) Processes() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return int(c.mu.shared.processes.Load())
 }
 
-// Jump moves the wall clock forwards, or backwards if by is negative. As on a real machine, the monotonic clock stays.
+// Jump moves the wall clock forwards, or backwards if by is negative. As on a real machine, the
+// monotonic clock stays.
 func (c *Clock) Jump(by time.Duration) {
 	c.change(func(s *shared) { s.jump.Add(int64(by)) })
 }
 
-// Drift makes both clocks run at rate times the machine's speed from now on. The rate is from 0.01 to 100.
+// Drift makes both clocks run at rate times the machine's speed from now on. The rate is from 0.01
+// to 100.
 func (c *Clock) Drift(rate float64) error {
 	if !(rate >= minRate && rate <= maxRate) {
 		return fmt.Errorf("a clock's rate must be from %v to %v, not %v", minRate, maxRate, rate)

@@ -57,8 +57,8 @@ type process struct {
 	out *bufio.Reader
 }
 
-// A reading is what a process's clocks showed at some moment between before and after, which are the machine's.
-// The tests compare with these bounds, so a busy machine does not fail them.
+// A reading is what a process's clocks showed at some moment between before and after, which are
+// the machine's. The tests compare with these bounds, so a busy machine does not fail them.
 type reading struct {
 	before, after time.Time
 	wall          time.Time

@@ -14,8 +14,8 @@ import (
 //go:embed runtime.go.txt
 var addition string
 
-// Each patch replaces a text that must occur once in a file of package runtime. So a release of Go that has moved one gives an
-// error, and not a clock that is half patched.
+// Each patch replaces a text that must occur once in a file of package runtime. So a release of Go
+// that has moved one gives an error, and not a clock that is half patched.
 var patches = []struct{ file, old, new string }{
 	{"proc.go", "\tgoenvs()\n", "\tgoenvs()\n\tchaosAttach()\n"},
 	{"time_nofake.go", "\treturn nanotime1()\n", "\treturn chaosNanotime()\n"},
@@ -23,8 +23,9 @@ var patches = []struct{ file, old, new string }{
 	{"netpoll_epoll.go", "\tvar waitms int32\n", "\tdelay = chaosSleep(delay)\n\tvar waitms int32\n"},
 }
 
-// Overlay writes patched copies of a few files of the Go runtime into dir, and returns the flag with which "go build" uses them.
-// The first such build recompiles every package. Later ones use the build cache, whatever dir is.
+// Overlay writes patched copies of a few files of the Go runtime into dir, and returns the flag
+// with which "go build" uses them. The first such build recompiles every package. Later ones use
+// the build cache, whatever dir is.
 func Overlay(ctx context.Context, dir string) (flag string, err error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "-json", "GOROOT", "GOMODCACHE", "GOVERSION").Output()
 	var env struct{ GOROOT, GOMODCACHE, GOVERSION string }

@@ -1,5 +1,6 @@
-// Package cluster is the testbed of a chaos run: each node of flotilla or etcd has a network, a disk and a clock of its own.
-// It queries the nodes as an operator would. It injects no faults and checks nothing.
+// Package cluster is the testbed of a chaos run: each node of flotilla or etcd has a network, a
+// disk and a clock of its own. It queries the nodes as an operator would. It injects no faults and
+// checks nothing.
 package cluster
 
 import (
@@ -25,14 +26,16 @@ import (
 // Groups is the number of groups of kv. Their ids begin at 1.
 const Groups = 2
 
-// MemoryMiB is the memory of a node: the minimum that flotilla accepts. Its caches and batches shrink with it.
+// MemoryMiB is the memory of a node: the minimum that flotilla accepts. Its caches and batches
+// shrink with it.
 const MemoryMiB = 128
 
 // Config describes a cluster.
 type Config struct {
 	// Dir takes certificates, clocks and the disks. LogDir takes what the nodes print.
 	Dir, LogDir string
-	// Program is the executable under test. Commands use it, and so do nodes, unless the initial nodes begin with an older one.
+	// Program is the executable under test. Commands use it, and so do nodes, unless the initial
+	// nodes begin with an older one.
 	Program Program
 	// InitialProgram is what the first nodes begin with.
 	InitialProgram Program
@@ -44,14 +47,17 @@ type Config struct {
 	Network *network.Network
 	// Site is 0, or the number of a further cluster in the same Network.
 	Site int
-	// HostName returns the name by which the others know the node at an address. If it is nil, they know the address.
+	// HostName returns the name by which the others know the node at an address. If it is nil, they
+	// know the address.
 	HostName func(netip.Addr) string
-	// Defaults leaves the nodes their default memory, thresholds and intervals. Otherwise those are as small as possible.
+	// Defaults leaves the nodes their default memory, thresholds and intervals. Otherwise those are
+	// as small as possible.
 	Defaults bool
 	// Disk makes a node's disk: disk.Mount or disk.Plain.
 	Disk func(dir string, seed uint64) (*disk.Disk, error)
 	Seed uint64
-	// Exited is called when a process ends that neither Kill nor Stop has ended, before Node.Running says so.
+	// Exited is called when a process ends that neither Kill nor Stop has ended, before
+	// Node.Running says so.
 	Exited func(*Node, testbed.Exit)
 }
 
@@ -65,7 +71,8 @@ type Program struct {
 // Etcd is the Version of a Program that is etcd.
 const Etcd = "etcd"
 
-// Cluster is the set of members. Its methods are safe for concurrent use, but only one may add a member at a time.
+// Cluster is the set of members. Its methods are safe for concurrent use, but only one may add a
+// member at a time.
 type Cluster struct {
 	Config
 	bed *testbed.Cluster
@@ -167,12 +174,14 @@ func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Progr
 	return n, nil
 }
 
-// hostsPerSite is above the number of nodes that join in a run of any length, so that each site has its own range of the network.
+// hostsPerSite is above the number of nodes that join in a run of any length, so that each site has
+// its own range of the network.
 const hostsPerSite = 1 << 15
 
 func (c *Cluster) host(id int) int { return c.Site*hostsPerSite + id }
 
-// smallestZone returns the zone with the fewest members, or "" without zones. The caller holds c.mu.
+// smallestZone returns the zone with the fewest members, or "" without zones. The caller
+// holds c.mu.
 func (c *Cluster) smallestZone() (smallest string) {
 	sizes := map[string]int{}
 	for _, n := range c.mu.members {
@@ -220,7 +229,8 @@ func Among(nodes []*Node, ids []wire.NodeID) []*Node {
 	})
 }
 
-// HaveMajority reports whether nodes are a majority of the voters of g. While g moves, they must be one of its wanted voters too.
+// HaveMajority reports whether nodes are a majority of the voters of g. While g moves, they must be
+// one of its wanted voters too.
 func HaveMajority(nodes []*Node, g protocol.GroupStatus) bool {
 	of := func(voters []wire.NodeID) bool { return 2*len(Among(nodes, voters)) > len(voters) }
 	return of(g.Voters) && (!g.Moving || of(g.WantedVoters))

@@ -11,7 +11,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// Node is a testbed.Node with a disk and a clock that faults can change. Only other processes may open its Data; see package disk.
+// Node is a testbed.Node with a disk and a clock that faults can change. Only other processes may
+// open its Data; see package disk.
 type Node struct {
 	*testbed.Node
 	Zone  string // a node of a released version does not get it
@@ -57,8 +58,8 @@ func (n *Node) Start() error {
 	return n.StartWith(launch)
 }
 
-// flags make thresholds and intervals small, so that snapshots, new log files and scrubs come within seconds.
-// They leave etcd its default timers, which are flotilla's too.
+// flags make thresholds and intervals small, so that snapshots, new log files and scrubs come
+// within seconds. They leave etcd its default timers, which are flotilla's too.
 func (n *Node) flags(version string) []string {
 	c, args := n.cluster, []string{"--debug"}
 	if version == Etcd {

@@ -50,7 +50,8 @@ func (n *Node) Ready(ctx context.Context) error {
 	return err
 }
 
-// RollingRestartSafe returns nil if the node says that a rolling restart may go on. Released versions and etcd answer as for Ready.
+// RollingRestartSafe returns nil if the node says that a rolling restart may go on. Released
+// versions and etcd answer as for Ready.
 func (n *Node) RollingRestartSafe(ctx context.Context) error {
 	_, err := n.Get(ctx, "/readyz?verbose&whole")
 	return err
@@ -76,7 +77,8 @@ func (n *Node) Groups(ctx context.Context) (map[string]protocol.GroupStatus, err
 	return groups, nil
 }
 
-// Survey returns the status of the whole cluster, as the node sees it. Version 0.1 reports no health.
+// Survey returns the status of the whole cluster, as the node sees it. Version 0.1 reports
+// no health.
 func (n *Node) Survey(ctx context.Context) (*protocol.Status, error) {
 	return n.status(ctx, "/v1/status")
 }
@@ -90,7 +92,8 @@ func (n *Node) status(ctx context.Context, path string) (*protocol.Status, error
 	return status, json.Unmarshal(body, status)
 }
 
-// Leads returns the groups that the node believes it leads, each with its term. Etcd's only group is 0.
+// Leads returns the groups that the node believes it leads, each with its term. Etcd's only group
+// is 0.
 func (n *Node) Leads(ctx context.Context) (map[uint64]uint64, error) {
 	terms := map[uint64]uint64{}
 	if n.cluster.IsEtcd() {
@@ -130,8 +133,8 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 	return nil
 }
 
-// Asleep returns nil if all the node's replicas sleep, but that of group 0, which never does, and that of the keyspace linked,
-// which its link keeps awake.
+// Asleep returns nil if all the node's replicas sleep, but that of group 0, which never does, and
+// that of the keyspace linked, which its link keeps awake.
 func (n *Node) Asleep(ctx context.Context, linked string) error {
 	status, err := n.status(ctx, "/v1/status?local")
 	if err != nil {
@@ -190,7 +193,8 @@ func (n *Node) Dial(keyspace string) (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(credentials.NewTLS(n.cluster.EtcdTLS)))
 }
 
-// Connect returns etcd's own client for a keyspace at the given nodes. It logs in, unless user is empty.
+// Connect returns etcd's own client for a keyspace at the given nodes. It logs in, unless user
+// is empty.
 func (c *Cluster) Connect(at []*Node, keyspace, user, password string) (*clientv3.Client, error) {
 	secure := c.EtcdTLS.Clone()
 	secure.ServerName = rig.ServerName(keyspace)
@@ -235,7 +239,8 @@ func (c *Cluster) Export(ctx context.Context, at []*Node, keyspace, value string
 // ErrStaleExport says that an export has succeeded, but lacks a write that was acknowledged before.
 var ErrStaleExport = errors.New("an export is stale")
 
-// Run runs a command of the program under test, and returns what it printed. testbed.ExitCode reads the error.
+// Run runs a command of the program under test, and returns what it printed. testbed.ExitCode reads
+// the error.
 func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 	out, err := c.bed.Run(ctx, args...)
 	if err != nil && out != "" {

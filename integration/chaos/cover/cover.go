@@ -1,6 +1,7 @@
 // Package cover reports which functions of storage, repair and backup a program has entered.
 //
-// A function goes by its file and name, as in "mvcc/load.go:Machine.load". The name has no line, so a list stays valid after most edits.
+// A function goes by its file and name, as in "mvcc/load.go:Machine.load". The name has no line, so
+// a list stays valid after most edits.
 package cover
 
 import (
@@ -15,8 +16,8 @@ const module = "flotilla/"
 // Roots are the packages that are counted, each with those below it.
 var Roots = []string{"mvcc", "snapshotstream", "raft/logstore", "server/backup", "internal/replica/repair"}
 
-// BuildFlags returns the flags of go build for a program with coverage counters. Only atomic counters can be written while a program
-// runs, and only if its main package is instrumented too.
+// BuildFlags returns the flags of go build for a program with coverage counters. Only atomic
+// counters can be written while a program runs, and only if its main package is instrumented too.
 func BuildFlags() []string {
 	packages := module + "cmd/flotilla"
 	for _, root := range Roots {
@@ -25,7 +26,8 @@ func BuildFlags() []string {
 	return []string{"-tags=crashpoints,coverage", "-covermode=atomic", "-coverpkg=" + packages}
 }
 
-// Read reports for each counted function whether any process has entered it, according to the counters in dir.
+// Read reports for each counted function whether any process has entered it, according to the
+// counters in dir.
 func Read(ctx context.Context, dir string) (map[string]bool, error) {
 	functions, err := exec.CommandContext(ctx, "go", "tool", "covdata", "func", "-i", dir).CombinedOutput()
 	if err != nil {

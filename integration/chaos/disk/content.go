@@ -16,7 +16,8 @@ const (
 
 type page [pageSize]byte
 
-// pagePool holds pages for reuse. Without it, each write to the journal would leave a page to the garbage collector.
+// pagePool holds pages for reuse. Without it, each write to the journal would leave a page to the
+// garbage collector.
 var pagePool = sync.Pool{New: func() any { return new(page) }}
 
 // copyOf returns a page with the bytes of p. A nil page is all zeros.
@@ -30,8 +31,9 @@ func copyOf(p *page) *page {
 	return c
 }
 
-// content is a file's bytes in two versions: what reads see, and what the last sync made durable. They share all pages that have not
-// changed since, so a sync costs only as much as was written. The zero value is an empty file. The volume's lock guards it.
+// content is a file's bytes in two versions: what reads see, and what the last sync made durable.
+// They share all pages that have not changed since, so a sync costs only as much as was written.
+// The zero value is an empty file. The volume's lock guards it.
 //
 // Each page is zero beyond the size of its version, and minSize is at most either size.
 type content struct {
@@ -64,7 +66,8 @@ func (c *content) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, err
 }
 
-// evicted records that the kernel has asked for these bytes, and so no longer has lost pages among them in its cache.
+// evicted records that the kernel has asked for these bytes, and so no longer has lost pages among
+// them in its cache.
 func (c *content) evicted(at int64, length int) {
 	for number := at / pageSize; len(c.cached) > 0 && number*pageSize < at+int64(length); number++ {
 		delete(c.cached, number)
@@ -108,7 +111,8 @@ func (c *content) change(number int64) *page {
 	return p
 }
 
-// saveDurable keeps a page as the durable version, unless there is one already. It reports whether it did.
+// saveDurable keeps a page as the durable version, unless there is one already. It reports whether
+// it did.
 func (c *content) saveDurable(number int64) bool {
 	if _, changed := c.synced[number]; changed {
 		return false
@@ -154,7 +158,8 @@ func (c *content) sync() {
 	c.synced, c.syncedSize, c.minSize = nil, c.size, c.size
 }
 
-// failSync rolls each changed page back with a chance of one half. The others, and the size, stay to be synced.
+// failSync rolls each changed page back with a chance of one half. The others, and the size, stay
+// to be synced.
 func (c *content) failSync(rng *rand.Rand) {
 	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
 		if c.pages[number] == nil || c.cached[number] != nil || rng.IntN(2) == 0 {
@@ -174,7 +179,8 @@ func below(offset, number int64) int64 { return min(max(offset-number*pageSize, 
 
 // powerCut keeps each change that was not synced with the given chance, and counts what it forgets.
 func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
-	// Where the file was shortened, its old bytes and those written there since never mix: a file system gives the new ones new blocks.
+	// Where the file was shortened, its old bytes and those written there since never mix: a file
+	// system gives the new ones new blocks.
 	undone := c.minSize < c.syncedSize && rng.Float64() >= chance
 	size := c.size
 	switch {
@@ -214,7 +220,8 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	c.sync()
 }
 
-// rawContent is content as injected damage sees it: a change goes into both versions, and no sync is needed.
+// rawContent is content as injected damage sees it: a change goes into both versions, and no sync
+// is needed.
 type rawContent struct{ *content }
 
 // WriteAt implements io.WriterAt for bytes within the file.

@@ -100,7 +100,8 @@ func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text
 	return matches
 }
 
-// pickOffset chooses evenly among the bytes in use, or among all if it finds none, and says which of the two it did.
+// pickOffset chooses evenly among the bytes in use, or among all if it finds none, and says which
+// of the two it did.
 func pickOffset(
 	f io.ReaderAt,
 	size int64,

@@ -14,9 +14,11 @@ import (
 const Capacity = 4 << 30
 
 var (
-	// ErrNoFUSE is wrapped by the error of Mount on a machine that cannot mount, and returned for a fault that a plain disk lacks.
+	// ErrNoFUSE is wrapped by the error of Mount on a machine that cannot mount, and returned for a
+	// fault that a plain disk lacks.
 	ErrNoFUSE = errors.New("power cuts and slow, hung, full or failing disks are left out, because they need root and /dev/fuse")
-	// ErrNoFile is wrapped by the error of Flip and Cut if the disk has no file of the kind with anything in it.
+	// ErrNoFile is wrapped by the error of Flip and Cut if the disk has no file of the kind with
+	// anything in it.
 	ErrNoFile = errors.New("no such file to damage")
 )
 
@@ -30,7 +32,8 @@ const (
 	Syncs                    // of files and directories
 )
 
-// Stats show whether a fault has affected any call. The counts run from Mount on. A plain disk has only zeros.
+// Stats show whether a fault has affected any call. The counts run from Mount on. A plain disk has
+// only zeros.
 type Stats struct {
 	Reads, Writes, Syncs int64 // calls that reached the disk; the kernel's cache answers most reads
 	Delayed, Hung        int64 // calls that Slow and Hang held up
@@ -38,8 +41,9 @@ type Stats struct {
 	UsedBytes            int64
 }
 
-// Disk is one node's disk. A data directory may be Dir itself or lie below it. The methods are safe for concurrent use.
-// Slow, Hang, Fill and Fail add to each other and last until Heal, also through PowerCut and Wipe.
+// Disk is one node's disk. A data directory may be Dir itself or lie below it. The methods are safe
+// for concurrent use. Slow, Hang, Fill and Fail add to each other and last until Heal, also through
+// PowerCut and Wipe.
 type Disk struct {
 	dir   string
 	store store
@@ -49,7 +53,8 @@ type Disk struct {
 	rng *rand.Rand
 }
 
-// store is where a Disk keeps its files: a volume or a plain directory. Paths are relative to the disk's root.
+// store is where a Disk keeps its files: a volume or a plain directory. Paths are relative to the
+// disk's root.
 type store interface {
 	// list returns the regular files that are not empty, always in the same order.
 	list() ([]string, error)
@@ -66,8 +71,8 @@ type rawFile interface {
 	Truncate(size int64) error
 }
 
-// Mount makes dir if it is missing, and mounts an empty disk there. The seed decides all that the faults choose.
-// If this process cannot mount, the error wraps ErrNoFUSE and gives the reason.
+// Mount makes dir if it is missing, and mounts an empty disk there. The seed decides all that the
+// faults choose. If this process cannot mount, the error wraps ErrNoFUSE and gives the reason.
 func Mount(dir string, seed uint64) (*Disk, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -79,7 +84,8 @@ func Mount(dir string, seed uint64) (*Disk, error) {
 	return &Disk{dir: dir, store: m, mount: m, rng: rand.New(rand.NewPCG(seed, 0))}, nil
 }
 
-// Plain makes dir if it is missing, and returns it as a disk. PowerCut, Slow, Hang, Fill and Fail return ErrNoFUSE there.
+// Plain makes dir if it is missing, and returns it as a disk. PowerCut, Slow, Hang, Fill and Fail
+// return ErrNoFUSE there.
 func Plain(dir string, seed uint64) (*Disk, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -93,8 +99,9 @@ func (d *Disk) Dir() string { return d.dir }
 // Mounted reports whether the disk came from Mount, and so has every fault.
 func (d *Disk) Mounted() bool { return d.mount != nil }
 
-// PowerCut forgets a part of what was not synced, and describes how much. Kill the process first and wait for its end: files that
-// are still open are dead afterwards. The comment of the type volume has the model.
+// PowerCut forgets a part of what was not synced, and describes how much. Kill the process first
+// and wait for its end: files that are still open are dead afterwards. The comment of the type
+// volume has the model.
 func (d *Disk) PowerCut() (string, error) {
 	if d.mount == nil {
 		return "", ErrNoFUSE
@@ -114,16 +121,17 @@ func (d *Disk) SetSyncTime(t time.Duration) error {
 	return d.set(func(f *faults) { f.syncTime = t })
 }
 
-// Hang blocks writes, syncs and the reads that miss the kernel's cache. A process that is killed meanwhile still dies, and its blocked
-// calls have no effect. To tell that, the disk reads /proc, which must be that of this process's PID namespace.
+// Hang blocks writes, syncs and the reads that miss the kernel's cache. A process that is killed
+// meanwhile still dies, and its blocked calls have no effect. To tell that, the disk reads /proc,
+// which must be that of this process's PID namespace.
 func (d *Disk) Hang() error {
 	d.mu.Lock() // a call that is emptying the kernel's cache must not meet a hung one
 	defer d.mu.Unlock()
 	return d.set(func(f *faults) { f.hung = true })
 }
 
-// Fill takes all free space but leave bytes, as another program would. Statfs says so, and growth beyond it gets ENOSPC.
-// Overwriting still works, and the space of deleted files can be used again.
+// Fill takes all free space but leave bytes, as another program would. Statfs says so, and growth
+// beyond it gets ENOSPC. Overwriting still works, and the space of deleted files can be used again.
 func (d *Disk) Fill(leave int64) error {
 	if d.mount == nil {
 		return ErrNoFUSE
@@ -132,9 +140,10 @@ func (d *Disk) Fill(leave int64) error {
 	return nil
 }
 
-// Fail answers all calls of these kinds with EIO. A failed write changes nothing. A failed sync of a file loses about half of the pages
-// that it was about, and no later sync brings them back. As on Linux, the kernel's cache may go on showing them, also to the next
-// process. For Reads that cache is emptied, so a process that touches a mapped file gets SIGBUS.
+// Fail answers all calls of these kinds with EIO. A failed write changes nothing. A failed sync of
+// a file loses about half of the pages that it was about, and no later sync brings them back. As on
+// Linux, the kernel's cache may go on showing them, also to the next process. For Reads that cache
+// is emptied, so a process that touches a mapped file gets SIGBUS.
 func (d *Disk) Fail(calls Calls) error {
 	if err := d.set(func(f *faults) { f.failing |= calls }); err != nil || calls&Reads == 0 {
 		return err
@@ -154,8 +163,9 @@ func (d *Disk) Heal() {
 	_ = d.mount.dropPages() // fails only once the disk is unmounted, and then nothing is cached
 }
 
-// Flip inverts one bit in a file of the kind, and describes which, beginning with the file's path below Dir. It aims at bytes
-// that are in use. The process may be running, and reads the wrong bit from then on. Errors: ErrNoFile.
+// Flip inverts one bit in a file of the kind, and describes which, beginning with the file's path
+// below Dir. It aims at bytes that are in use. The process may be running, and reads the wrong bit
+// from then on. Errors: ErrNoFile.
 func (d *Disk) Flip(kind Kind) (string, error) { return d.damage(d.store, kind, nil, flip) }
 
 // FlipIn is Flip within text, in a file that has text among its bytes in use.
@@ -163,8 +173,8 @@ func (d *Disk) FlipIn(kind Kind, text []byte) (string, error) {
 	return d.damage(d.store, kind, text, flip)
 }
 
-// Cut shortens a file of the kind so that bytes in use are lost, and is otherwise like Flip. A running process that has mapped the file
-// gets SIGBUS or zeros when it touches the lost part.
+// Cut shortens a file of the kind so that bytes in use are lost, and is otherwise like Flip. A
+// running process that has mapped the file gets SIGBUS or zeros when it touches the lost part.
 func (d *Disk) Cut(kind Kind) (string, error) { return d.damage(d.store, kind, nil, cut) }
 
 // Wipe empties the disk for good. The process must have ended.
@@ -174,8 +184,9 @@ func (d *Disk) Wipe() error {
 	return d.store.wipe()
 }
 
-// CopyTo copies all files, synced or not, into dir, which it makes. No fault applies to it. The copy of a mounted disk shows one
-// moment even if the process runs. That of a plain disk does so only if the process has ended.
+// CopyTo copies all files, synced or not, into dir, which it makes. No fault applies to it. The
+// copy of a mounted disk shows one moment even if the process runs. That of a plain disk does so
+// only if the process has ended.
 func (d *Disk) CopyTo(dir string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -211,7 +222,8 @@ func (d *Disk) Largest(kind Kind) (size int64) {
 	return size
 }
 
-// Close unmounts the disk, whose files are then gone. Calls of a process that still uses it fail. A plain disk keeps its files.
+// Close unmounts the disk, whose files are then gone. Calls of a process that still uses it fail. A
+// plain disk keeps its files.
 func (d *Disk) Close() error {
 	if d.mount == nil {
 		return nil

@@ -1,7 +1,9 @@
-// Package disk is the disk under one flotilla process, with the faults that disks have. It runs on Linux.
+// Package disk is the disk under one flotilla process, with the faults that disks have. It runs
+// on Linux.
 //
-// [Mount] gives a FUSE file system that this process serves from its memory, and which has every fault. It needs root and /dev/fuse.
-// [Plain] gives an ordinary directory, whose files can only be damaged, wiped and copied.
+// [Mount] gives a FUSE file system that this process serves from its memory, and which has every
+// fault. It needs root and /dev/fuse. [Plain] gives an ordinary directory, whose files can only be
+// damaged, wiped and copied.
 //
 //	d, err := disk.Mount(dir, seed)
 //	if errors.Is(err, disk.ErrNoFUSE) {
@@ -12,13 +14,15 @@
 //	// Start a node with --data dir, write to it, kill it and wait for its end.
 //	forgotten, err := d.PowerCut()
 //
-// The process that serves a mount should not open files in it, nor start a child with its working directory there. If that process is
-// killed during such a call, the kernel waits for ever for an answer that nobody is left to give. [Disk.CopyTo] reads without the kernel.
-// When the serving process ends, all calls of other processes fail at once. Its mounts then stay behind as dead entries, unless it ran in
-// a mount namespace of its own.
+// The process that serves a mount should not open files in it, nor start a child with its working
+// directory there. If that process is killed during such a call, the kernel waits for ever for an
+// answer that nobody is left to give. [Disk.CopyTo] reads without the kernel. When the serving
+// process ends, all calls of other processes fail at once. Its mounts then stay behind as dead
+// entries, unless it ran in a mount namespace of its own.
 //
-// The file system has regular files, directories and hard links. It has shared mappings, and the kernel handles flock, fadvise and
-// sync_file_range. It refuses symbolic links, fallocate, O_TMPFILE and extended attributes, none of which flotilla needs.
+// The file system has regular files, directories and hard links. It has shared mappings, and the
+// kernel handles flock, fadvise and sync_file_range. It refuses symbolic links, fallocate,
+// O_TMPFILE and extended attributes, none of which flotilla needs.
 //
 // The files:
 //

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// killPollInterval is how often a waiting call checks whether its thread was killed, once the kernel has reported a signal.
+// killPollInterval is how often a waiting call checks whether its thread was killed, once the
+// kernel has reported a signal.
 const killPollInterval = 20 * time.Millisecond
 
 // faults are those that act on calls. The zero value is a healthy disk.
@@ -33,7 +34,8 @@ func (f faults) delayOf(call Calls) time.Duration {
 	return f.delay
 }
 
-// gate is passed by each call before it reaches the volume. A call waits here without any lock, so the others go on.
+// gate is passed by each call before it reaches the volume. A call waits here without any lock, so
+// the others go on.
 type gate struct {
 	mu      sync.Mutex
 	faults  faults
@@ -69,8 +71,9 @@ func (g *gate) count(counter *int64) {
 	*counter++
 }
 
-// pass holds a call of a thread for as long as the faults say. It returns EIO if the call is to fail, and EINTR if the thread was
-// killed meanwhile. The kernel closes signalled when the thread gets a signal.
+// pass holds a call of a thread for as long as the faults say. It returns EIO if the call is to
+// fail, and EINTR if the thread was killed meanwhile. The kernel closes signalled when the thread
+// gets a signal.
 func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscall.Errno {
 	switch call {
 	case Reads:
@@ -102,8 +105,9 @@ func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscal
 
 // wait returns true when the call may go on, and false if its thread was killed.
 //
-// A killed thread cannot end before its call is answered. The kernel reports only the first signal and not which it was, and Go sends
-// its threads harmless ones all the time. A real disk ignores those. So after the first signal, the call keeps looking for SIGKILL.
+// A killed thread cannot end before its call is answered. The kernel reports only the first signal
+// and not which it was, and Go sends its threads harmless ones all the time. A real disk ignores
+// those. So after the first signal, the call keeps looking for SIGKILL.
 func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 	began := time.Now()
 	timer := time.NewTimer(time.Hour)
@@ -134,8 +138,9 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 	}
 }
 
-// killed reports whether SIGKILL is pending for a thread. The kernel sets it for all threads of a process that ends, for any reason.
-// A thread that cannot be found counts as killed, so that nothing waits for ever.
+// killed reports whether SIGKILL is pending for a thread. The kernel sets it for all threads of a
+// process that ends, for any reason. A thread that cannot be found counts as killed, so that
+// nothing waits for ever.
 func killed(thread uint32) bool {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread))
 	if err != nil {

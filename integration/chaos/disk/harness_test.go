@@ -22,7 +22,8 @@ const (
 	timeout = 30 * time.Second
 )
 
-// TestMain runs the tests in a mount namespace of their own if it may, so that no mount outlives them.
+// TestMain runs the tests in a mount namespace of their own if it may, so that no mount
+// outlives them.
 func TestMain(m *testing.M) {
 	switch os.Getenv(role) {
 	case "map":
@@ -75,7 +76,8 @@ func printMapped(path string) error {
 	return err
 }
 
-// serveHung is a driver that dies while its child waits for a hung disk. The child prints "free" when its call returns.
+// serveHung is a driver that dies while its child waits for a hung disk. The child prints "free"
+// when its call returns.
 func serveHung(dir string) error {
 	d, err := Mount(dir, 1)
 	if err != nil {
@@ -113,7 +115,8 @@ func onBoth(t *testing.T, test func(*testing.T, *Disk)) {
 	})
 }
 
-// shell prepares a script that runs in the disk's root. Only other processes use a mount, as the package's comment demands.
+// shell prepares a script that runs in the disk's root. Only other processes use a mount, as the
+// package's comment demands.
 func shell(ctx context.Context, d *Disk, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-ec", `cd "$0"; `+script, d.Dir())
 	cmd.Env, cmd.WaitDelay = append(os.Environ(), "LC_ALL=C"), timeout

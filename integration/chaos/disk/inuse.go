@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// Most bytes of flotilla's large files are free pages, padding or superseded, and damage there shows nothing. The functions here find
-// the others. They do not use flotilla's readers, since a file may be damaged already or be changing: they take what makes sense.
+// Most bytes of flotilla's large files are free pages, padding or superseded, and damage there
+// shows nothing. The functions here find the others. They do not use flotilla's readers, since a
+// file may be damaged already or be changing: they take what makes sense.
 
 // span is a run of bytes in a file.
 type span struct{ offset, length int64 }
@@ -28,20 +29,24 @@ func bytesAt(f io.ReaderAt, size int64, s span) []byte {
 	return b
 }
 
-// The layout of bbolt's pages, from its package internal/common. Integers are in the machine's order.
+// The layout of bbolt's pages, from its package internal/common. Integers are in the
+// machine's order.
 const (
 	boltHeader = 16 // id:8 flags:2 count:2 overflow:4
-	// of a branch: position:4 key-length:4 page:8; of a leaf: flags:4 position:4 key-length:4 value-length:4
+	// of a branch: position:4 key-length:4 page:8; of a leaf: flags:4 position:4 key-length:4
+	// value-length:4
 	boltElement = 16
 	boltBranch  = 1 // flags of a page
 	boltLeaf    = 2
-	// flag of a leaf's element, whose value begins with the bucket's root page, or 0 if it is inline
+	// flag of a leaf's element, whose value begins with the bucket's root page, or 0 if it
+	// is inline
 	boltBucket = 1
 	// Offsets in a meta page.
 	boltPageSize, boltRoot, boltTransaction, boltMetaEnd = 24, 32, 64, 80
 )
 
-// inUseOfBolt returns the keys and values that the later meta page leads to. Those of an inline bucket count with its page.
+// inUseOfBolt returns the keys and values that the later meta page leads to. Those of an inline
+// bucket count with its page.
 func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 	order := binary.NativeEndian
 	meta := bytesAt(f, size, span{0, boltMetaEnd})
@@ -94,9 +99,11 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 }
 
 const (
-	// journalData is the bytes of a blob in a sector of the journal. Then come sequence:8 blob-length:4 check:4.
+	// journalData is the bytes of a blob in a sector of the journal. Then come sequence:8
+	// blob-length:4 check:4.
 	journalData = 496
-	// journalRecords is how many of the latest records count as in use. Earlier ones are more likely to be in the log's file too.
+	// journalRecords is how many of the latest records count as in use. Earlier ones are more
+	// likely to be in the log's file too.
 	journalRecords = 4
 )
 

@@ -12,7 +12,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// boltFile returns a file with 300 values of 100 bytes in a nested bucket, all "L". Its free pages have earlier ones, all "D".
+// boltFile returns a file with 300 values of 100 bytes in a nested bucket, all "L". Its free pages
+// have earlier ones, all "D".
 func boltFile(t *testing.T) []byte {
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true})

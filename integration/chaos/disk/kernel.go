@@ -10,20 +10,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cacheTime is how long the kernel may keep names and attributes. The mount tells it of every change that it did not make itself.
+// cacheTime is how long the kernel may keep names and attributes. The mount tells it of every
+// change that it did not make itself.
 const cacheTime = time.Hour
 
 // ungated marks a call that no fault holds up or fails.
 const ungated Calls = 0
 
-// kernel answers FUSE's requests from a volume. The kernel caches pages for reading, but hands each write on at once.
-// So the volume knows all that was written, also by a process that was killed.
+// kernel answers FUSE's requests from a volume. The kernel caches pages for reading, but hands each
+// write on at once. So the volume knows all that was written, also by a process that was killed.
 type kernel struct {
 	fuse.RawFileSystem // refuses all that is not below
 	volume             *volume
 	gate               *gate
 
-	// listings has the entries of each open directory as they were when reading began. The volume's lock guards both fields.
+	// listings has the entries of each open directory as they were when reading began. The volume's
+	// lock guards both fields.
 	listings   map[uint64][]fuse.DirEntry
 	lastHandle uint64
 }
@@ -203,7 +205,8 @@ func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse
 		return 0
 	})
 	if !status.Ok() {
-		// with a result, go-fuse would drop the error, and the kernel would take it for the file's end
+		// with a result, go-fuse would drop the error, and the kernel would take it for the
+		// file's end
 		return nil, status
 	}
 	return fuse.ReadResultData(buf[:length]), status

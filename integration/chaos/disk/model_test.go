@@ -145,7 +145,8 @@ func TestAFailedSyncLosesPagesUntilTheyAreWrittenAgain(t *testing.T) {
 	}
 }
 
-// play runs calls such as "mv a d/b" on v. A file that "new" makes has its first name as its synced content.
+// play runs calls such as "mv a d/b" on v. A file that "new" makes has its first name as its synced
+// content.
 func play(t *testing.T, v *volume, script string) {
 	t.Helper()
 	find := func(p string) *node {
@@ -227,7 +228,8 @@ func TestWhatAPowerCutMayLeaveOfNames(t *testing.T) {
 	}
 }
 
-// After random calls, each name must lead to something that it has led to since its directory was last synced.
+// After random calls, each name must lead to something that it has led to since its directory was
+// last synced.
 func TestAPowerCutTakesOnlyNamesThatWereNotSynced(t *testing.T) {
 	paths := []string{"d/a", "d/b", "d/c", "e/a", "e/b"}
 	undone := 0

@@ -11,10 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxRequest is the most bytes of one read or write that the kernel hands on. It splits longer ones.
+// maxRequest is the most bytes of one read or write that the kernel hands on. It splits
+// longer ones.
 const maxRequest = 128 << 10
 
-// mount is a volume that the kernel shows at a directory. The Disk's lock is held for all its methods but close.
+// mount is a volume that the kernel shows at a directory. The Disk's lock is held for all its
+// methods but close.
 type mount struct {
 	volume *volume
 	gate   *gate
@@ -23,8 +25,9 @@ type mount struct {
 	close  func() error
 }
 
-// newMount calls mount(2) itself. The option DirectMount of go-fuse does the same, but lets child processes inherit /dev/fuse.
-// A node would then keep its own disk connected after this process has died, and wait for an answer for ever.
+// newMount calls mount(2) itself. The option DirectMount of go-fuse does the same, but lets child
+// processes inherit /dev/fuse. A node would then keep its own disk connected after this process has
+// died, and wait for an answer for ever.
 func newMount(dir string, seed uint64) (*mount, error) {
 	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -37,7 +40,8 @@ func newMount(dir string, seed uint64) (*mount, error) {
 		return nil, errors.Join(fmt.Errorf("%w: mount %s: %w", ErrNoFUSE, dir, err), unix.Close(fd))
 	}
 
-	// MNT_FORCE ends the connection, also for open files and for copies of the mount in other namespaces.
+	// MNT_FORCE ends the connection, also for open files and for copies of the mount in other
+	// namespaces.
 	unmount := func() error {
 		if err := unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
 			return fmt.Errorf("unmount %s: %w", dir, err)
@@ -100,7 +104,8 @@ func (m *mount) edit(path string, change func(rawFile, int64) error) error {
 	return m.dropPages(id)
 }
 
-// dropNames makes the kernel forget these names in the root, and with them all that it has cached below.
+// dropNames makes the kernel forget these names in the root, and with them all that it has
+// cached below.
 func (m *mount) dropNames(names []string) error {
 	for _, name := range names {
 		if status := m.server.EntryNotify(rootID, name); !status.Ok() && status != fuse.ENOENT {
@@ -110,8 +115,9 @@ func (m *mount) dropNames(names []string) error {
 	return nil
 }
 
-// dropPages makes the kernel forget the pages and the sizes of these nodes. A hung call keeps pages locked, and the kernel would wait
-// for them. So while the disk hangs, the nodes are only noted for the next call.
+// dropPages makes the kernel forget the pages and the sizes of these nodes. A hung call keeps pages
+// locked, and the kernel would wait for them. So while the disk hangs, the nodes are only noted for
+// the next call.
 func (m *mount) dropPages(ids ...uint64) error {
 	m.stale = append(m.stale, ids...)
 	if f, _ := m.gate.now(); f.hung {

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// A change of names becomes durable by itself once it is this old, or once this many later ones wait. A real file system commits
-// sooner. Without a limit, a directory that nobody syncs would hold all its deleted files in memory.
+// A change of names becomes durable by itself once it is this old, or once this many later ones
+// wait. A real file system commits sooner. Without a limit, a directory that nobody syncs would
+// hold all its deleted files in memory.
 const (
 	maxChangeAge = time.Minute
 	maxChanges   = 256
@@ -37,8 +38,8 @@ func (b binding) overlaps(other binding) bool {
 // change is one call that changed names. It survives a power cut whole or not at all.
 type change struct {
 	bindings []binding
-	// ordered is set for a call that could cut files off the tree if it survived alone: it removes or renames a directory, or moves
-	// a file to another one.
+	// ordered is set for a call that could cut files off the tree if it survived alone: it removes
+	// or renames a directory, or moves a file to another one.
 	ordered bool
 	at      time.Time
 }
@@ -51,7 +52,8 @@ func (c change) needs(earlier change) bool {
 		})
 }
 
-// changes are the changes of names that are not durable yet, the oldest first. The directories already show them.
+// changes are the changes of names that are not durable yet, the oldest first. The directories
+// already show them.
 type changes []change
 
 func (cs *changes) add(c change) {
@@ -76,7 +78,8 @@ func (cs *changes) sync(dir *node) {
 	*cs = left
 }
 
-// powerCut keeps each change with the given chance, if all that it needs was kept. It undoes the others.
+// powerCut keeps each change with the given chance, if all that it needs was kept. It undoes
+// the others.
 func (cs *changes) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	var undone changes
 	for _, c := range *cs {

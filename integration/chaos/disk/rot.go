@@ -5,8 +5,9 @@ import (
 	"path/filepath"
 )
 
-// Rot is FlipIn below the kernel's cache, or Flip if text is nil. Ordinary reads and mappings go on showing the intact bit until
-// the kernel drops the page, and only a read with O_DIRECT shows the wrong one. The disk must not hang. Errors: ErrNoFile, ErrNoFUSE.
+// Rot is FlipIn below the kernel's cache, or Flip if text is nil. Ordinary reads and mappings go on
+// showing the intact bit until the kernel drops the page, and only a read with O_DIRECT shows the
+// wrong one. The disk must not hang. Errors: ErrNoFile, ErrNoFUSE.
 func (d *Disk) Rot(kind Kind, text []byte) (string, error) {
 	if d.mount == nil {
 		return "", ErrNoFUSE

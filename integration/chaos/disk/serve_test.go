@@ -29,7 +29,8 @@ type server struct {
 	acknowledged map[string]string
 }
 
-// newServer has the node make its data directory on the disk, so that the directory's own name is at stake too.
+// newServer has the node make its data directory on the disk, so that the directory's own name is
+// at stake too.
 func newServer(t *testing.T, d *Disk) *server {
 	s := &server{t: t, disk: d, acknowledged: map[string]string{}}
 	bin, err := testbed.Flotilla.Path()
@@ -135,7 +136,8 @@ func (s *server) cutPowerUnderLoad(round int, meanwhile func()) {
 	stop, goal := s.write(round), s.count()+100
 	eventually(s.t, "writes are acknowledged", func() bool { return s.count() >= goal })
 	meanwhile()
-	// The kill should meet data that is not synced, and a sync takes microseconds unless the disk is slow.
+	// The kill should meet data that is not synced, and a sync takes microseconds unless the disk
+	// is slow.
 	must(s.t, s.disk.Slow(5*time.Millisecond))
 	delayed := s.disk.Stats().Delayed + int64(2+round)
 	eventually(s.t, "calls are delayed", func() bool { return s.disk.Stats().Delayed >= delayed })
@@ -149,7 +151,8 @@ func (s *server) cutPowerUnderLoad(round int, meanwhile func()) {
 	s.readBack()
 }
 
-// verify damages a copy of the disk, and returns what flotilla offline verify says of it and whether that is harmless.
+// verify damages a copy of the disk, and returns what flotilla offline verify says of it and
+// whether that is harmless.
 func (s *server) verify(seed uint64, damage func(*Disk) (string, error)) (description string, harmless bool) {
 	s.t.Helper()
 	d, err := Plain(s.t.TempDir(), seed)
@@ -178,8 +181,9 @@ func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
 		})
 	}
 
-	// The first commits after a start also copy the older files of the log. They are so large that they soon reach bbolt, and damage to
-	// them in the journal is harmless from then on. These small ones stay in the journal alone.
+	// The first commits after a start also copy the older files of the log. They are so large that
+	// they soon reach bbolt, and damage to them in the journal is harmless from then on. These
+	// small ones stay in the journal alone.
 	for i := range 50 {
 		_, err := s.client.Put(t.Context(), fmt.Sprint("last/", i), "")
 		must(t, err)
@@ -198,7 +202,8 @@ func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
 	}
 }
 
-// noticesDamage has several tries, because a byte in use may be a length or a flag that no checksum covers.
+// noticesDamage has several tries, because a byte in use may be a length or a flag that no
+// checksum covers.
 func (s *server) noticesDamage(damage func(*Disk) (string, error)) {
 	s.t.Helper()
 	var missed []string

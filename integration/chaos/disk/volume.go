@@ -34,28 +34,34 @@ type node struct {
 
 func (n *node) isDir() bool { return n.entries != nil }
 
-// volume is a tree of files in memory that knows what a power cut may forget. A cut that took more than POSIX allows would blame
-// flotilla for losses that no disk causes. So this is the model.
+// volume is a tree of files in memory that knows what a power cut may forget. A cut that took more
+// than POSIX allows would blame flotilla for losses that no disk causes. So this is the model.
 //
 // What a power cut never takes:
-//   - The bytes and the size that a file had at its last successful fsync or fdatasync, unless they were changed since.
+//   - The bytes and the size that a file had at its last successful fsync or fdatasync, unless they
+//     were changed since.
 //   - The names that a directory had at its last successful fsync, unless they were changed since.
 //
 // What it may take, each by a seeded choice:
-//   - A sector of 512 bytes that was written since is wholly old or wholly new, whatever becomes of the others. So a longer write may
-//     be torn, and a later write may survive an earlier one.
-//   - A file that grew has its old size, its new one, or a multiple of 512 between them. Forgotten sectors of the growth are zeros.
+//   - A sector of 512 bytes that was written since is wholly old or wholly new, whatever becomes of
+//     the others. So a longer write may be torn, and a later write may survive an earlier one.
+//   - A file that grew has its old size, its new one, or a multiple of 512 between them. Forgotten
+//     sectors of the growth are zeros.
 //   - A file that was shortened may have its old size and its old end again.
-//   - A create, mkdir, link, rename, unlink or rmdir is undone, whole. Syncing a file does not make its name durable, nor does
-//     syncing a directory make the directory's own name durable. A name may survive without the bytes of its file.
+//   - A create, mkdir, link, rename, unlink or rmdir is undone, whole. Syncing a file does not make
+//     its name durable, nor does syncing a directory make the directory's own name durable. A name
+//     may survive without the bytes of its file.
 //
-// Changes of one name or one file survive in their order. A change that removes or renames a directory, or moves a file between two,
-// survives only with all earlier changes of names. Permissions and times are durable at once.
+// Changes of one name or one file survive in their order. A change that removes or renames a
+// directory, or moves a file between two, survives only with all earlier changes of names.
+// Permissions and times are durable at once.
 //
-// A failed sync behaves as on Linux. Some of the file's changed pages are not written, and never will be unless they are written to
-// again. The kernel's cache shows their new bytes until it drops them or the power is cut.
+// A failed sync behaves as on Linux. Some of the file's changed pages are not written, and never
+// will be unless they are written to again. The kernel's cache shows their new bytes until it drops
+// them or the power is cut.
 type volume struct {
-	// mu guards the volume and all its nodes. The methods of the type kernel take it, and so do those here that a Disk calls.
+	// mu guards the volume and all its nodes. The methods of the type kernel take it, and so do
+	// those here that a Disk calls.
 	mu      sync.Mutex
 	root    *node
 	nodes   map[uint64]*node // those that the kernel knows
@@ -119,7 +125,8 @@ func (v *volume) link(dir *node, name string, n *node) syscall.Errno {
 	return 0
 }
 
-// remove is unlink and rmdir. The kernel has checked that the call fits the type of the node, as it has for rename.
+// remove is unlink and rmdir. The kernel has checked that the call fits the type of the node, as it
+// has for rename.
 func (v *volume) remove(dir *node, name string) syscall.Errno {
 	n := dir.entries[name]
 	switch {
@@ -234,7 +241,8 @@ func (l losses) String() string {
 		l.sectors, l.sizes, l.names)
 }
 
-// powerCut forgets as the model allows. Each cut draws how much survives, because some faults need nearly all and some nothing.
+// powerCut forgets as the model allows. Each cut draws how much survives, because some faults need
+// nearly all and some nothing.
 func (v *volume) powerCut(rng *rand.Rand) (lost losses) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -252,8 +260,8 @@ func (v *volume) wipe() {
 	v.restart()
 }
 
-// restart recounts links and space, and gives each node a new id. The kernel caches pages by id, so it cannot bring back what was
-// forgotten, and files that are still open lead nowhere.
+// restart recounts links and space, and gives each node a new id. The kernel caches pages by id, so
+// it cannot bring back what was forgotten, and files that are still open lead nowhere.
 func (v *volume) restart() {
 	v.nodes, v.used = map[uint64]*node{rootID: v.root}, 0
 	earlier := v.lastID

@@ -54,10 +54,12 @@ type Result struct {
 	Violations []Violation // the first few of the rejected
 }
 
-// OK reports whether the judge rejected nothing. RealLoad rejects a run in which another judge had nothing to check.
+// OK reports whether the judge rejected nothing. RealLoad rejects a run in which another judge had
+// nothing to check.
 func (v Result) OK() bool { return v.Rejected == 0 }
 
-// keptViolations bounds the violations, and so the files, of one judge. One bug tends to be found many times.
+// keptViolations bounds the violations, and so the files, of one judge. One bug tends to be found
+// many times.
 const keptViolations = 5
 
 // Board collects what the judges find. It is safe for concurrent use.
@@ -171,7 +173,8 @@ func (b *Board) resultOf(judge Name) *Result {
 	return v
 }
 
-// catchPanic turns a panic into an error. The imported judges panic on some histories that no correct store can cause.
+// catchPanic turns a panic into an error. The imported judges panic on some histories that no
+// correct store can cause.
 func catchPanic(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -9,7 +9,8 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// The tests of package history have the cases. This one shows that each kind of failure reaches its judge, with evidence.
+// The tests of package history have the cases. This one shows that each kind of failure reaches its
+// judge, with evidence.
 func TestRegister(t *testing.T) {
 	check := func(read history.Op, concurrentReads int) *Board {
 		read.Kind, read.Key, read.Begin, read.End = history.Get, "k", 2, 3

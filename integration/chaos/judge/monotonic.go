@@ -2,8 +2,9 @@ package judge
 
 import "sync"
 
-// Monotonic watches a number that must never fall, such as the revision of a group or the epoch of a node. It needs no history, so it
-// finds a stale answer or a lost write at once. It is safe for concurrent use.
+// Monotonic watches a number that must never fall, such as the revision of a group or the epoch of
+// a node. It needs no history, so it finds a stale answer or a lost write at once. It is safe for
+// concurrent use.
 type Monotonic struct {
 	board *Board
 	judge Name
@@ -20,8 +21,9 @@ func (b *Board) NewMonotonic(judge Name, what string) *Monotonic {
 	return &Monotonic{board: b, judge: judge, what: what}
 }
 
-// BeginRequest records that a request is about to be sent to a node. If it succeeds, the caller hands the number in the answer to onResponse.
-// That must exceed all numbers known before the request by at least rise, which is 1 for a write and 0 for a read.
+// BeginRequest records that a request is about to be sent to a node. If it succeeds, the caller
+// hands the number in the answer to onResponse. That must exceed all numbers known before the
+// request by at least rise, which is 1 for a write and 0 for a read.
 func (f *Monotonic) BeginRequest(node int) (onResponse func(number, rise int64)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -41,7 +43,8 @@ func (f *Monotonic) BeginRequest(node int) (onResponse func(number, rise int64))
 	}
 }
 
-// Suspend lets the number fall until end is called. It then starts again from zero, and answers to earlier requests no longer count.
+// Suspend lets the number fall until end is called. It then starts again from zero, and answers to
+// earlier requests no longer count.
 func (f *Monotonic) Suspend() (end func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

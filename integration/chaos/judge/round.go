@@ -26,21 +26,25 @@ const timeout = time.Minute
 
 // Round is the whole history of one keyspace.
 //
-// Every branch of a request that writes must put a value that no other request puts, of less than 20 bytes. Log then shows whether
-// a request of unknown outcome was applied, and Porcupine need not try both cases for each.
+// Every branch of a request that writes must put a value that no other request puts, of less than
+// 20 bytes. Log then shows whether a request of unknown outcome was applied, and Porcupine need not
+// try both cases for each.
 type Round struct {
 	Keyspace string
-	// Clients holds the operations of each client, as model.AppendableHistory records them. One is a read at revision 1.
+	// Clients holds the operations of each client, as model.AppendableHistory records them. One is
+	// a read at revision 1.
 	Clients [][]porcupine.Operation
 	// Refused holds the values of the writes that were refused, which are not in Clients.
 	Refused []string
 	Watches []check.Watch
-	// Final is a read of all keys that began after all clients and watches had ended. Log holds every event up to its revision.
+	// Final is a read of all keys that began after all clients and watches had ended. Log holds
+	// every event up to its revision.
 	Final *pb.RangeResponse
 	Log   check.Log
 }
 
-// validating lets one round be judged at a time, because etcd's model keeps its deadline in a package variable.
+// validating lets one round be judged at a time, because etcd's model keeps its deadline in a
+// package variable.
 var validating sync.Mutex
 
 // Round judges r.
@@ -96,7 +100,8 @@ func (b *Board) round(r Round, limit time.Duration) {
 	}
 }
 
-// validateRound runs etcd's judges. logged is the first error that they logged, which names the client and the event.
+// validateRound runs etcd's judges. logged is the first error that they logged, which names the
+// client and the event.
 func validateRound(reports []report.ClientReport, persisted []model.EtcdRequest, limit time.Duration) (
 	result validate.RobustnessResult, logged []byte, err error,
 ) {
@@ -128,7 +133,8 @@ func (r Round) written() map[string]int64 {
 	return revisions
 }
 
-// acknowledgedIn checks that each acknowledged put was written at the revision of its answer, and counts them.
+// acknowledgedIn checks that each acknowledged put was written at the revision of its answer, and
+// counts them.
 func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	for _, op := range slices.Concat(r.Clients...) {
 		request := op.Input.(model.EtcdRequest)
@@ -156,7 +162,8 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	return n, nil
 }
 
-// reports returns the round as etcd's judges want it, without the unanswered transactions that wrote nothing.
+// reports returns the round as etcd's judges want it, without the unanswered transactions that
+// wrote nothing.
 func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 	wrote := func(o model.EtcdOperation) bool {
 		return o.Type == model.PutOperation && written[o.Put.Value.Value] != 0
@@ -167,8 +174,9 @@ func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 			op.Output.(model.MaybeEtcdResponse).Error != "" &&
 			!slices.ContainsFunc(txn.AllOperations(), wrote)
 	}
-	// Watches come first, so that a client's number in a message is an index of Watches. The reference is among them because etcd's
-	// judges learn the revisions of unanswered writes from watches.
+	// Watches come first, so that a client's number in a message is an index of Watches. The
+	// reference is among them because etcd's judges learn the revisions of unanswered writes from
+	// watches.
 	reference := check.Watch{Start: 1, Messages: []*pb.WatchResponse{{Header: r.Final.Header, Events: r.Log}}}
 	for _, w := range append(slices.Clone(r.Watches), reference) {
 		list = append(list, report.ClientReport{ClientID: len(list), Watch: []model.WatchOperation{watchOperation(w)}})

@@ -18,7 +18,8 @@ import (
 	"flotilla/integration/etcd/check"
 )
 
-// wantViolation checks that the first violation on b is that judge's and has the text. Without a judge, there must be none.
+// wantViolation checks that the first violation on b is that judge's and has the text. Without a
+// judge, there must be none.
 func wantViolation(t *testing.T, b *Board, judge Name, text string) {
 	t.Helper()
 	violations := b.Violations()
@@ -65,7 +66,8 @@ func pair(key, value string, create, mod, version int64) *mvccpb.KeyValue {
 
 func at(revision int64) *pb.ResponseHeader { return &pb.ResponseHeader{Revision: revision} }
 
-// testRound is a round that a test can still change. Key a is put, put without an answer, and deleted beside a put of b.
+// testRound is a round that a test can still change. Key a is put, put without an answer, and
+// deleted beside a put of b.
 type testRound struct {
 	Round
 	history *model.AppendableHistory
@@ -187,7 +189,8 @@ func TestRound(t *testing.T) {
 	}
 }
 
-// TestUndecidedRoundFails gives Porcupine a stale read after so many concurrent reads that it cannot try all their orders.
+// TestUndecidedRoundFails gives Porcupine a stale read after so many concurrent reads that it
+// cannot try all their orders.
 func TestUndecidedRoundFails(t *testing.T) {
 	s := goodRound()
 	s.read(0, 3, s.Log[1].Kv)

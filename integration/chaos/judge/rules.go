@@ -12,13 +12,16 @@ import (
 type Lease struct {
 	ID  int64
 	TTL time.Duration
-	// Renewed is when the last grant or renewal that succeeded was sent. Gone is when an answer said that the lease had ended.
+	// Renewed is when the last grant or renewal that succeeded was sent. Gone is when an answer
+	// said that the lease had ended.
 	Renewed, Gone time.Time
-	// ClockRate is the highest rate at which any node's monotonic clock ran in between, at least 1. It is infinite after a jump.
+	// ClockRate is the highest rate at which any node's monotonic clock ran in between, at least 1.
+	// It is infinite after a jump.
 	ClockRate float64
 }
 
-// Lease judges that l lived for its TTL. Nodes count that on their own clocks, so a fast clock may shorten it in proportion.
+// Lease judges that l lived for its TTL. Nodes count that on their own clocks, so a fast clock may
+// shorten it in proportion.
 func (b *Board) Lease(l Lease) {
 	b.Count(Leases, 1)
 	if lived := l.Gone.Sub(l.Renewed); float64(lived) < float64(l.TTL)/l.ClockRate {
@@ -27,8 +30,8 @@ func (b *Board) Lease(l Lease) {
 	}
 }
 
-// LockedWrite is one transaction by a client that had acquired a lock, and whose key in the lock's queue still existed.
-// A holder's token is the revision that created that key.
+// LockedWrite is one transaction by a client that had acquired a lock, and whose key in the lock's
+// queue still existed. A holder's token is the revision that created that key.
 type LockedWrite struct {
 	Revision int64
 	Token    int64
@@ -36,7 +39,8 @@ type LockedWrite struct {
 	Fence    int64   // the token of the holder that made the last such transaction before, or 0
 }
 
-// LockedWrite judges that the holder was alone. It uses no clock: a client may believe in a lock that it has lost, but then its key is gone.
+// LockedWrite judges that the holder was alone. It uses no clock: a client may believe in a lock
+// that it has lost, but then its key is gone.
 func (b *Board) LockedWrite(h LockedWrite) {
 	b.Count(Locks, 1)
 	switch {
@@ -69,14 +73,16 @@ func (b *Board) Hashes(keyspace string, revision int64, byNode map[int]Hash) {
 type LoadStats struct {
 	// Outcomes counts the requests of each workload that was to run, by Outcome.
 	Outcomes map[string][3]int
-	// Due is the number of requests that each workload would have made if nothing had failed, roughly.
+	// Due is the number of requests that each workload would have made if nothing had failed,
+	// roughly.
 	Due map[string]int
 	// Judges are those that the workloads were to feed.
 	Judges []Name
 }
 
-// LoadStats judges that the other results mean something. A fifth of all requests must have succeeded, and in each workload more than a
-// tenth of those that were due. Each judge must have had something to check.
+// LoadStats judges that the other results mean something. A fifth of all requests must have
+// succeeded, and in each workload more than a tenth of those that were due. Each judge must have
+// had something to check.
 func (b *Board) LoadStats(e LoadStats) {
 	ok, all := 0, 0
 	for _, workload := range slices.Sorted(maps.Keys(e.Outcomes)) {

@@ -31,7 +31,8 @@ func (b *Board) register(ops []history.Op, limit time.Duration) {
 	}
 }
 
-// WriteLog judges the reads of the long-lived keys of one group by a history.WriteLog. It is safe for concurrent use.
+// WriteLog judges the reads of the long-lived keys of one group by a history.WriteLog. It is safe
+// for concurrent use.
 type WriteLog struct {
 	board  *Board
 	group  string
@@ -41,7 +42,8 @@ type WriteLog struct {
 // NewWriteLog returns the log of a group whose keys do not exist yet.
 func (b *Board) NewWriteLog(group string) *WriteLog { return &WriteLog{board: b, group: group} }
 
-// Put records a put that is about to be sent, with a value that no other has. The caller reports its outcome to done.
+// Put records a put that is about to be sent, with a value that no other has. The caller reports
+// its outcome to done.
 func (l *WriteLog) Put(key, value string) (done func(o history.Outcome, revision int64)) {
 	record := l.writes.Put(key, value)
 	return func(o history.Outcome, revision int64) {

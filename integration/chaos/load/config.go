@@ -27,11 +27,13 @@ type Workload string
 
 // The workloads.
 const (
-	// Steady is one writer for each long-lived keyspace, and SteadyKV one for each group of kv. The time between the ends of two
-	// successive writes of one group that are OK is a gap in service, exact to about 100 ms. Their reads say nothing of gaps.
+	// Steady is one writer for each long-lived keyspace, and SteadyKV one for each group of kv. The
+	// time between the ends of two successive writes of one group that are OK is a gap in service,
+	// exact to about 100 ms. Their reads say nothing of gaps.
 	Steady   Workload = "steady"
 	SteadyKV Workload = "steady-kv"
-	// Sleepers is a write every few seconds to some keyspaces that sleep in between, each followed by a read at every node.
+	// Sleepers is a write every few seconds to some keyspaces that sleep in between, each followed
+	// by a read at every node.
 	Sleepers Workload = "sleepers"
 	// Rounds is transactions, lists, watches and compactions in a fresh keyspace for each round.
 	Rounds Workload = "rounds"
@@ -42,7 +44,8 @@ const (
 	// Logins needs every node to run version 0.3 or later.
 	Logins Workload = "logins"
 	Epochs Workload = "epochs"
-	// Moving is the steady writer of a Tenant. It is not among Config.Workloads, because StartSteadyTenant starts it.
+	// Moving is the steady writer of a Tenant. It is not among Config.Workloads, because
+	// StartSteadyTenant starts it.
 	Moving Workload = "moving"
 )
 
@@ -60,28 +63,35 @@ type Sample struct {
 
 // Config says where the load goes.
 type Config struct {
-	// Nodes returns the current members, at least one. It is called often and concurrently, and the result is not changed.
+	// Nodes returns the current members, at least one. It is called often and concurrently, and the
+	// result is not changed.
 	Nodes func() []Node
-	// NativeTLS is for flotilla/client. It must allow administration, because the load creates and deletes its own keyspaces.
+	// NativeTLS is for flotilla/client. It must allow administration, because the load creates and
+	// deletes its own keyspaces.
 	NativeTLS *tls.Config
-	// EtcdTLS holds a client certificate for the whole cluster, or is nil for plain text. A keyspace is chosen by the server name
-	// KEYSPACE.etcd.test, so the nodes' certificates must list *.etcd.test.
+	// EtcdTLS holds a client certificate for the whole cluster, or is nil for plain text. A
+	// keyspace is chosen by the server name KEYSPACE.etcd.test, so the nodes' certificates must
+	// list *.etcd.test.
 	EtcdTLS *tls.Config
-	// HTTP asks Node.HTTP, with a token or certificate if the nodes want one. If it is nil, a plain client does.
+	// HTTP asks Node.HTTP, with a token or certificate if the nodes want one. If it is nil, a plain
+	// client does.
 	HTTP *http.Client
 
-	// Etcd says that the nodes are etcd's. There is then one keyspace, called "default" in samples, and only Node.ID and Node.Etcd count.
+	// Etcd says that the nodes are etcd's. There is then one keyspace, called "default" in samples,
+	// and only Node.ID and Node.Etcd count.
 	Etcd bool
-	// Workloads are those to run; nil means all. For etcd, all is Steady, Leases and Locks. An empty etcd also takes Rounds alone,
-	// as one round that lasts the whole run.
+	// Workloads are those to run; nil means all. For etcd, all is Steady, Leases and Locks. An
+	// empty etcd also takes Rounds alone, as one round that lasts the whole run.
 	Workloads []Workload
-	// Rate is the requests per second of Rounds and KV together; 0 means 100. Each steady group adds 10 writes, and 10 or more reads.
+	// Rate is the requests per second of Rounds and KV together; 0 means 100. Each steady group
+	// adds 10 writes, and 10 or more reads.
 	Rate int
 	// Seed decides what each client asks. The order among clients is left to chance.
 	Seed uint64
 	// Dir takes the histories that fail. It is made when needed.
 	Dir string
-	// Sample, if not nil, is called for each request that ends. It is called concurrently and must not block.
+	// Sample, if not nil, is called for each request that ends. It is called concurrently and must
+	// not block.
 	Sample func(Sample)
 
 	// Tests plant faults between the clients and the nodes with these.

@@ -26,7 +26,8 @@ import (
 // errNotSent says that there was no connection to the node, so the request never left.
 var errNotSent = errors.New("not sent")
 
-// outcomeOf says what the error of a request means. Only the errors that the docs promise to have no effect count as refusals.
+// outcomeOf says what the error of a request means. Only the errors that the docs promise to have
+// no effect count as refusals.
 func outcomeOf(err error, write bool) history.Outcome {
 	native, isNative := errors.AsType[*client.Error](err)
 	switch etcd := rpctypes.Error(err); {
@@ -40,7 +41,8 @@ func outcomeOf(err error, write bool) history.Outcome {
 	return history.Unknown
 }
 
-// pool holds one connection for each node, made when it is first needed. It closes those of nodes that have left.
+// pool holds one connection for each node, made when it is first needed. It closes those of nodes
+// that have left.
 type pool[C io.Closer] struct {
 	nodes func() []Node
 	dial  func(context.Context, Node) (C, error)
@@ -112,7 +114,8 @@ func (p *pool[C]) close() {
 	clear(p.conns)
 }
 
-// dialEtcd returns a connection to a keyspace at one node. It repeats no request, and finds a restarted node within 100 ms.
+// dialEtcd returns a connection to a keyspace at one node. It repeats no request, and finds a
+// restarted node within 100 ms.
 func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
 	if config := cmp.Or(n.EtcdTLS, l.cfg.EtcdTLS).Clone(); config != nil {
@@ -132,8 +135,9 @@ func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 		}))
 }
 
-// awaitReady waits while conn is being set up. gRPC does not distinguish a request that it never sent from an interrupted one, so without
-// this check every write to a node that is down would have an unknown outcome.
+// awaitReady waits while conn is being set up. gRPC does not distinguish a request that it never
+// sent from an interrupted one, so without this check every write to a node that is down would have
+// an unknown outcome.
 func awaitReady(ctx context.Context, conn *grpc.ClientConn) error {
 	for {
 		switch state := conn.GetState(); state {
@@ -150,7 +154,8 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn) error {
 	}
 }
 
-// dialPinned returns a native client that reaches only node n. Left to itself, the client would go to the leader.
+// dialPinned returns a native client that reaches only node n. Left to itself, the client would go
+// to the leader.
 func (l *Load) dialPinned(ctx context.Context, n Node) (*client.Client, error) {
 	addr, err := net.ResolveUDPAddr("udp", n.Native)
 	if err != nil {
@@ -173,7 +178,8 @@ type pinnedSocket struct {
 	only *net.UDPAddr
 }
 
-// bufferedSocket is as much of a UDP socket as QUIC may see. With all its methods, QUIC would send past WriteTo.
+// bufferedSocket is as much of a UDP socket as QUIC may see. With all its methods, QUIC would send
+// past WriteTo.
 type bufferedSocket interface {
 	net.PacketConn
 	SetReadBuffer(bytes int) error

@@ -1,7 +1,9 @@
-// Package load is the clients of a cluster under faults. It hands what they see to package judge while the run goes on.
+// Package load is the clients of a cluster under faults. It hands what they see to package judge
+// while the run goes on.
 //
-// Most clients are pinned to one node and repeat nothing, so a node that is paused or cut off is asked too, and each answer is one
-// node's. Memory does not grow with the run: histories are kept for one round, and long-lived keys are written again and again.
+// Most clients are pinned to one node and repeat nothing, so a node that is paused or cut off is
+// asked too, and each answer is one node's. Memory does not grow with the run: histories are kept
+// for one round, and long-lived keys are written again and again.
 //
 //	l, err := load.Start(ctx, cfg)
 //	defer l.Close()

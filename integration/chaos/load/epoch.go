@@ -12,7 +12,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// epochInterval is the time between two polls of a node. An epoch that falls in a crash shows only until the node has caught up.
+// epochInterval is the time between two polls of a node. An epoch that falls in a crash shows only
+// until the node has caught up.
 const epochInterval = 250 * time.Millisecond
 
 // epochs holds for each node the checker that its epoch never falls.
@@ -34,13 +35,16 @@ func (l *Load) epochChecker(node int) *judge.Monotonic {
 	return e.checkers[node]
 }
 
-// NewDisk says that a node has lost its data, so that its epoch starts again from zero. The caller calls it while the node is down.
+// NewDisk says that a node has lost its data, so that its epoch starts again from zero. The caller
+// calls it while the node is down.
 func (l *Load) NewDisk(node int) { l.DiskMayBeLost(node)() }
 
-// DiskMayBeLost says that a node may empty its directory at any moment until end is called. Its epoch is not judged meanwhile.
+// DiskMayBeLost says that a node may empty its directory at any moment until end is called. Its
+// epoch is not judged meanwhile.
 func (l *Load) DiskMayBeLost(node int) (end func()) { return l.epochChecker(node).Suspend() }
 
-// startEpochs polls every node at a fixed interval. No poll waits for another, so a paused node hides no other.
+// startEpochs polls every node at a fixed interval. No poll waits for another, so a paused node
+// hides no other.
 func (l *Load) startEpochs(context.Context) error {
 	web := l.cfg.HTTP
 	if web == nil {

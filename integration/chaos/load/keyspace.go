@@ -20,7 +20,8 @@ import (
 const (
 	// adminTimeout bounds one try to create or delete a keyspace.
 	adminTimeout = 5 * time.Second
-	// compactInterval is the time between the compactions of a long-lived keyspace. Each leaves the history since the one before.
+	// compactInterval is the time between the compactions of a long-lived keyspace. Each leaves the
+	// history since the one before.
 	compactInterval = 20 * time.Second
 )
 
@@ -47,7 +48,8 @@ func (l *Load) newKeyspace(name string, nodes func() []Node) *keyspace {
 	}
 }
 
-// longLivedKeyspace returns a keyspace that lasts for the run, and creates it at the first call. On etcd, all names mean the same one.
+// longLivedKeyspace returns a keyspace that lasts for the run, and creates it at the first call. On
+// etcd, all names mean the same one.
 func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, error) {
 	name = l.uniqueName(name)
 	if l.cfg.Etcd {
@@ -77,7 +79,8 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 	return k, nil
 }
 
-// deleteKeyspace tries until the keyspace is gone or the run is given up. Keyspaces that stay would in the end stop the rounds.
+// deleteKeyspace tries until the keyspace is gone or the run is given up. Keyspaces that stay would
+// in the end stop the rounds.
 func (l *Load) deleteKeyspace(name string) {
 	var err error
 	for l.pace(l.ctx, retryDelay) {
@@ -159,7 +162,8 @@ func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {
 	return got.Header.Revision, nil
 }
 
-// compactedKeyspace is longLivedKeyspace for a keyspace that gets so many writes that it has to be compacted.
+// compactedKeyspace is longLivedKeyspace for a keyspace that gets so many writes that it has to be
+// compacted.
 func (l *Load) compactedKeyspace(ctx context.Context, name string) (*keyspace, error) {
 	known := len(l.keyspaces)
 	k, err := l.longLivedKeyspace(ctx, name)
@@ -184,7 +188,8 @@ func (k *keyspace) keepCompacting() {
 	}
 }
 
-// compareHashes asks every node for its hash at one revision. A node without a replica forwards the request.
+// compareHashes asks every node for its hash at one revision. A node without a replica forwards the
+// request.
 func (k *keyspace) compareHashes() {
 	err := retry(k.load.ctx, adminTimeout, func(ctx context.Context) error {
 		nodes := k.nodes()

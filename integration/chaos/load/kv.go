@@ -82,7 +82,8 @@ func (r *kvRound) call(n Node, c history.Op) (err error) {
 	c.IfRevision = r.known[key]
 	r.mu.Unlock()
 	c.Begin = time.Since(r.began)
-	// The timeout is long enough for the client to repeat a write in its session, under a new leader.
+	// The timeout is long enough for the client to repeat a write in its session, under a
+	// new leader.
 	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
 	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error {
 		return r.send(ctx, n, &c)

@@ -18,7 +18,8 @@ import (
 
 const (
 	leaseClients = 2
-	// leasePoll is the mean time between two polls of a lease's key. A lease that ends early by less may go unnoticed.
+	// leasePoll is the mean time between two polls of a lease's key. A lease that ends early by
+	// less may go unnoticed.
 	leasePoll = 200 * time.Millisecond
 )
 
@@ -33,9 +34,10 @@ type fastSpan struct {
 	ended time.Time // zero while it lasts
 }
 
-// FastClock says that the monotonic clock of a node is about to run at rate times the true one. For a jump forward, rate is
-// infinite. The caller calls end once the clock runs normally. A lease that lives in between may be shorter by that factor.
-// Wall clocks and slow clocks cannot shorten a lease, and need no call.
+// FastClock says that the monotonic clock of a node is about to run at rate times the true one. For
+// a jump forward, rate is infinite. The caller calls end once the clock runs normally. A lease that
+// lives in between may be shorter by that factor. Wall clocks and slow clocks cannot shorten a
+// lease, and need no call.
 func (l *Load) FastClock(rate float64) (end func()) {
 	c, span := &l.clocks, &fastSpan{rate: rate}
 	c.mu.Lock()
@@ -79,7 +81,8 @@ func (l *Load) startLeases(ctx context.Context) error {
 	return nil
 }
 
-// outliveLease grants a lease with a key, renews it a few times and waits for the key to go. Each request goes to any node.
+// outliveLease grants a lease with a key, renews it a few times and waits for the key to go. Each
+// request goes to any node.
 func (k *keyspace) outliveLease(r *rand.Rand) {
 	l := k.load
 	lease := judge.Lease{Renewed: time.Now()}

@@ -24,7 +24,8 @@ const (
 	roundLength = 15 * time.Second
 	// requestTimeout bounds most requests.
 	requestTimeout = 2 * time.Second
-	// refusalTimeout bounds a write that waits to be refused. A node says "no leader" after about three seconds.
+	// refusalTimeout bounds a write that waits to be refused. A node says "no leader" after about
+	// three seconds.
 	refusalTimeout = 5 * time.Second
 	// retryDelay is the delay between the attempts of something that has to succeed.
 	retryDelay = 200 * time.Millisecond
@@ -38,7 +39,8 @@ type Load struct {
 	clocks clocks
 	epochs epochs
 
-	// running ends when the clients are to stop, and ctx when even reading back is given up. tasks are all goroutines.
+	// running ends when the clients are to stop, and ctx when even reading back is given up. tasks
+	// are all goroutines.
 	running, ctx context.Context
 	stop, cancel context.CancelFunc
 	tasks        sync.WaitGroup
@@ -58,7 +60,8 @@ type Load struct {
 	}
 }
 
-// workloads says how each workload starts, and which judges it must feed. Refusals need faults, so no workload must produce any.
+// workloads says how each workload starts, and which judges it must feed. Refusals need faults, so
+// no workload must produce any.
 var workloads = map[Workload]struct {
 	start  func(*Load, context.Context) error
 	judges []judge.Name
@@ -74,8 +77,8 @@ var workloads = map[Workload]struct {
 	Epochs:   {(*Load).startEpochs, []judge.Name{judge.Epoch}},
 }
 
-// Start creates the long-lived keyspaces and starts the clients. The cluster must work, and any earlier load on it must have had
-// another seed. ctx bounds only the start.
+// Start creates the long-lived keyspaces and starts the clients. The cluster must work, and any
+// earlier load on it must have had another seed. ctx bounds only the start.
 func Start(ctx context.Context, cfg Config) (*Load, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("start the load: %w", err)
@@ -122,8 +125,8 @@ func (l *Load) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// Quiet stops the clients, so that groups fall asleep. Requests under way end within a few seconds, and so do the leases.
-// Epochs are still observed, which wakes no group.
+// Quiet stops the clients, so that groups fall asleep. Requests under way end within a few seconds,
+// and so do the leases. Epochs are still observed, which wakes no group.
 func (l *Load) Quiet() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -143,14 +146,15 @@ func (l *Load) Resume() {
 	}
 }
 
-// Failed is closed at the first violation. A stale answer or a lost write is found at once, a wrong history when its round ends.
+// Failed is closed at the first violation. A stale answer or a lost write is found at once, a wrong
+// history when its round ends.
 func (l *Load) Failed() <-chan struct{} { return l.board.Failed() }
 
 // Violations returns the violations found so far, up to five of each judge.
 func (l *Load) Violations() []judge.Violation { return l.board.Violations() }
 
-// Finish stops the clients, judges the last rounds, reads everything back and compares the replicas. All of Config.Nodes must work.
-// What is not done when ctx ends counts as a violation.
+// Finish stops the clients, judges the last rounds, reads everything back and compares the
+// replicas. All of Config.Nodes must work. What is not done when ctx ends counts as a violation.
 func (l *Load) Finish(ctx context.Context) []judge.Result {
 	defer context.AfterFunc(ctx, l.cancel)()
 	l.Quiet()
@@ -198,7 +202,8 @@ func (l *Load) rateOf(w Workload) float64 {
 	return 0
 }
 
-// pace waits for d, and then while the load is quiet. It reports whether ctx is still live. Quiet ends when the clients are to stop.
+// pace waits for d, and then while the load is quiet. It reports whether ctx is still live. Quiet
+// ends when the clients are to stop.
 func (l *Load) pace(ctx context.Context, d time.Duration) bool {
 	testbed.Sleep(ctx, d)
 	l.mu.Lock()
@@ -214,7 +219,8 @@ func (l *Load) pace(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// awaitRound waits for the length of a round, or until the clients are to stop. Quiet time hardly counts, so a round spans it.
+// awaitRound waits for the length of a round, or until the clients are to stop. Quiet time hardly
+// counts, so a round spans it.
 func (l *Load) awaitRound() {
 	for left := roundLength; left > 0 && l.pace(l.running, time.Second); left -= time.Second {
 	}
@@ -232,8 +238,9 @@ func retry(ctx context.Context, timeout time.Duration, try func(context.Context)
 	}
 }
 
-// request makes one request and reports it as a sample. s has the fields that are known before the request.
-// The request is not cut short when the clients are to stop, because its outcome would be unknown.
+// request makes one request and reports it as a sample. s has the fields that are known before the
+// request. The request is not cut short when the clients are to stop, because its outcome would be
+// unknown.
 func (l *Load) request(s Sample, timeout time.Duration, send func(context.Context) error) (history.Outcome, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, timeout)
 	defer cancel()
@@ -251,10 +258,12 @@ func (l *Load) request(s Sample, timeout time.Duration, send func(context.Contex
 	return s.Outcome, err
 }
 
-// value returns a value that no other write of the run has. Among few values, a stale read would often look right.
+// value returns a value that no other write of the run has. Among few values, a stale read would
+// often look right.
 func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
 
-// uniqueName returns a name for a keyspace or a prefix of keys that a load with another seed does not use.
+// uniqueName returns a name for a keyspace or a prefix of keys that a load with another seed does
+// not use.
 func (l *Load) uniqueName(name string) string {
 	return fmt.Sprintf("%s-%05x", name, l.random("names").Uint32()>>12)
 }

@@ -98,7 +98,8 @@ func pause(t *testing.T, d time.Duration, members ...*rig.Member) {
 	}
 }
 
-// injectFaults kills one node, pauses one, and kills a majority, in turn, until the time is up or a violation is found.
+// injectFaults kills one node, pauses one, and kills a majority, in turn, until the time is up or a
+// violation is found.
 func injectFaults(t *testing.T, c *rig.Cluster, l *Load) {
 	for i, end := 0, time.Now().Add(*runFor); time.Now().Before(end) && len(l.Violations()) == 0; i++ {
 		time.Sleep(2500 * time.Millisecond)
@@ -199,7 +200,8 @@ func TestNoFalseAlarm(t *testing.T) {
 	}
 }
 
-// TestSamples checks that Quiet stops the requests, and that the steady writers show an outage for as long as it lasts.
+// TestSamples checks that Quiet stops the requests, and that the steady writers show an outage for
+// as long as it lasts.
 func TestSamples(t *testing.T) {
 	c, cfg := cluster(t, rig.Flotilla)
 	var seen samples

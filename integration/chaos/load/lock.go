@@ -16,7 +16,8 @@ import (
 
 const (
 	lockClients = 3
-	// lockPause is the mean time between the steps of a client. It holds the lock for two of them, so the others mostly wait.
+	// lockPause is the mean time between the steps of a client. It holds the lock for two of them,
+	// so the others mostly wait.
 	lockPause   = 300 * time.Millisecond
 	lockSeconds = 4 // the TTL of the lease of a lock key, which is never renewed
 
@@ -39,7 +40,8 @@ func (l *Load) startLocks(ctx context.Context) error {
 	return nil
 }
 
-// holdLock takes the lock at one node and writes under it at others. Now and then it leaves the lock to the end of its lease.
+// holdLock takes the lock at one node and writes under it at others. Now and then it leaves the
+// lock to the end of its lease.
 func (k *keyspace) holdLock(r *rand.Rand) {
 	l := k.load
 	n := l.anyNode(r)
@@ -52,7 +54,8 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	}
 
 	var lockKey string
-	// This counts as a read, because the time that it waits for other holders is no latency of a write.
+	// This counts as a read, because the time that it waits for other holders is no latency of
+	// a write.
 	_, err = k.request(
 		Sample{Workload: Locks},
 		n,
@@ -86,7 +89,8 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	}
 }
 
-// writeFenced writes the holder's token if its lock key still exists, and has the transaction judged.
+// writeFenced writes the holder's token if its lock key still exists, and has the
+// transaction judged.
 func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(lockKey), "=", token)).Then(

@@ -23,7 +23,8 @@ const (
 	user, userPrefix, foreignKey = "app", "app/", "other/key"
 	password                     = "for tests only"
 
-	// A token is used for some steps, because a login costs a node tens of milliseconds of a processor.
+	// A token is used for some steps, because a login costs a node tens of milliseconds of a
+	// processor.
 	loginPause, stepsPerLogin = 500 * time.Millisecond, 8
 	userKeys                  = 64
 )
@@ -66,7 +67,8 @@ func (l *Load) startLogins(ctx context.Context) error {
 	return nil
 }
 
-// rootLogin returns a keyspace's asRoot. It keeps a token for a few seconds, which is enough for one task at all nodes.
+// rootLogin returns a keyspace's asRoot. It keeps a token for a few seconds, which is enough for
+// one task at all nodes.
 func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error) {
 	type fresh struct {
 		token string
@@ -94,7 +96,8 @@ func withToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 }
 
-// session logs in at one node and uses the token at the others, within the user's rights and beyond them.
+// session logs in at one node and uses the token at the others, within the user's rights and
+// beyond them.
 func (g *logins) session() {
 	l := g.load
 	var token string
@@ -158,7 +161,8 @@ func (g *logins) putAndGet(token string) {
 	})
 }
 
-// mustFail makes a request that no node may grant. The denial counts as its answer. Any other error may come from a fault.
+// mustFail makes a request that no node may grant. The denial counts as its answer. Any other error
+// may come from a fault.
 func (g *logins) mustFail(what string, denial error, send sender) {
 	n, board := g.load.anyNode(g.random), g.load.board
 	_ = g.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {

@@ -20,21 +20,25 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// openRounds bounds the rounds that are played, read back, judged or deleted at one time, and so the memory of their histories.
+// openRounds bounds the rounds that are played, read back, judged or deleted at one time, and so
+// the memory of their histories.
 const openRounds = 4
 
-// round is one keyspace from its creation to the check of its history. etcd's model starts from an empty store, so each round needs a new one.
+// round is one keyspace from its creation to the check of its history. etcd's model starts from an
+// empty store, so each round needs a new one.
 type round struct {
 	*keyspace
 	began     time.Time // the zero of the history's times
 	streams   identity.Provider
 	revisions *judge.Monotonic
 	logged    atomic.Int64 // the revision up to which seen.Log is complete
-	// seats is the number of writers, of readers and of watchers. rate is the requests per second of all writers and readers.
+	// seats is the number of writers, of readers and of watchers. rate is the requests per second
+	// of all writers and readers.
 	seats int
 	rate  float64
-	// moves keeps compactions out of the history. A standby learns of one only at its next poll, and until then it answers reads of
-	// the compacted revisions, which etcd's model forbids. Those answers are still checked.
+	// moves keeps compactions out of the history. A standby learns of one only at its next poll,
+	// and until then it answers reads of the compacted revisions, which etcd's model forbids. Those
+	// answers are still checked.
 	moves bool
 
 	mu   sync.Mutex

@@ -63,7 +63,8 @@ func TestFastClockCountsOnlyWhileItRuns(t *testing.T) {
 	})
 }
 
-// outageStore answers after a delay. Node 1 never answers, and the others lose the writes that they get during an outage.
+// outageStore answers after a delay. Node 1 never answers, and the others lose the writes that they
+// get during an outage.
 type outageStore struct {
 	store
 	from, until time.Time
@@ -86,7 +87,8 @@ func (outageStore) get(context.Context, Node, string) (history.Item, error) {
 	return history.Item{}, errNotSent
 }
 
-// TestSteadyMeasuresGaps checks that the longest gap is the outage, give or take two write intervals, also if every answer is slow.
+// TestSteadyMeasuresGaps checks that the longest gap is the outage, give or take two write
+// intervals, also if every answer is slow.
 func TestSteadyMeasuresGaps(t *testing.T) {
 	for _, delay := range []time.Duration{time.Millisecond, 300 * time.Millisecond} {
 		for outage := time.Duration(0); outage < 2*time.Second; outage += 170 * time.Millisecond {

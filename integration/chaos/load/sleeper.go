@@ -9,12 +9,14 @@ import (
 const (
 	// sleepers is the number of keyspaces that mostly sleep. With several, most nodes lead one.
 	sleepers = 4
-	// sleeperInterval is the mean time between the writes to one. A group falls asleep after two election timeouts, of a second by default.
+	// sleeperInterval is the mean time between the writes to one. A group falls asleep after two
+	// election timeouts, of a second by default.
 	sleeperInterval = 6 * time.Second
 )
 
-// startSleepers lets every fault meet some groups that sleep, also while the load is not quiet. The write that wakes one may reach
-// a leader that has been replaced in its sleep, and so may the probe that follows it.
+// startSleepers lets every fault meet some groups that sleep, also while the load is not quiet. The
+// write that wakes one may reach a leader that has been replaced in its sleep, and so may the probe
+// that follows it.
 func (l *Load) startSleepers(ctx context.Context) error {
 	for i := range sleepers {
 		k, err := l.longLivedKeyspace(ctx, fmt.Sprintf("sleeper-%d", i+1))
@@ -26,7 +28,8 @@ func (l *Load) startSleepers(ctx context.Context) error {
 	return nil
 }
 
-// writeRarely asks one node after the other until a write is acknowledged, and then leaves the group alone.
+// writeRarely asks one node after the other until a write is acknowledged, and then leaves the
+// group alone.
 func (s *steady) writeRarely() {
 	l := s.load
 	r := l.random("sleeper", s.group)

@@ -15,10 +15,11 @@ import (
 const (
 	// steadyInterval is the time between the writes of a steady writer while they succeed.
 	steadyInterval = 100 * time.Millisecond
-	// nextNodeAfter is how long the writer waits for a node before it asks the next. The earlier write stays under way, so a cluster that
-	// is only slow shows no gap.
+	// nextNodeAfter is how long the writer waits for a node before it asks the next. The earlier
+	// write stays under way, so a cluster that is only slow shows no gap.
 	nextNodeAfter = 50 * time.Millisecond
-	// steadyTimeout bounds most of its writes. Every refusalInterval-th one requires a leader, and waits to be refused.
+	// steadyTimeout bounds most of its writes. Every refusalInterval-th one requires a leader, and
+	// waits to be refused.
 	steadyTimeout   = time.Second
 	refusalInterval = 8
 
@@ -27,10 +28,11 @@ const (
 	// afterGap is how many acknowledgements after a gap are each followed by a probe.
 	afterGap = 3
 
-	// auditInterval is the time between two reads of all keys. It is well below the time in which every hot key is rewritten.
+	// auditInterval is the time between two reads of all keys. It is well below the time in which
+	// every hot key is rewritten.
 	auditInterval = 10 * time.Second
-	// Most writes cycle through the hot keys. Every coldInterval-th goes to a cold key, which then stays unchanged for
-	// hours in old files and snapshots.
+	// Most writes cycle through the hot keys. Every coldInterval-th goes to a cold key, which then
+	// stays unchanged for hours in old files and snapshots.
 	hotKeys, coldKeys, coldInterval = 512, 2048, 50
 )
 
@@ -45,12 +47,14 @@ type store interface {
 	all(ctx context.Context, n Node) (map[string]history.Item, error)
 }
 
-// steady writes to one group at a fixed rate, so that the times between its acknowledgements are the gaps in service.
+// steady writes to one group at a fixed rate, so that the times between its acknowledgements are
+// the gaps in service.
 //
-// It also looks for stale reads. A leader that is cut off or paused acts as leader only for a moment after its successor has begun,
-// and reads at random would mostly miss that. So a probe follows each late acknowledgement, and the first few after a gap: a read
-// of the key just written, at every node at once.
-// No probe waits for another, so a paused node finds some in its queue when it goes on.
+// It also looks for stale reads. A leader that is cut off or paused acts as leader only for a
+// moment after its successor has begun, and reads at random would mostly miss that. So a probe
+// follows each late acknowledgement, and the first few after a gap: a read of the key just written,
+// at every node at once. No probe waits for another, so a paused node finds some in its queue when
+// it goes on.
 type steady struct {
 	load      *Load
 	workload  Workload

@@ -95,7 +95,8 @@ func itemsOn(
 	return found, nil
 }
 
-// discoveryKeys is how many keys are put to learn the groups of kv and some shards of each. That is enough for a dozen groups.
+// discoveryKeys is how many keys are put to learn the groups of kv and some shards of each. That is
+// enough for a dozen groups.
 const discoveryKeys = 96
 
 func (l *Load) startSteadyKV(ctx context.Context) error {

@@ -5,14 +5,16 @@ import (
 	"sync/atomic"
 )
 
-// A round that moves lasts only for a few switches, so it has few clients with many requests each. Some of those then meet the pause.
+// A round that moves lasts only for a few switches, so it has few clients with many requests each.
+// Some of those then meet the pause.
 const (
 	tenantSeats = 2
 	tenantRate  = 40
 )
 
-// Tenant is the clients of a keyspace that moves between two clusters. The caller creates the keyspace, switches it, and tells the
-// clients where to go. They are judged as if it were one keyspace in one place. Its methods are safe for concurrent use.
+// Tenant is the clients of a keyspace that moves between two clusters. The caller creates the
+// keyspace, switches it, and tells the clients where to go. They are judged as if it were one
+// keyspace in one place. Its methods are safe for concurrent use.
 type Tenant struct {
 	keyspace *keyspace
 	site     atomic.Pointer[func() []Node]
@@ -30,7 +32,8 @@ func (l *Load) newTenant(name string, site func() []Node) *Tenant {
 	return t
 }
 
-// StartSteadyTenant starts a steady writer that lasts until Finish. It must not be called at the same time as Finish or Close.
+// StartSteadyTenant starts a steady writer that lasts until Finish. It must not be called at the
+// same time as Finish or Close.
 func (l *Load) StartSteadyTenant(name string, site func() []Node) *Tenant {
 	t := l.newTenant(name, site)
 	l.keyspaces = append(l.keyspaces, t.keyspace)
@@ -41,7 +44,8 @@ func (l *Load) StartSteadyTenant(name string, site func() []Node) *Tenant {
 	return t
 }
 
-// StartRoundTenant starts a round in an empty keyspace, which lasts until EndRound. Its model knows no loss, so all its switches must be planned.
+// StartRoundTenant starts a round in an empty keyspace, which lasts until EndRound. Its model knows
+// no loss, so all its switches must be planned.
 func (l *Load) StartRoundTenant(name string, site func() []Node) *Tenant {
 	t := l.newTenant(name, site)
 	r := l.newRound(t.keyspace)
@@ -55,17 +59,20 @@ func (l *Load) StartRoundTenant(name string, site func() []Node) *Tenant {
 	return t
 }
 
-// MoveTo sends the clients to the nodes of another cluster. Once it returns, they get no more answers from the old ones.
-// That matters because a fenced source still serves reads, which are stale as soon as its successor has taken a write.
+// MoveTo sends the clients to the nodes of another cluster. Once it returns, they get no more
+// answers from the old ones. That matters because a fenced source still serves reads, which are
+// stale as soon as its successor has taken a write.
 func (t *Tenant) MoveTo(site func() []Node) {
 	t.site.Store(&site)
 	t.keyspace.conns.prune()
 }
 
-// Lose tells the judges of a steady tenant that a forced switch has given up the revisions after final, and goes on at next.
+// Lose tells the judges of a steady tenant that a forced switch has given up the revisions after
+// final, and goes on at next.
 func (t *Tenant) Lose(final, next int64) { t.writer.writeLog.Lose(final, next) }
 
-// EndRound stops the clients of a round. The channel is closed when the round has been read back and judged.
+// EndRound stops the clients of a round. The channel is closed when the round has been read back
+// and judged.
 func (t *Tenant) EndRound() <-chan struct{} {
 	t.end()
 	return t.judged

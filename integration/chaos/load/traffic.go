@@ -26,13 +26,15 @@ var (
 // deletedKey is put beside each delete, so that the log tells which request made it.
 const deletedKey = "/r/deleted"
 
-// actor is one client of a round, pinned to a node. It makes one request at a time and records it for etcd's model.
+// actor is one client of a round, pinned to a node. It makes one request at a time and records it
+// for etcd's model.
 type actor struct {
 	round   *round
 	node    Node
 	random  *rand.Rand
 	history *model.AppendableHistory
-	// known holds the revision of each key as last seen, like the cache of a controller in Kubernetes.
+	// known holds the revision of each key as last seen, like the cache of a controller in
+	// Kubernetes.
 	known     map[string]int64
 	compacted int64
 }
@@ -63,7 +65,8 @@ func (a *actor) submitHistory() {
 
 func (a *actor) now() time.Duration { return time.Since(a.round.began) }
 
-// read makes one read: of a key, a prefix, a first page, a past revision, or two keys in a transaction.
+// read makes one read: of a key, a prefix, a first page, a past revision, or two keys in a
+// transaction.
 func (a *actor) read() {
 	prefix := pick(a.random, roundPrefixes)
 	switch a.random.IntN(6) {
@@ -84,7 +87,8 @@ func (a *actor) read() {
 	}
 }
 
-// write makes one write: a put, Kubernetes' update or delete by compare-and-swap, or a transaction over two keys.
+// write makes one write: a put, Kubernetes' update or delete by compare-and-swap, or a transaction
+// over two keys.
 func (a *actor) write() {
 	i := a.random.IntN(len(roundKeys))
 	key, other := roundKeys[i], roundKeys[(i+1+a.random.IntN(len(roundKeys)-1))%len(roundKeys)]
@@ -177,7 +181,8 @@ func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 	}
 }
 
-// learn brings known up to date from the round's log, as a controller does from its watch. The log lags, so some swaps fail.
+// learn brings known up to date from the round's log, as a controller does from its watch. The log
+// lags, so some swaps fail.
 func (a *actor) learn() {
 	a.round.mu.Lock()
 	defer a.round.mu.Unlock()
@@ -190,7 +195,8 @@ func (a *actor) learn() {
 	}
 }
 
-// send makes a request that may put values, and records them if it is refused. Some writes wait long enough for that.
+// send makes a request that may put values, and records them if it is refused. Some writes wait
+// long enough for that.
 func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	timeout, needsLeader := steadyTimeout, len(values) > 0 && a.random.IntN(4) == 0
 	if needsLeader {
@@ -212,8 +218,9 @@ func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	return outcome, err
 }
 
-// compact compacts, at any node, some of what the round's log already has. Each try names a higher revision than the one before, so
-// no answer depends on whether an unanswered compaction was applied.
+// compact compacts, at any node, some of what the round's log already has. Each try names a higher
+// revision than the one before, so no answer depends on whether an unanswered compaction was
+// applied.
 func (a *actor) compact() {
 	revision := a.round.logged.Load() - a.random.Int64N(40)
 	if revision <= a.compacted {

@@ -1,5 +1,5 @@
-// Package nameserver gives an isolated network two name servers that can be silenced. They know a name for every IPv4 address, and
-// never ask another server.
+// Package nameserver gives an isolated network two name servers that can be silenced. They know a
+// name for every IPv4 address, and never ask another server.
 package nameserver
 
 import (
@@ -42,8 +42,9 @@ type Server struct {
 // Servers are in the order in which resolvers ask them.
 type Servers []*Server
 
-// Install starts two servers, and has all processes in this mount namespace use them and no others. It writes files into dir.
-// It refuses a network that has no namespaces of its own, so the machine's settings never change.
+// Install starts two servers, and has all processes in this mount namespace use them and no others.
+// It writes files into dir. It refuses a network that has no namespaces of its own, so the
+// machine's settings never change.
 func Install(n *network.Network, dir string) (servers Servers, err error) {
 	if why := n.LeftOut(); why != "" {
 		return nil, errors.New(why)
@@ -61,7 +62,8 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 		servers, settings = append(servers, s), settings+fmt.Sprintln("nameserver", place.Addr())
 	}
 
-	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the namespaces.
+	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the
+	// namespaces.
 	err = bindMount(dir, "nsswitch.conf", "hosts: files dns\n")
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		err = bindMount(dir, "resolv.conf", settings)

@@ -63,7 +63,8 @@ func roundUp(v float64) float64 {
 	}
 }
 
-// latencyChart adds a chart that spans whole powers of ten around the values, which are seconds. It ignores zeros.
+// latencyChart adds a chart that spans whole powers of ten around the values, which are seconds. It
+// ignores zeros.
 func (t *timeline) latencyChart(values []float64) scale {
 	const height = 96
 	low, high := -3.0, -1.0

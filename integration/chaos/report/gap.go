@@ -10,22 +10,25 @@ import (
 const MinGap = 200 * time.Millisecond
 
 const (
-	// maxRetryBackoff is the longest that a client is taken to pause after a failure. After a longer pause the load has stopped.
+	// maxRetryBackoff is the longest that a client is taken to pause after a failure. After a
+	// longer pause the load has stopped.
 	maxRetryBackoff = 2 * time.Second
-	// faultGrace is how long after its end a fault can still start a gap, as when a node that comes back takes over a group.
+	// faultGrace is how long after its end a fault can still start a gap, as when a node that comes
+	// back takes over a group.
 	faultGrace = 2 * time.Second
 )
 
-// A Gap is a stretch in which a group was under load and acknowledged no write. It starts at the last acknowledgement, or, if no
-// write was waiting then, with the first write that had to wait.
+// A Gap is a stretch in which a group was under load and acknowledged no write. It starts at the
+// last acknowledgement, or, if no write was waiting then, with the first write that had to wait.
 type Gap struct {
 	Group      string
 	Start, End time.Duration
 	// the load stopped before a write was acknowledged, so the group may have been out for longer
 	Open bool
 
-	// Causes are indexes into Run.Faults: the faults that were active when the gap started or began during it. If there are none,
-	// they are those that had ended up to two seconds before. A gap may have no cause.
+	// Causes are indexes into Run.Faults: the faults that were active when the gap started or began
+	// during it. If there are none, they are those that had ended up to two seconds before. A gap
+	// may have no cause.
 	Causes []int
 }
 
@@ -87,7 +90,8 @@ func (s *Samples) gaps() (gaps []Gap) {
 	return gaps
 }
 
-// silences returns the stretches of at least MinGap without an acknowledgement. The last has no end.
+// silences returns the stretches of at least MinGap without an acknowledgement. The last has
+// no end.
 func (w *writes) silences() (silences []span) {
 	const never = 1 << 62
 	var last time.Duration
@@ -103,7 +107,8 @@ func (w *writes) silences() (silences []span) {
 	return append(silences, span{last, never})
 }
 
-// underLoad returns the parts of a silence in which a client waited, or paused before its next try. waits are sorted by start.
+// underLoad returns the parts of a silence in which a client waited, or paused before its next try.
+// waits are sorted by start.
 func underLoad(silence span, waits []span) (parts []span) {
 	for _, w := range waits {
 		if w.from >= silence.to {

@@ -11,7 +11,8 @@ import (
 
 const ms = time.Millisecond
 
-// writesOf returns writes to the group "g" that start at from, then every step, and before to. Times are milliseconds.
+// writesOf returns writes to the group "g" that start at from, then every step, and before to.
+// Times are milliseconds.
 func writesOf(from, to, step, latency time.Duration) (ops []Op) {
 	for at := from; at < to; at += step {
 		ops = append(ops, Op{Group: "g", Start: at * ms, End: (at + latency) * ms, Write: true})

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A Kind sums up what the faults of one kind cost. The gap of a fault is the longest that it caused in any group, or 0.
+// A Kind sums up what the faults of one kind cost. The gap of a fault is the longest that it caused
+// in any group, or 0.
 type Kind struct {
 	Name   string
 	Family Family

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// A run of more than closeUpAbove is too dense to show single faults. It gets close-ups of its longest gaps.
+	// A run of more than closeUpAbove is too dense to show single faults. It gets close-ups of its
+	// longest gaps.
 	closeUpAbove  = 5 * time.Minute
 	closeUpLength = 90 * time.Second
 	closeUps      = 3
@@ -54,7 +55,8 @@ type kindRow struct {
 	Cells []string
 }
 
-// An outage is a row of the list of gaps. One fault often stops many groups, so gaps that overlap and have the same causes are one.
+// An outage is a row of the list of gaps. One fault often stops many groups, so gaps that overlap
+// and have the same causes are one.
 type outage struct {
 	Gap    // the longest
 	during span

@@ -1,7 +1,9 @@
-// Package report finds the gaps in service of a run under faults, and shows the run on one HTML page that needs no other file.
+// Package report finds the gaps in service of a run under faults, and shows the run on one HTML
+// page that needs no other file.
 //
-// The driver adds every operation to Samples, describes the rest in a Run, and calls WriteHTML. All times are durations since
-// the start of the run. The size of the page depends on the number of faults, and not on the operations or the run's length.
+// The driver adds every operation to Samples, describes the rest in a Run, and calls WriteHTML. All
+// times are durations since the start of the run. The size of the page depends on the number of
+// faults, and not on the operations or the run's length.
 package report
 
 import "time"
@@ -64,8 +66,9 @@ type Fault struct {
 	Detail     string        // for the tooltip
 }
 
-// A Leader says that Node leads Group from At until the group's next entry. Node 0 means that none is known.
-// Entries that change nothing are harmless. The page shows the first eight groups that are named.
+// A Leader says that Node leads Group from At until the group's next entry. Node 0 means that none
+// is known. Entries that change nothing are harmless. The page shows the first eight groups that
+// are named.
 type Leader struct {
 	Group string
 	At    time.Duration

@@ -9,9 +9,11 @@ import (
 const (
 	// binWidth is the finest step of the charts.
 	binWidth = 500 * time.Millisecond
-	// slotWidth is the step in which acknowledgements are kept. It is below MinGap, so no gap lies inside a slot.
+	// slotWidth is the step in which acknowledgements are kept. It is below MinGap, so no gap lies
+	// inside a slot.
 	slotWidth = 100 * time.Millisecond
-	// Waits that are closer than joinWithin are kept as one, so clients that fail fast cost no memory.
+	// Waits that are closer than joinWithin are kept as one, so clients that fail fast cost
+	// no memory.
 	joinWithin = 50 * time.Millisecond
 
 	// Latencies are counted in classes that grow by 9 %, from 50 µs to 105 s.
@@ -20,8 +22,9 @@ const (
 	classes            = 21 * classesPerDoubling
 )
 
-// Samples condenses operations as they come. For two hours it needs about 10 MiB, and 1 MiB more for each group, at any rate of
-// operations. The zero value is empty. Add may be called from any goroutine, with operations in any order.
+// Samples condenses operations as they come. For two hours it needs about 10 MiB, and 1 MiB more
+// for each group, at any rate of operations. The zero value is empty. Add may be called from any
+// goroutine, with operations in any order.
 type Samples struct {
 	mu     sync.Mutex
 	bins   []bin // by the operation's end
@@ -108,7 +111,8 @@ func class(latency time.Duration) int {
 	return min(int(math.Log2(float64(max(latency, minLatency))/float64(minLatency))*classesPerDoubling), classes-1)
 }
 
-// quantile returns the latency that the share q of the successes did not exceed, within 5 %. It returns 0 if there are none.
+// quantile returns the latency that the share q of the successes did not exceed, within 5 %. It
+// returns 0 if there are none.
 func (b *bin) quantile(q float64) time.Duration {
 	left := int(math.Ceil(q * float64(b.succeeded)))
 	for i, n := range b.latencies {

@@ -23,7 +23,8 @@ const (
 	maxLeaderLanes      = 8
 )
 
-// A timeline is a picture of a stretch of the run. Its lanes are drawn from the top down, and Height is where the next one begins.
+// A timeline is a picture of a stretch of the run. Its lanes are drawn from the top down, and
+// Height is where the next one begins.
 type timeline struct {
 	Caption string
 	Height  float64
@@ -90,8 +91,8 @@ func (t *timeline) fits(s string, during span) bool {
 
 func width(s string) float64 { return float64(len(s))*letterWidth + 5 }
 
-// placeLabel puts a fault's name into its bar, or else after it, or else before it. It returns where the name starts, and the
-// stretch of x that name and bar take together.
+// placeLabel puts a fault's name into its bar, or else after it, or else before it. It returns
+// where the name starts, and the stretch of x that name and bar take together.
 func (t *timeline) placeLabel(f Fault) (name, left, right float64) {
 	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+minBar)
 	switch w := width(f.Kind); {
@@ -201,7 +202,8 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 	}
 }
 
-// rows gives each fault of a lane the first row that is free. In a dense picture each family has a row, or the colours would mix.
+// rows gives each fault of a lane the first row that is free. In a dense picture each family has a
+// row, or the colours would mix.
 func (t *timeline) rows(faults []Fault) (rows []int) {
 	var taken []float64 // for each row, up to which x
 	for _, f := range faults {

@@ -39,7 +39,8 @@ const (
 	EIO         Kind = "eio"
 	FlipBit     Kind = "flip-bit"
 	CutFile     Kind = "cut-file"
-	// a replica must catch up under writes; a run that has it also slows the syncs of some other steps
+	// a replica must catch up under writes; a run that has it also slows the syncs of some
+	// other steps
 	SlowSyncs Kind = "slow-syncs"
 	Rot       Kind = "rot"        // a bit flips below the page cache
 	DamageAll Kind = "damage-all" // every replica of the large keyspace loses other records
@@ -76,8 +77,8 @@ const (
 	BucketLoses Kind = "bucket-loses" // the same holds for this one
 	LargeWrite  Kind = "large-write"
 
-	// In a run with one of these, a tenant lives at the cluster or at another site, and the other side follows it. Each but CutSites
-	// leaves the tenant at the side that was its standby.
+	// In a run with one of these, a tenant lives at the cluster or at another site, and the other
+	// side follows it. Each but CutSites leaves the tenant at the side that was its standby.
 	Switch Kind = "switch" // the tenant moves there, back and there again
 	// the same, and the standby's leader dies at a named step of the first move
 	CrashSwitch Kind = "crash-switch"
@@ -87,7 +88,8 @@ const (
 	SourceCutOff Kind = "source-cut-off"
 	CutSites     Kind = "cut-sites"
 
-	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults meet sleeping groups.
+	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults
+	// meet sleeping groups.
 	Sleep Kind = "sleep"
 )
 
@@ -125,7 +127,8 @@ const (
 	ColdStart    = "cold start" // they are killed, and the other nodes restart without them
 )
 
-// The variants of DeadNameServer say which of the two servers are dead, and why the nodes must dial each other again.
+// The variants of DeadNameServer say which of the two servers are dead, and why the nodes must dial
+// each other again.
 const (
 	FirstServer = "first, links cut"
 	BothServers = "both, cold start"
@@ -139,7 +142,8 @@ const (
 	Overwrite = "overwrite"
 )
 
-// The variants of Switch, SourceKilled and SourceCutOff say where the clients are when the switch begins.
+// The variants of Switch, SourceKilled and SourceCutOff say where the clients are when the
+// switch begins.
 const (
 	Forwarded = "forwarded" // at the standby
 	Direct    = "direct"    // at the source, which they leave after the switch
@@ -274,7 +278,8 @@ func (k Kind) losesSource() bool { return k == SourceKilled || k == SourceCutOff
 // Destroys reports whether k loses data that the node had made durable.
 func (k Kind) Destroys() bool { return k.traits().class == destroy }
 
-// extra is the time that a fault takes beyond Fault.For, and beyond the healing that follows any step.
+// extra is the time that a fault takes beyond Fault.For, and beyond the healing that follows
+// any step.
 func (k Kind) extra() time.Duration {
 	if k == SlowSyncs || k == BucketLoses || k.losesSource() {
 		return 8 * time.Second
@@ -299,8 +304,9 @@ func Kinds() (all []Kind) {
 	return all
 }
 
-// Parse reads a list of kinds and families, or "all". A name with "-" before it is taken out again, and out of all if it comes
-// first. The order of the result is that of Kinds, so that two spellings of one set give one schedule.
+// Parse reads a list of kinds and families, or "all". A name with "-" before it is taken out again,
+// and out of all if it comes first. The order of the result is that of Kinds, so that two spellings
+// of one set give one schedule.
 func Parse(list string) ([]Kind, error) {
 	if strings.HasPrefix(strings.TrimSpace(list), "-") {
 		list = "all," + list

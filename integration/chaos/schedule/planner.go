@@ -9,7 +9,8 @@ import (
 // reported are the faults that status and health must report.
 var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 
-// runAlone are the faults whose judges wait for the cluster's own repair, which another fault could hold up or stand in for.
+// runAlone are the faults whose judges wait for the cluster's own repair, which another fault could
+// hold up or stand in for.
 var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
 // planner makes one step after the other.
@@ -17,7 +18,8 @@ type planner struct {
 	Config
 	rand *rand.Rand
 	deck []Kind
-	// members is the size of the cluster after the steps so far, and old how many of them run the released version.
+	// members is the size of the cluster after the steps so far, and old how many of them run the
+	// released version.
 	members, old int
 	// away says that the steps so far leave the moving tenant at the other site.
 	away bool
@@ -73,8 +75,8 @@ func (p *planner) step() (Step, bool) {
 	return s, true
 }
 
-// upgrade makes s replace the program of one more node. The run begins with these steps, and adds only kills to them: the released
-// versions have bugs that have been fixed since.
+// upgrade makes s replace the program of one more node. The run begins with these steps, and adds
+// only kills to them: the released versions have bugs that have been fixed since.
 func (p *planner) upgrade(s Step) Step {
 	p.old--
 	s.AtLeader = false // the driver ranks a node of the old version first
@@ -137,7 +139,8 @@ func (p *planner) add(s *Step, k Kind) bool {
 	return true
 }
 
-// possible replaces a change of members that the size of the cluster does not allow by the one that makes way for it.
+// possible replaces a change of members that the size of the cluster does not allow by the one that
+// makes way for it.
 func (p *planner) possible(k Kind) Kind {
 	switch {
 	case k == Join && p.members > p.Nodes:
@@ -221,7 +224,8 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	case KillAll, PowerCutAll, SourceKilled, DeadNameServer, ColdLogins:
 		n = killable
 	case FlipBit, CutFile:
-		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds it from its own log.
+		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds
+		// it from its own log.
 		if (p.Replication >= 5 || f.Variant == KeyspaceFile) && p.chance(1, 2) {
 			n = 2
 		}

@@ -1,12 +1,15 @@
-// Package schedule decides which faults a run injects, and when. Plan is a pure function, so a seed and the flags repeat a schedule.
+// Package schedule decides which faults a run injects, and when. Plan is a pure function, so a seed
+// and the flags repeat a schedule.
 //
-// A schedule is a sequence of steps. The faults of a step overlap, and the cluster heals before the next step begins. That is what keeps
-// the faults within the promises: whatever a step destroys is intact on other nodes, and is repaired before anything else is destroyed.
+// A schedule is a sequence of steps. The faults of a step overlap, and the cluster heals before the
+// next step begins. That is what keeps the faults within the promises: whatever a step destroys is
+// intact on other nodes, and is repaired before anything else is destroyed.
 //
-// Who leads is known only during the run. So a fault names its nodes by rank. The driver ranks the members at the start of each step.
+// Who leads is known only during the run. So a fault names its nodes by rank. The driver ranks the
+// members at the start of each step.
 //
-// Kinds are dealt from a shuffled deck, not drawn one by one, so that every long run has enough of each. Outages take long,
-// so they have a deck of their own and come at even distances.
+// Kinds are dealt from a shuffled deck, not drawn one by one, so that every long run has enough of
+// each. Outages take long, so they have a deck of their own and come at even distances.
 package schedule
 
 import (
@@ -21,14 +24,16 @@ import (
 type Config struct {
 	Seed uint64
 	Time time.Duration
-	// Nodes is the number of initial nodes, 3 at least. The cluster has that many members, or one more.
+	// Nodes is the number of initial nodes, 3 at least. The cluster has that many members, or
+	// one more.
 	Nodes       int
 	Replication int
 	Kinds       []Kind
-	// Alone gives each fault a step of its own, so that a gap in service has one cause. All kinds are then equally frequent, and all
-	// aim at a leader.
+	// Alone gives each fault a step of its own, so that a gap in service has one cause. All kinds
+	// are then equally frequent, and all aim at a leader.
 	Alone bool
-	// Spare exempts the last rank from faults that end a process, so that one process lives long enough to show a leak.
+	// Spare exempts the last rank from faults that end a process, so that one process lives long
+	// enough to show a leak.
 	Spare bool
 }
 
@@ -56,9 +61,11 @@ type Fault struct {
 	Kind Kind
 	// Variant is the kind of file, the crash point or the direction.
 	Variant string
-	// Ranks are the nodes that it hits. For a fault that cuts links they are one side. A bridge is the last of them.
+	// Ranks are the nodes that it hits. For a fault that cuts links they are one side. A bridge is
+	// the last of them.
 	Ranks []int
-	// After counts from the start of the step. For is how long the fault lasts, or its nodes stay down.
+	// After counts from the start of the step. For is how long the fault lasts, or its nodes
+	// stay down.
 	After, For time.Duration
 	// Seed seeds its other choices, such as a bit or a delay.
 	Seed uint64
@@ -69,13 +76,16 @@ const (
 	warmUp = 3 * time.Second
 	// healTime is the time planned for the cluster to heal after a step, and to serve for a moment.
 	healTime = 5 * time.Second
-	// sleepTime and reportTime are planned for groups to fall asleep, and for status to notice a fault.
+	// sleepTime and reportTime are planned for groups to fall asleep, and for status to notice
+	// a fault.
 	sleepTime, reportTime = 3 * time.Second, 2 * time.Second
-	// stagger bounds Fault.After. It is about an election, so that later faults meet the consequences of the first.
+	// stagger bounds Fault.After. It is about an election, so that later faults meet the
+	// consequences of the first.
 	stagger = 2 * time.Second
 	// maxFaults bounds the faults that a step takes from the deck.
 	maxFaults = 6
-	// outageInterval says which steps are outages. It is above the number of steps that an upgrade takes.
+	// outageInterval says which steps are outages. It is above the number of steps that an
+	// upgrade takes.
 	outageInterval = 14
 )
 

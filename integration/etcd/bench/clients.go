@@ -18,10 +18,12 @@ var (
 	withAuth    = flag.Bool("auth", false, "table: switch Auth on, and measure as a user who may read and write one prefix")
 )
 
-// With -auth, the load runs as loadUser, whose keys are those below loadPrefix. Root has the same password.
+// With -auth, the load runs as loadUser, whose keys are those below loadPrefix. Root has the same
+// password.
 const loadUser, loadPassword, loadPrefix = "load", "not a secret", "/registry/"
 
-// errLeaderMoved says that a round has not measured what it should, because a follower and the leader have changed places.
+// errLeaderMoved says that a round has not measured what it should, because a follower and the
+// leader have changed places.
 var errLeaderMoved = errors.New("the leader changed during the round")
 
 // setting puts the flags that change the table's loads into words, after those that are given.
@@ -38,7 +40,8 @@ func setting(words ...string) string {
 	return strings.Join(words, ", ")
 }
 
-// connectLoad sets c.root, c.pool and c.direct. With -auth it first makes the users and switches Auth on.
+// connectLoad sets c.root, c.pool and c.direct. With -auth it first makes the users and switches
+// Auth on.
 func (c *cluster) connectLoad(ctx context.Context) error {
 	if *withAuth {
 		first, err := c.connect(rig.Default)

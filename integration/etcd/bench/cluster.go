@@ -19,7 +19,8 @@ import (
 type cluster struct {
 	*rig.Cluster
 	clients []*clientv3.Client
-	// connectLoad sets these: an administrator, the clients of a load, and one for each member that talks only to it.
+	// connectLoad sets these: an administrator, the clients of a load, and one for each member that
+	// talks only to it.
 	root         *clientv3.Client
 	pool, direct pool
 	kept         bool // its directory stays
@@ -69,7 +70,8 @@ func (c *cluster) close() error {
 	return os.RemoveAll(c.Dir)
 }
 
-// connect returns a client for each of the keyspaces. Each has one connection, to the nodes in turn.
+// connect returns a client for each of the keyspaces. Each has one connection, to the nodes
+// in turn.
 func (c *cluster) connect(keyspaces ...string) ([]*clientv3.Client, error) {
 	return c.connectTo(c.Members, keyspaces...)
 }
@@ -150,7 +152,8 @@ func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
 	return fillNamed(ctx, kv, n, size, key)
 }
 
-// fillNamed writes n keys in transactions that are as large as etcd allows. It repeats those that fail.
+// fillNamed writes n keys in transactions that are as large as etcd allows. It repeats those
+// that fail.
 func fillNamed(ctx context.Context, kv clientv3.KV, n, size int, name func(int) string) error {
 	padding := randomValue(size)
 	batch := min(128, 1+512<<10/(size+1))

@@ -18,7 +18,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// deployment is one system with the tenants of a cell of the scenario fleets: one cluster of flotilla, or one of etcd for each tenant.
+// deployment is one system with the tenants of a cell of the scenario fleets: one cluster of
+// flotilla, or one of etcd for each tenant.
 type deployment struct {
 	system *rig.Program
 	site   *site
@@ -89,7 +90,8 @@ func (h *deployment) members() (all []*rig.Member) {
 }
 
 func (h *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
-	// An API server pings this often. Its timeout is shorter, but the connections must outlast a pause.
+	// An API server pings this often. Its timeout is shorter, but the connections must outlast
+	// a pause.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 24 * time.Hour})
 	tenants := make([]workload.Tenant, h.cell.Active)
 	for i := range tenants {
@@ -135,7 +137,8 @@ func (h *deployment) pause() error {
 	return h.signal(syscall.SIGSTOP)
 }
 
-// resume plays the load while the nodes connect to each other again. It goes on longer if requests fail or wait for that.
+// resume plays the load while the nodes connect to each other again. It goes on longer if requests
+// fail or wait for that.
 func (h *deployment) resume(ctx context.Context) error {
 	if err := h.signal(syscall.SIGCONT); err != nil {
 		return err
@@ -179,7 +182,8 @@ func (h *deployment) round(ctx context.Context) error {
 	return record(h.cell, h.samples...)
 }
 
-// finish checks the keys and events of the active tenants, and times the first request to some inactive ones.
+// finish checks the keys and events of the active tenants, and times the first request to some
+// inactive ones.
 func (h *deployment) finish(ctx context.Context) error {
 	if h.load != nil {
 		if _, err := h.load.Check(ctx); err != nil {

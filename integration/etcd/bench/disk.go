@@ -43,7 +43,8 @@ func disk(ctx context.Context) error {
 	return nil
 }
 
-// ampleQuota is a quota in bytes that this many MiB of values do not reach. The default of both systems is 2 GiB.
+// ampleQuota is a quota in bytes that this many MiB of values do not reach. The default of both
+// systems is 2 GiB.
 func ampleQuota(mib int) int64 { return max(2<<30, 4*int64(mib)<<20) }
 
 func fillDisk(ctx context.Context, c *cluster) error {
@@ -94,7 +95,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 		})
 }
 
-// prepareFill connects the clients and sets a quota for that many MiB of values, and returns how many keys those are.
+// prepareFill connects the clients and sets a quota for that many MiB of values, and returns how
+// many keys those are.
 func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error) {
 	if c.Server == rig.Flotilla {
 		_, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(ampleQuota(mib)>>20, "MiB"))
@@ -105,7 +107,8 @@ func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error
 	return max(1, mib<<20 / *fillValue), c.connectLoad(ctx)
 }
 
-// putKeys puts the keys from first to before end, one in each request, and returns the puts per second.
+// putKeys puts the keys from first to before end, one in each request, and returns the puts
+// per second.
 func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float64, err error) {
 	value, began := randomValue(*fillValue), time.Now()
 	var taken atomic.Int64
@@ -138,7 +141,8 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 	return err
 }
 
-// awaitDiskIdle returns once the nodes have written next to nothing for -still, and says for how long they were busy before.
+// awaitDiskIdle returns once the nodes have written next to nothing for -still, and says for how
+// long they were busy before.
 func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err error) {
 	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()

@@ -23,7 +23,8 @@ var (
 	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
 )
 
-// tenants creates n keyspaces with the keys and watches of mix. In the load that it returns, each sends r at a rate per second.
+// tenants creates n keyspaces with the keys and watches of mix. In the load that it returns, each
+// sends r at a rate per second.
 func (c *cluster) tenants(
 	ctx context.Context,
 	n int,

@@ -11,7 +11,8 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// fleetChart draws cores and memory by tenants, with a pair of panels for each of -loads in each setting.
+// fleetChart draws cores and memory by tenants, with a pair of panels for each of -loads in each
+// setting.
 func fleetChart(rows []row) ([]byte, error) {
 	loads := strings.Split(*fleetLoads, ",")
 	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool {
@@ -47,7 +48,8 @@ func fleetChart(rows []row) ([]byte, error) {
 	), nil
 }
 
-// fleetBar shows the mean, because a median would leave out the flushes that fall into few of the rounds.
+// fleetBar shows the mean, because a median would leave out the flushes that fall into few of
+// the rounds.
 func (r row) fleetBar(figure string) bars.Bar {
 	bar := bars.Bar{
 		Label: fmt.Sprint(r.Tenants, " etcd"),

@@ -99,7 +99,8 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 	return cells, nil
 }
 
-// checkOpenFiles refuses at once a cell that would otherwise fail much later, and only with a timeout.
+// checkOpenFiles refuses at once a cell that would otherwise fail much later, and only with a
+// timeout.
 func checkOpenFiles(cells []subject, maxEtcds int) error {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
@@ -130,8 +131,9 @@ func (s subject) size() string {
 	return fmt.Sprint(s.Tenants, " tenants")
 }
 
-// compareFleets measures one cell. Only one system runs at a time, because 30 etcds take a core even at rest. The other is paused
-// and not ended, because a new start would need the time to settle again.
+// compareFleets measures one cell. Only one system runs at a time, because 30 etcds take a core
+// even at rest. The other is paused and not ended, because a new start would need the time to
+// settle again.
 func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	ours := &deployment{system: systems[0], site: s, cell: cell}
 	theirs := &deployment{system: systems[1], site: s, cell: cell}
@@ -140,7 +142,8 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		return err
 	}
 
-	// A keyspace first flushes after 30 to 90 s. Etcd commits every 100 ms, so it has nothing to wait for.
+	// A keyspace first flushes after 30 to 90 s. Etcd commits every 100 ms, so it has nothing to
+	// wait for.
 	if _, err := ours.play(ctx, *settle); err != nil {
 		return err
 	}
@@ -174,7 +177,8 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	return nil
 }
 
-// printFleets gives medians, and means where a median would leave out work that falls into few of the rounds.
+// printFleets gives medians, and means where a median would leave out work that falls into few of
+// the rounds.
 func printFleets(all ...*deployment) {
 	fmt.Println(
 		"\n| system | cores | mean cores | CPU per request, µs | anonymous MiB | proportional MiB | mean syncs/s | mean KiB/s written " +

@@ -41,8 +41,8 @@ type growing struct {
 	value string
 }
 
-// growth measures the costs that could rise with the number of keys. Measuring adds keys, so each round takes new clusters through
-// all sizes.
+// growth measures the costs that could rise with the number of keys. Measuring adds keys, so each
+// round takes new clusters through all sizes.
 func growth(ctx context.Context) error {
 	sizes, err := parseGrowthSizes()
 	if err != nil {
@@ -190,8 +190,9 @@ func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slow
 	return inMs(r.All.Max), err
 }
 
-// timeRestart kills a follower just before its next flush is expected, when it has most log to replay. It returns the
-// milliseconds from its start until it is ready and has answered a linearizable read.
+// timeRestart kills a follower just before its next flush is expected, when it has most log to
+// replay. It returns the milliseconds from its start until it is ready and has answered a
+// linearizable read.
 func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64, error) {
 	leader, err := g.leader(ctx)
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// flushCycles counts what each node writes from the end of one flush to the end of a later one. A keyspace gathers its changes for
-// many seconds, so a count between any other two moments would be off by a part of a flush. For etcd every moment will do.
+// flushCycles counts what each node writes from the end of one flush to the end of a later one. A
+// keyspace gathers its changes for many seconds, so a count between any other two moments would be
+// off by a part of a flush. For etcd every moment will do.
 type flushCycles []struct {
 	headers     []byte // of the keyspace's file; nil before the first poll
 	first, last flushEnd
@@ -62,7 +63,8 @@ func (cycles flushCycles) observe(g *growing) error {
 	return nil
 }
 
-// treeHeaders returns the part of a node's only keyspace that each commit changes. It is empty before the first.
+// treeHeaders returns the part of a node's only keyspace that each commit changes. It is empty
+// before the first.
 func treeHeaders(m *rig.Member) ([]byte, error) {
 	paths, err := filepath.Glob(filepath.Join(m.Data, "*", "*.tree"))
 	if len(paths) == 0 {

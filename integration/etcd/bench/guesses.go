@@ -17,8 +17,9 @@ import (
 // loginRate is the logins per second of the tenant that knows its password.
 const loginRate = 4
 
-// guesses measures the writes of quiet keyspaces, and another tenant's logins, while the first node gets a flood of wrong
-// passwords. For comparison the same flood goes to an etcd of its own, which shares only the machine with them.
+// guesses measures the writes of quiet keyspaces, and another tenant's logins, while the first node
+// gets a flood of wrong passwords. For comparison the same flood goes to an etcd of its own, which
+// shares only the machine with them.
 func guesses(ctx context.Context, c *cluster) (err error) {
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
@@ -59,7 +60,8 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 	return nil
 }
 
-// protect switches Auth on in a keyspace, and returns a client of the first node that has not logged in.
+// protect switches Auth on in a keyspace, and returns a client of the first node that has not
+// logged in.
 func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Client, error) {
 	client, err := rig.Client(keyspace, c.Members[0].Addr)
 	if err != nil {
@@ -69,7 +71,8 @@ func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Clien
 	return client, rig.EnableAuth(ctx, client, loadPassword)
 }
 
-// measureGuesses prints one measurement of c, with a flood at flooded or, if that is nil, without one.
+// measureGuesses prints one measurement of c, with a flood at flooded or, if that is nil,
+// without one.
 func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flooded *cluster) error {
 	what, flood := "no flood", sleepFor(*duration)
 	if flooded != nil {
@@ -93,7 +96,8 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 	return c.awaitCPUIdle()
 }
 
-// guessPasswords is clients that log in as root with ever new wrong passwords. They expect to be rejected.
+// guessPasswords is clients that log in as root with ever new wrong passwords. They expect to be
+// rejected.
 func guessPasswords(client *clientv3.Client, clients int) *load {
 	return pool{client}.repeat(clients, 0, func(ctx context.Context, _ int) error {
 		switch _, err := client.Authenticate(ctx, "root", rand.Text()); {

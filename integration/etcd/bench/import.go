@@ -25,7 +25,8 @@ var (
 // pairOverhead is the bytes of etcd's file for a pair, beside its value.
 const pairOverhead = 150
 
-// importFile times the import of a snapshot that etcd wrote, and plain copies of it, and shows what the neighbours notice of each.
+// importFile times the import of a snapshot that etcd wrote, and plain copies of it, and shows what
+// the neighbours notice of each.
 func importFile(ctx context.Context, c *cluster) error {
 	keys := int64(*importMiB) << 20 / int64(*importValue+pairOverhead)
 	file := filepath.Join(cmp.Or(*importKeep, c.Dir), fmt.Sprintf("snapshot-%dx%d.db", keys, *importValue))

@@ -27,7 +27,8 @@ type largeKeyspace struct {
 	peakMiB float64
 }
 
-// large takes one large keyspace through its lifecycle: it is filled, a node crashes, a node loses its disk, and half of it is removed.
+// large takes one large keyspace through its lifecycle: it is filled, a node crashes, a node loses
+// its disk, and half of it is removed.
 func large(ctx context.Context) error {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(*dir, &fs); err != nil {
@@ -89,7 +90,8 @@ func (k *largeKeyspace) record(name string, figures sample) error {
 	)
 }
 
-// maxAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can drop them.
+// maxAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can
+// drop them.
 func (k *largeKeyspace) maxAnonymousMiB() (peak float64, err error) {
 	for _, m := range k.Members {
 		proc, err := procfs.NewProc(m.Pid())
@@ -169,7 +171,8 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 	return wantKeys(ctx, client, k.keys)
 }
 
-// serves returns nil if a node is ready, which includes that its replicas vote, and has the last key.
+// serves returns nil if a node is ready, which includes that its replicas vote, and has the
+// last key.
 func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, mib int) error {
 	if _, err := m.Get(ctx, "/readyz"); err != nil {
 		return err

@@ -17,7 +17,8 @@ var keepAlive = workload.Request{Kind: workload.KeepAlive, TTL: 10 * time.Second
 // renewInterval is about a third of a lease's TTL, as with etcd's client.
 const renewInterval = 3 * time.Second
 
-// leases measures a fleet whose clients only keep their leases alive. Each keyspace has one stream, and its renewals are evenly spread.
+// leases measures a fleet whose clients only keep their leases alive. Each keyspace has one stream,
+// and its renewals are evenly spread.
 func leases(ctx context.Context, c *cluster) error {
 	rate := float64(*leasesEach) / renewInterval.Seconds()
 	l, err := c.tenants(ctx, *fleetSize, c.connect, rate, workload.Mix{Leases: *leasesEach}, keepAlive)

@@ -19,14 +19,16 @@ type pool []*clientv3.Client
 
 func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 
-// load is a workload in which every request must succeed. Unless it is prepared, it works on the keys that fill has written.
+// load is a workload in which every request must succeed. Unless it is prepared, it works on the
+// keys that fill has written.
 type load struct {
 	*workload.Load
 	err       error // of workload.New; play returns it
 	succeeded int64 // in all calls of play
 }
 
-// newLoad has each tenant send one kind of request, at a rate per second. A rate of zero means full speed.
+// newLoad has each tenant send one kind of request, at a rate per second. A rate of zero means
+// full speed.
 func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, tenants []workload.Tenant) *load {
 	r.Rate = rate
 	if rate == 0 {
@@ -59,7 +61,8 @@ func (p pool) asOneTenant() []workload.Tenant {
 	return []workload.Tenant{tenant}
 }
 
-// separate returns clients that each have their own keys and leases, and one request under way at a time.
+// separate returns clients that each have their own keys and leases, and one request under way at
+// a time.
 func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.Request) *load {
 	tenants := make([]workload.Tenant, clients)
 	for i := range tenants {
@@ -115,7 +118,8 @@ func (l *load) warmUp(ctx context.Context, n int) error {
 	return err
 }
 
-// until returns a task for the next play, which ends after n requests, or after -duration if that is sooner.
+// until returns a task for the next play, which ends after n requests, or after -duration if that
+// is sooner.
 func (l *load) until(ctx context.Context, n int) func(context.Context) error {
 	_, _ = l.Play(ctx, 0) // this sets the counts to zero, and the task reports the end of ctx
 	return func(ctx context.Context) error {

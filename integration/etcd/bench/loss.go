@@ -21,8 +21,8 @@ var (
 // isolation is set by isolate.
 var isolation network.Isolation
 
-// isolate starts this program again in namespaces that end with it, and returns there. Modules cannot be downloaded in them,
-// so the servers are built first.
+// isolate starts this program again in namespaces that end with it, and returns there. Modules
+// cannot be downloaded in them, so the servers are built first.
 func isolate() error {
 	for _, system := range systems {
 		path, err := system.Path()
@@ -65,8 +65,8 @@ func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	return f(n, places)
 }
 
-// loss is the table on a network that loses and delays packets between the nodes. Those of the clients all arrive at once.
-// Without -only it measures two loads of puts.
+// loss is the table on a network that loses and delays packets between the nodes. Those of the
+// clients all arrive at once. Without -only it measures two loads of puts.
 func loss(ctx context.Context) error {
 	return withNetwork(func(n *network.Network, places []rig.Place) error {
 		fault := network.Fault{Loss: *lossPercent / 100, Delay: *lossDelay}

@@ -1,10 +1,10 @@
-// Command bench measures keyspaces on three processes on this machine, with syncs on. Package workload sends the load, over
-// connections of etcd's client. It needs Linux.
+// Command bench measures keyspaces on three processes on this machine, with syncs on. Package
+// workload sends the load, over connections of etcd's client. It needs Linux.
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, sizing, loss, large, growth, replace, print and chart.
-// CPU and memory are those of all nodes together.
+// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, sizing,
+// loss, large, growth, replace, print and chart. CPU and memory are those of all nodes together.
 package main
 
 import (

@@ -27,8 +27,8 @@ var (
 // listedKeys is the number of keys in each list of the lister.
 const listedKeys = 10_000
 
-// noisy measures quiet keyspaces alone, and beside a busy tenant: in a keyspace, or in an etcd of its own.
-// The latter shares only the machine with them.
+// noisy measures quiet keyspaces alone, and beside a busy tenant: in a keyspace, or in an etcd of
+// its own. The latter shares only the machine with them.
 func noisy(ctx context.Context, c *cluster) (err error) {
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
@@ -80,7 +80,8 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 	return nil
 }
 
-// noiseFunc runs a busy tenant at a cluster, and returns its requests, or the MiB of its import, per second.
+// noiseFunc runs a busy tenant at a cluster, and returns its requests, or the MiB of its import,
+// per second.
 type noiseFunc func(context.Context, *cluster) (perSecond float64, err error)
 
 func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseFunc, error) {
@@ -110,7 +111,8 @@ func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseF
 	}, nil
 }
 
-// importNoise imports file as a new keyspace. For etcd, it restores one data directory from it for each node.
+// importNoise imports file as a new keyspace. For etcd, it restores one data directory from it for
+// each node.
 func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond float64, err error) {
 	began := time.Now()
 	name := fmt.Sprint("noise-", began.UnixMilli())
@@ -132,10 +134,12 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 	return float64(*noisyMiB) / time.Since(began).Seconds(), err
 }
 
-// noiseVariable is the variable of the environment that makes this program a busy client: its kind, a space, and the endpoints.
+// noiseVariable is the variable of the environment that makes this program a busy client: its kind,
+// a space, and the endpoints.
 const noiseVariable = "BENCH_NOISE_AT"
 
-// noiseFromSubprocess works at full speed from another process. In this one, the quiet clients would wait for the busy ones' goroutines.
+// noiseFromSubprocess works at full speed from another process. In this one, the quiet clients
+// would wait for the busy ones' goroutines.
 func noiseFromSubprocess(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	cmd.Env = append(os.Environ(), noiseVariable+"="+kind+" "+strings.Join(endpoints, ","))

@@ -16,7 +16,8 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// profile starts the profiles that -profile asks for, unless name is empty. They cover the time until stop.
+// profile starts the profiles that -profile asks for, unless name is empty. They cover the time
+// until stop.
 func (c *cluster) profile(name string) (stop func() error) {
 	var stops []func() error
 	if *profiles != "" && name != "" && c.Server == rig.Flotilla {
@@ -31,7 +32,8 @@ func (c *cluster) profile(name string) (stop func() error) {
 	}
 }
 
-// profileNode asks for a CPU profile of a day. A node ends it early, and still sends it, when the client closes its half of the connection.
+// profileNode asks for a CPU profile of a day. A node ends it early, and still sends it, when the
+// client closes its half of the connection.
 func (c *cluster) profileNode(i int, file string) (stop func() error) {
 	m, place := c.Members[i], rig.Place(rig.Loopback{})
 	if len(c.Places) > 0 {

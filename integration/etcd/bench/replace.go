@@ -18,8 +18,9 @@ var (
 	replaceRate = flag.Int("replace-rate", 20, "replace: writes per second to each of ten neighbours")
 )
 
-// replacement times how long a node that has lost its disk takes to vote again in a large keyspace: beside neighbours, whose latency it
-// measures, and on an idle cluster with the default pace and with none.
+// replacement times how long a node that has lost its disk takes to vote again in a large keyspace:
+// beside neighbours, whose latency it measures, and on an idle cluster with the default pace and
+// with none.
 func replacement(ctx context.Context, c *cluster) error {
 	keys, err := c.prepareFill(ctx, *replaceMiB)
 	if err != nil {
@@ -109,7 +110,8 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	})
 }
 
-// loseDisk starts the first node again without its data. It hands its leaderships over first, so that no election is measured.
+// loseDisk starts the first node again without its data. It hands its leaderships over first, so
+// that no election is measured.
 func (c *cluster) loseDisk(ctx context.Context) error {
 	if err := c.Members[0].Stop(ctx); err != nil {
 		return err
@@ -117,7 +119,8 @@ func (c *cluster) loseDisk(ctx context.Context) error {
 	return c.Rejoin(c.Members[0])
 }
 
-// awaitReplica returns the time until the first node is ready, and checks that it has the keyspace then.
+// awaitReplica returns the time until the first node is ready, and checks that it has the
+// keyspace then.
 func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+time.Duration(*replaceMiB)*time.Second/4)
 	defer cancel()

@@ -113,7 +113,8 @@ func readRows(file string) (rows []row, err error) {
 	return rows, nil
 }
 
-// record puts a row into the file -json at once, so that a later failure of a long run does not lose it.
+// record puts a row into the file -json at once, so that a later failure of a long run does not
+// lose it.
 func record(of subject, samples ...sample) error {
 	if *jsonFile == "" {
 		return nil

@@ -53,8 +53,9 @@ type nodeUse struct {
 	polls                  float64
 }
 
-// sizing runs busy tenants for a long time, and prints what each node takes beside what the rules give. The load compacts as
-// Kubernetes does. Requests that fail are counted, so that the run survives a busy machine.
+// sizing runs busy tenants for a long time, and prints what each node takes beside what the rules
+// give. The load compacts as Kubernetes does. Requests that fail are counted, so that the run
+// survives a busy machine.
 func sizing(ctx context.Context) error {
 	cell := subject{
 		Scenario: "sizing",
@@ -187,7 +188,8 @@ func (n *nodeUse) poll(ctx context.Context) error {
 	return nil
 }
 
-// figures has the counters as rates since the first poll, and the gauges as their latest value, mean and peak.
+// figures has the counters as rates since the first poll, and the gauges as their latest value,
+// mean and peak.
 func (n *nodeUse) figures() sample {
 	s := maps.Clone(n.last)
 	for name, value := range n.last {

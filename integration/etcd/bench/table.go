@@ -28,8 +28,8 @@ const olderName = "older"
 // tableLoad is one row of the table.
 type tableLoad struct {
 	name, title string
-	// data is what the load finds. Neighbours with the same data share their clusters. Any other load gets new ones, so that
-	// its memory has nothing that an earlier load has left.
+	// data is what the load finds. Neighbours with the same data share their clusters. Any other
+	// load gets new ones, so that its memory has nothing that an earlier load has left.
 	data *dataset
 	// prepare runs once on each system. Its context lasts for all rounds.
 	prepare preparer
@@ -54,7 +54,8 @@ func tableLoads() []tableLoad {
 	return slices.Concat(writeLoads(), readLoads(), millionLoads(), watchLoads(), leaseLoads(), gapLoads())
 }
 
-// scaled returns a number of requests, and sized an amount of data or clients, as -scale changes them.
+// scaled returns a number of requests, and sized an amount of data or clients, as -scale
+// changes them.
 func scaled(n int) int { return max(1, int(float64(n)**scale)) }
 func sized(n int) int  { return min(n, scaled(n)) }
 
@@ -178,7 +179,8 @@ func (t *comparison) each(f func(i int) error) error {
 	})
 }
 
-// alternate measures each system -rounds times, and records that. Another one goes first in each round, and the others idle.
+// alternate measures each system -rounds times, and records that. Another one goes first in each
+// round, and the others idle.
 func (t *comparison) alternate(ctx context.Context, l tableLoad, prepared []round) (err error) {
 	n, samples := *rounds, make([][]sample, len(t.systems))
 	if l.long {

@@ -19,11 +19,13 @@ var keepDir = flag.String("keep", "", "table: `directory` that keeps the cluster
 // dataset is what new clusters are filled with. The zero value is nothing.
 type dataset struct {
 	fill func(context.Context, *cluster) error
-	// stored, if set, names data that no load changes and -keep keeps. Its nodes restart after the fill, also without -keep.
+	// stored, if set, names data that no load changes and -keep keeps. Its nodes restart after the
+	// fill, also without -keep.
 	stored string
 }
 
-// open returns a cluster that has its clients and the data. The caller closes it unless it is nil, even after an error.
+// open returns a cluster that has its clients and the data. The caller closes it unless it is nil,
+// even after an error.
 func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
 	if d.stored != "" {
 		return d.openStored(ctx, s)
@@ -48,7 +50,8 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 		}
 	}
 
-	// This file is written last. The members must get the same addresses again, because their data has them.
+	// This file is written last. The members must get the same addresses again, because their data
+	// has them.
 	peersFile := filepath.Join(home, "peers")
 	if _, err := os.Stat(peersFile); err != nil {
 		if err := d.store(ctx, s, home, peersFile); err != nil {

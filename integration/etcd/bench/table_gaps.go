@@ -48,7 +48,8 @@ func gapLoads() []tableLoad {
 	}
 }
 
-// gap measures for how long no put at the followers succeeds after a fault of the leader, with default timeouts.
+// gap measures for how long no put at the followers succeeds after a fault of the leader, with
+// default timeouts.
 func gap(fault, repair func(*rig.Member) error) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		leader, err := m.leader(ctx)

@@ -34,7 +34,8 @@ func leaseLoads() []tableLoad {
 	}
 }
 
-// keepAlives has leases that outlast the other systems' rounds, and that a keyspace still renews in memory.
+// keepAlives has leases that outlast the other systems' rounds, and that a keyspace still renews
+// in memory.
 func keepAlives(_ context.Context, p pool) (*load, error) {
 	return p.separate(sized(64), 0, workload.Mix{Leases: 1}, workload.Request{
 		Kind: workload.KeepAlive,
@@ -76,8 +77,8 @@ func shortLeases(ctx context.Context, m *meter) error {
 	return errors.Join(err, wantKeys(ctx, m.root, 0))
 }
 
-// expiry counts the CPU time from just before the first lease is due, and the delay from each grant's TTL to its key's event.
-// No key may go early.
+// expiry counts the CPU time from just before the first lease is due, and the delay from each
+// grant's TTL to its key's event. No key may go early.
 func expiry(ctx context.Context, m *meter) error {
 	const ttl = 2 * time.Second // etcd grants none that is shorter
 	events, err := watch(ctx, m.pool[0], keyPrefix, clientv3.WithPrefix(), clientv3.WithFilterPut())

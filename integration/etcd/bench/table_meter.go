@@ -57,8 +57,8 @@ func (m *meter) observe(took time.Duration) {
 	m.ms = append(m.ms, inMs(took))
 }
 
-// timed is the measured part of a round. The CPU time goes on until the nodes are idle, because a follower may do its share
-// after the answer.
+// timed is the measured part of a round. The CPU time goes on until the nodes are idle, because a
+// follower may do its share after the answer.
 func (m *meter) timed(work func() (operations int, err error)) error {
 	profiled := m.profile(m.name)
 	before, err := m.usage()
@@ -80,7 +80,8 @@ func (m *meter) timed(work func() (operations int, err error)) error {
 	return errors.Join(err, workErr, usageErr, profiled())
 }
 
-// repeat times n calls of op, which the clients take in turn. It ends after -duration at the latest.
+// repeat times n calls of op, which the clients take in turn. It ends after -duration at
+// the latest.
 func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
 	return m.timed(func() (int, error) {
 		var taken, done atomic.Int64
@@ -109,8 +110,8 @@ func (m *meter) once(operations int, op func() error) error {
 	})
 }
 
-// play times l for as long as meanwhile takes. If l has watches, the latencies are those from a write to its events.
-// After the last round it checks all keys and events.
+// play times l for as long as meanwhile takes. If l has watches, the latencies are those from a
+// write to its events. After the last round it checks all keys and events.
 func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Context) error) error {
 	var r workload.Result
 	err := m.timed(func() (_ int, err error) {
@@ -127,7 +128,8 @@ func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Contex
 	return err
 }
 
-// played returns a preparer that builds a workload and warms it up. Each round of the benchmark then sends about n of its requests.
+// played returns a preparer that builds a workload and warms it up. Each round of the benchmark
+// then sends about n of its requests.
 func played(n int, build func(context.Context, pool) (*load, error)) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		l, err := build(ctx, c.pool)

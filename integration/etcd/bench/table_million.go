@@ -20,8 +20,9 @@ import (
 var listed = flag.Int("listed", 62_500, "table: keys in the lists of million-pages and million-stream; etcd takes minutes for all in pages")
 
 const (
-	// The million keys have 16 parts. A load of first reads takes another part in each round, and begins five after the load before.
-	// Only more than five rounds read a part again. The last part is for the loads that repeat.
+	// The million keys have 16 parts. A load of first reads takes another part in each round, and
+	// begins five after the load before. Only more than five rounds read a part again. The last
+	// part is for the loads that repeat.
 	parts, partsPerLoad = 16, 5
 	shortList           = 250
 )
@@ -31,7 +32,8 @@ func millionKeys() int { return max(parts, sized(1_000_000)) }
 // part returns the first key of a part, or an earlier one if n keys would not follow it.
 func part(i, n int) int { return min(i%parts*(millionKeys()/parts), millionKeys()-n) }
 
-// millionLoads read from the leader alone, so that first and repeated reads are so for the node too.
+// millionLoads read from the leader alone, so that first and repeated reads are so for the
+// node too.
 func millionLoads() []tableLoad {
 	data := &dataset{fill: fillMillion, stored: fmt.Sprintf("%dx%d", millionKeys(), *valueBytes)}
 	return []tableLoad{
@@ -89,8 +91,8 @@ func fillMillion(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	// Etcd reads its log since the last snapshot into memory when it starts, and makes a snapshot every 10,000 entries.
-	// These small entries keep the large ones of the fill out of its memory.
+	// Etcd reads its log since the last snapshot into memory when it starts, and makes a snapshot
+	// every 10,000 entries. These small entries keep the large ones of the fill out of its memory.
 	return inParallel(sized(10_000), 500, func(i int) error {
 		return fillNamed(ctx, c.pool.of(i), 1, 0, func(int) string { return loadPrefix + "filled" })
 	})
@@ -115,7 +117,8 @@ func firstShortLists(ctx context.Context, m *meter, client *clientv3.Client) err
 // lister reads and checks n keys.
 type lister func(ctx context.Context, client *clientv3.Client, first, n int) error
 
-// afterTwoReads times n reads that go round a few adjacent lists. Each was read twice before, since a cache may wait for that.
+// afterTwoReads times n reads that go round a few adjacent lists. Each was read twice before, since
+// a cache may wait for that.
 func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
 		keys := min(keysEach, max(1, millionKeys()/parts/lists))

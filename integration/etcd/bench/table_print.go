@@ -14,7 +14,8 @@ import (
 // markAbove is the ratio to the other system from which a figure is marked.
 const markAbove = 1.1
 
-// printTables is the scenario print. It measures nothing, and prints a table for each setting in the file -json.
+// printTables is the scenario print. It measures nothing, and prints a table for each setting in
+// the file -json.
 func printTables(context.Context) error {
 	rows, err := readRows(*jsonFile)
 	if err != nil {
@@ -51,8 +52,8 @@ func tablesOf(rows []row, setting string) string {
 	return markdown(rows, setting, rig.Etcd.Name) + markdown(rows, setting, olderName)
 }
 
-// markdown returns a line for each load that has figures of flotilla and of the other system, and nothing if none has.
-// The names of the loads with a mark follow, by column.
+// markdown returns a line for each load that has figures of flotilla and of the other system, and
+// nothing if none has. The names of the loads with a mark follow, by column.
 func markdown(rows []row, setting, other string) (text string) {
 	sides := strings.TrimSuffix("flotilla / "+other+", "+setting, ", ")
 	columns := []string{"name", "load: " + sides, "a second", "CPU time in µs", "ratio", "memory in MiB", "p99 in ms"}
@@ -130,7 +131,8 @@ func (r row) most(name string) (most float64) {
 
 func both(ours, theirs float64) string { return rounded(ours) + " / " + rounded(theirs) }
 
-// costs formats a figure where lower is better, such as a latency, as "ours / theirs". The pair is bold if ours exceeds markAbove times theirs.
+// costs formats a figure where lower is better, such as a latency, as "ours / theirs". The pair is
+// bold if ours exceeds markAbove times theirs.
 func costs(ours, theirs float64) string {
 	if ours > markAbove*theirs {
 		return "**" + both(ours, theirs) + "**"

@@ -95,7 +95,8 @@ func list(ctx context.Context, kv clientv3.KV, first, n int, opts ...clientv3.Op
 	return checkPairs(r.Kvs, first, n, *valueBytes)
 }
 
-// checkPairs accepts the n keys from first on, each with the value of that size that fill has given it.
+// checkPairs accepts the n keys from first on, each with the value of that size that fill has
+// given it.
 func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 	if len(kvs) != n {
 		return fmt.Errorf("%d keys from %s in place of %d", len(kvs), key(first), n)
@@ -172,7 +173,8 @@ func largeGets(ctx context.Context, c *cluster) (round, error) {
 	}, fill(ctx, c.pool[0], keys, size)
 }
 
-// snapshots writes before each one, so that none can be reused. It checks the hash at the end of the file.
+// snapshots writes before each one, so that none can be reused. It checks the hash at the end of
+// the file.
 func snapshots(ctx context.Context, c *cluster) (round, error) {
 	const size = 1000
 	keys := sized(40_000)

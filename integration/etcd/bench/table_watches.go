@@ -64,7 +64,8 @@ func watchLoads() []tableLoad {
 	}
 }
 
-// watch returns once the watch exists, which lasts until ctx ends. A new clientv3.Watcher gives it a stream of its own.
+// watch returns once the watch exists, which lasts until ctx ends. A new clientv3.Watcher gives it
+// a stream of its own.
 func watch(ctx context.Context, w clientv3.Watcher, key string, opts ...clientv3.OpOption) (clientv3.WatchChan, error) {
 	events := w.Watch(ctx, key, append([]clientv3.OpOption{clientv3.WithCreatedNotify()}, opts...)...)
 	if r := <-events; !r.Created || r.Err() != nil {
@@ -73,7 +74,8 @@ func watch(ctx context.Context, w clientv3.Watcher, key string, opts ...clientv3
 	return events, nil
 }
 
-// awaitEvents accepts exactly n events in the order of their revisions, of which the last has the revision last.
+// awaitEvents accepts exactly n events in the order of their revisions, of which the last has the
+// revision last.
 func awaitEvents(ctx context.Context, events clientv3.WatchChan, n int, last int64) error {
 	var got int
 	var revision int64
@@ -131,7 +133,8 @@ func newWatches(ctx context.Context, m *meter) error {
 	return err
 }
 
-// watched has each client write one of its keys, and wait until all watches of that key have the event.
+// watched has each client write one of its keys, and wait until all watches of that key have
+// the event.
 func watched(n, clients, keysEach, watchesEach int) preparer {
 	return played(n, func(ctx context.Context, p pool) (*load, error) {
 		clients := sized(clients)
@@ -201,7 +204,8 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 
 func busyChanges() int { return sized(50_000) }
 
-// writeHistory changes other keys than the quiet ones, and returns the revisions before and after that.
+// writeHistory changes other keys than the quiet ones, and returns the revisions before and
+// after that.
 func (c *cluster) writeHistory(ctx context.Context) (before, after int64, err error) {
 	before, err = touch(ctx, c.root, quietKey)
 	if err != nil {
@@ -214,7 +218,8 @@ func (c *cluster) writeHistory(ctx context.Context) (before, after int64, err er
 	return before, after, err
 }
 
-// resumes starts each watch on its own stream at another revision. They watch quietKey, with so many more keys behind it.
+// resumes starts each watch on its own stream at another revision. They watch quietKey, with so
+// many more keys behind it.
 func resumes(moreKeys int) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		var opts []clientv3.OpOption
@@ -270,7 +275,8 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 	}, err
 }
 
-// deleteBesideWatches times from sending the deletion until each watch has the event of a put that follows it.
+// deleteBesideWatches times from sending the deletion until each watch has the event of a put that
+// follows it.
 func deleteBesideWatches(ctx context.Context, m *meter) error {
 	watches := make([]clientv3.WatchChan, sized(300))
 	err := errors.Join(fill(ctx, m.pool[0], busyChanges(), 16), inParallel(len(watches), 32, func(i int) (err error) {
@@ -300,7 +306,8 @@ func deleteBesideWatches(ctx context.Context, m *meter) error {
 	})
 }
 
-// reconnect has all clients come back at once on new connections, as after a load balancer's restart. Each has missed an event.
+// reconnect has all clients come back at once on new connections, as after a load balancer's
+// restart. Each has missed an event.
 func reconnect(ctx context.Context, m *meter) error {
 	missed, err := touch(ctx, m.root, quietKey)
 	if err := errors.Join(err, fill(ctx, m.root, 1, *valueBytes)); err != nil {

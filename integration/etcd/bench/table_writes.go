@@ -23,8 +23,8 @@ var (
 	saturateKeys = flag.Int("saturate-keys", 100_000, "table: keys that the load saturated overwrites")
 )
 
-// sweepDelay is the time after a compaction by which a keyspace has begun to remove the history from its file. Etcd answers only
-// when it has done so.
+// sweepDelay is the time after a compaction by which a keyspace has begun to remove the history
+// from its file. Etcd answers only when it has done so.
 const sweepDelay = 2300 * time.Millisecond
 
 func writeLoads() []tableLoad {
@@ -81,7 +81,8 @@ func updates(_ context.Context, p pool) (*load, error) {
 	return p.separate(sized(100), 0, workload.Mix{Keys: 1}, workload.Request{Kind: workload.Update}), nil
 }
 
-// txnPuts lets each client overwrite keys of its own, and then finds them all at the revision of its last transaction.
+// txnPuts lets each client overwrite keys of its own, and then finds them all at the revision of
+// its last transaction.
 func txnPuts(ctx context.Context, m *meter) error {
 	const each = 16
 	value := randomValue(*valueBytes)
@@ -131,8 +132,9 @@ func txnMixed(ctx context.Context, m *meter) error {
 	})
 }
 
-// transfers moves money between accounts in serializable transactions of etcd's client. Their sum must stay zero.
-// A client stays with one node, because STM reads serializably at the revision of its first read, which another node may still lack.
+// transfers moves money between accounts in serializable transactions of etcd's client. Their sum
+// must stay zero. A client stays with one node, because STM reads serializably at the revision of
+// its first read, which another node may still lack.
 func transfers(context.Context, *cluster) (round, error) {
 	accounts := 1 + sized(1000)
 	add := func(s concurrency.STM, account, amount int) {

@@ -15,7 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// usage is what the nodes take together. Anonymous memory is the part of rss that is not mapped files.
+// usage is what the nodes take together. Anonymous memory is the part of rss that is not
+// mapped files.
 type usage struct {
 	cpuSeconds, rssMiB, anonymousMiB float64
 	// writtenMiB is what they gave the disk to write, less what they deleted before it got there.
@@ -47,7 +48,8 @@ func usageOf(members []*rig.Member) (u usage, err error) {
 	return u, err
 }
 
-// awaitCPUIdle waits until the nodes have done their deferred work, which would slow the other system down.
+// awaitCPUIdle waits until the nodes have done their deferred work, which would slow the other
+// system down.
 func (c *cluster) awaitCPUIdle() error {
 	const step, idleCores = 100 * time.Millisecond, 0.15
 	before, err := c.usage()
@@ -63,7 +65,8 @@ func (c *cluster) awaitCPUIdle() error {
 	return err
 }
 
-// cpuSeconds reads the clock that clock_getcpuclockid(3) names. It counts nanoseconds, where /proc has steps of 10 ms.
+// cpuSeconds reads the clock that clock_getcpuclockid(3) names. It counts nanoseconds, where /proc
+// has steps of 10 ms.
 func cpuSeconds(pid int) (float64, error) {
 	var t unix.Timespec
 	// the kernel's MAKE_PROCESS_CPUCLOCK(pid, CPUCLOCK_SCHED)
@@ -71,7 +74,8 @@ func cpuSeconds(pid int) (float64, error) {
 	return float64(t.Nano()) / 1e9, err
 }
 
-// proportionalMiB is resident memory in which a shared page, such as one of the executable, counts once.
+// proportionalMiB is resident memory in which a shared page, such as one of the executable,
+// counts once.
 func proportionalMiB(members []*rig.Member) (sum float64, err error) {
 	for _, m := range members {
 		proc, err := procfs.NewProc(m.Pid())
@@ -87,7 +91,8 @@ func proportionalMiB(members []*rig.Member) (sum float64, err error) {
 	return sum, nil
 }
 
-// deviceKiB returns what the device of -dir has written, for any process and for its journal. Not every file system has a device.
+// deviceKiB returns what the device of -dir has written, for any process and for its journal. Not
+// every file system has a device.
 func deviceKiB() (kib float64, ok bool) {
 	const sectorsWritten = 6
 	var stat unix.Stat_t
@@ -103,7 +108,8 @@ func deviceKiB() (kib float64, ok bool) {
 	return sectors / 2, err == nil
 }
 
-// reading is the counters of a fleet at one moment. Each has the name of its rate. One that cannot be read here is missing.
+// reading is the counters of a fleet at one moment. Each has the name of its rate. One that cannot
+// be read here is missing.
 type reading struct {
 	at           time.Time
 	counters     sample

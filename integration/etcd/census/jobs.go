@@ -34,7 +34,8 @@ var probes = []job{
 	{10 * time.Second, func(int) []call { return []call{{"GET", "/livez", ""}} }},
 }
 
-// clusterJobs renew leases and report nodes at the default periods of Kubernetes. The rates of pods and lists are our choice.
+// clusterJobs renew leases and report nodes at the default periods of Kubernetes. The rates of pods
+// and lists are our choice.
 var clusterJobs = []job{
 	{2 * time.Second / leaders, func(turn int) []call { return []call{renewLease(leaderLeases, turn%leaders)} }},
 	{10 * time.Second / nodes, func(turn int) []call { return []call{renewLease(nodeLeases, turn%nodes)} }},
@@ -81,7 +82,8 @@ func populate(ctx context.Context, server *rig.APIServer) error {
 	return send(ctx, server, calls)
 }
 
-// startPod is what the controller, the scheduler and the kubelet send for a new pod. A kubelet reads a pod before each report.
+// startPod is what the controller, the scheduler and the kubelet send for a new pod. A kubelet
+// reads a pod before each report.
 func startPod(i int) []call {
 	read := call{"GET", podPath(i), ""}
 	return []call{

@@ -1,8 +1,10 @@
-// Command census counts what a real kube-apiserver asks of its etcd. The mixes in internal/workload/kubernetes.go come from it.
+// Command census counts what a real kube-apiserver asks of its etcd. The mixes in
+// internal/workload/kubernetes.go come from it.
 //
 //	scripts/kubernetes.sh census [-busy] [-window 5m]
 //
-// The API server has its default timers, and reaches one etcd through a proxy with three addresses, as if that had three members.
+// The API server has its default timers, and reaches one etcd through a proxy with three addresses,
+// as if that had three members.
 package main
 
 import (
@@ -29,7 +31,8 @@ var (
 	window = flag.Duration("window", 5*time.Minute, "length of the count; an API server compacts every five minutes")
 )
 
-// warmUp lets the requests of the start pass. The first compaction comes only after ten minutes, and so falls into the window.
+// warmUp lets the requests of the start pass. The first compaction comes only after ten minutes,
+// and so falls into the window.
 const warmUp = 6 * time.Minute
 
 func main() {
@@ -69,7 +72,8 @@ func run(ctx context.Context, dir string) error {
 		return err
 	}
 
-	// The default reconciler renews a lease in etcd, and refuses a loopback address. This one (RFC 5737) is stored and never dialled.
+	// The default reconciler renews a lease in etcd, and refuses a loopback address. This one (RFC
+	// 5737) is stored and never dialled.
 	server, err := rig.StartAPIServer(ctx, dir, "--etcd-servers="+strings.Join(urls, ","),
 		"--endpoint-reconciler-type=lease", "--advertise-address=192.0.2.1")
 	if err != nil {

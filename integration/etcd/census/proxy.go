@@ -22,7 +22,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// proxy passes every call on to etcd, and counts the requests. An Empty keeps the fields that it does not know, so it carries any message.
+// proxy passes every call on to etcd, and counts the requests. An Empty keeps the fields that it
+// does not know, so it carries any message.
 type proxy struct {
 	etcd   *grpc.ClientConn
 	server *grpc.Server
@@ -191,7 +192,8 @@ func (p *proxy) print(window time.Duration) {
 	}
 }
 
-// HandleConn counts the open connections. It is the only method of stats.Handler that the proxy needs.
+// HandleConn counts the open connections. It is the only method of stats.Handler that the
+// proxy needs.
 func (p *proxy) HandleConn(_ context.Context, s stats.ConnStats) {
 	switch s.(type) {
 	case *stats.ConnBegin:

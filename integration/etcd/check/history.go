@@ -10,8 +10,9 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// History checks that the calls are linearizable, and that the log holds each acknowledged write once, at its revision.
-// A Delete must, in the same transaction, put its Value under some key that no call reads, so that the log shows whether it was applied.
+// History checks that the calls are linearizable, and that the log holds each acknowledged write
+// once, at its revision. A Delete must, in the same transaction, put its Value under some key that
+// no call reads, so that the log shows whether it was applied.
 func (l Log) History(calls []history.Op) error {
 	written := map[string][]int64{}
 	for _, e := range l {
@@ -42,7 +43,8 @@ func (l Log) History(calls []history.Op) error {
 	return cmp.Or(history.Check(ops, 0).Err, revisionsRise(calls))
 }
 
-// revisionsRise checks across keys that no call has a lower revision than one that had ended before it began.
+// revisionsRise checks across keys that no call has a lower revision than one that had ended before
+// it began.
 func revisionsRise(calls []history.Op) error {
 	var latest history.Op // to begin, among those with a revision that is not higher
 	for _, c := range slices.SortedFunc(slices.Values(calls), func(a, b history.Op) int {

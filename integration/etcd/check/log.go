@@ -1,7 +1,7 @@
 // Package check verifies what the clients of one keyspace saw.
 //
-// One watch of all keys gives the Log. It must be consistent in itself, and lead to the final state. Then the calls of all clients and
-// the messages of all other watches must agree with it.
+// One watch of all keys gives the Log. It must be consistent in itself, and lead to the final
+// state. Then the calls of all clients and the messages of all other watches must agree with it.
 package check
 
 import (
@@ -16,7 +16,8 @@ import (
 // Log is every event of a keyspace, with the previous pairs.
 type Log []*mvccpb.Event
 
-// CheckComplete checks that no revision is missing, that each event follows from the one before, and that they end in final.
+// CheckComplete checks that no revision is missing, that each event follows from the one before,
+// and that they end in final.
 func (l Log) CheckComplete(final *pb.RangeResponse) error {
 	state := map[string]*mvccpb.KeyValue{}
 	revision := int64(1)
@@ -67,7 +68,8 @@ type Watch struct {
 	Messages []*pb.WatchResponse
 }
 
-// Watch checks that w got its events in order, once and without a gap, that no revision was split, and that progress was true.
+// Watch checks that w got its events in order, once and without a gap, that no revision was split,
+// and that progress was true.
 func (l Log) Watch(w Watch) error {
 	var due Log
 	for _, e := range l {

@@ -120,7 +120,8 @@ func (s suite) run(t *testing.T, kind, dir string) map[string]result {
 	return results
 }
 
-// runShard runs tests one after another, in a process with a cluster of its own. A test that never ran has an empty result.
+// runShard runs tests one after another, in a process with a cluster of its own. A test that never
+// ran has an empty result.
 func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[string]result {
 	cmd := exec.CommandContext(t.Context(), s.binary, "-test.v=test2json", "-test.timeout=25m",
 		"-test.run=^("+strings.Join(tests, "|")+")$", "-dir="+dir, fmt.Sprint("-closed=", kind == closed))
@@ -146,7 +147,8 @@ func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[stri
 // marker matches the lines with which -test.v=test2json begins, resumes and ends a test.
 var marker = regexp.MustCompile(`^\x16(?:=== \w+|--- (\w+):) *(\S*)`)
 
-// parse reads the output of a test process. go tool test2json could do so, but it would have to be compiled first.
+// parse reads the output of a test process. go tool test2json could do so, but it would have to be
+// compiled first.
 func parse(log string) map[string]result {
 	results, test := map[string]result{}, ""
 	for line := range strings.Lines(log) {

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// TestCatchingUpCostsOneSnapshot measures the CPU time that etcd spends on a keyspace which was away, beside that of one snapshot.
-// Neither figure includes what etcd uses when idle.
+// TestCatchingUpCostsOneSnapshot measures the CPU time that etcd spends on a keyspace which was
+// away, beside that of one snapshot. Neither figure includes what etcd uses when idle.
 func TestCatchingUpCostsOneSnapshot(t *testing.T) {
 	for _, k := range []kind{etcd34, etcd37} {
 		t.Run(k.name, func(t *testing.T) {
@@ -132,7 +132,8 @@ func (s *site) cpuTimeOf(idle float64, work func()) time.Duration {
 	return s.cpuTime() - before - time.Duration(idle*float64(time.Since(began)))
 }
 
-// cpuTime adds up the scheduler's count for each thread, because that of the process has steps of 10 ms. Go's threads do not end.
+// cpuTime adds up the scheduler's count for each thread, because that of the process has steps of
+// 10 ms. Go's threads do not end.
 func (s *site) cpuTime() (sum time.Duration) {
 	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", s.Members[0].Pid()))
 	must(s.t, err)

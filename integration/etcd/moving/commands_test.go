@@ -13,10 +13,12 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// commandTimeout ends a command that hangs. Copying or comparing a gigabyte on a busy machine takes minutes.
+// commandTimeout ends a command that hangs. Copying or comparing a gigabyte on a busy machine takes
+// minutes.
 const commandTimeout = 10 * time.Minute
 
-// An outcome is what a command printed, and its exit code. That is -1 if the command did not end by itself.
+// An outcome is what a command printed, and its exit code. That is -1 if the command did not end
+// by itself.
 type outcome struct {
 	stdout, stderr string
 	exit           int
@@ -75,7 +77,8 @@ func (w *migration) follow(flags ...string) {
 	w.target.admin(w.followArgs(w.target.keyspace, flags...)...)
 }
 
-// A switchResult is the output of keyspace switch. The trials declare the outputs themselves, as a user's script would.
+// A switchResult is the output of keyspace switch. The trials declare the outputs themselves, as a
+// user's script would.
 type switchResult struct {
 	Switched    bool
 	Checks      []struct{ Name, Verdict, Detail string }
@@ -87,7 +90,8 @@ type switchResult struct {
 	Notes       []string
 }
 
-// trySwitch runs keyspace switch, with the shortest quiet period unless flags name one. Any goroutine may call it.
+// trySwitch runs keyspace switch, with the shortest quiet period unless flags name one. Any
+// goroutine may call it.
 func (w *migration) trySwitch(flags ...string) (result switchResult, o outcome) {
 	args := []string{"keyspace", "switch", w.target.keyspace, "--yes"}
 	if !slices.ContainsFunc(flags, func(f string) bool {

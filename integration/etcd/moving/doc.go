@@ -1,6 +1,6 @@
-// Package moving tries the migration from a live source with real processes: keyspace follow, compare, switch and finish.
-// The sources are Debian's etcd 3.4, etcd 3.7 and a second flotilla cluster. scripts/moving.sh runs the trials, which are small
-// unless the flag -full is given.
+// Package moving tries the migration from a live source with real processes: keyspace follow,
+// compare, switch and finish. The sources are Debian's etcd 3.4, etcd 3.7 and a second flotilla
+// cluster. scripts/moving.sh runs the trials, which are small unless the flag -full is given.
 //
 // The harness:
 //

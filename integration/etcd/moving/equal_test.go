@@ -14,12 +14,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A listing describes one part of a store in lines that are the same for equal stores. Listings use only etcd's client, so they
-// share no code with keyspace compare.
+// A listing describes one part of a store in lines that are the same for equal stores. Listings use
+// only etcd's client, so they share no code with keyspace compare.
 type listing func(context.Context, *clientv3.Client) ([]string, error)
 
-// requireEqual checks the keys, hash, leases and users of every running node of the target. The source must have no writers.
-// It returns the revision that it has checked.
+// requireEqual checks the keys, hash, leases and users of every running node of the target. The
+// source must have no writers. It returns the revision that it has checked.
 func (w *migration) requireEqual() int64 {
 	w.t.Helper()
 	revision := w.awaitRevision()
@@ -30,8 +30,8 @@ func (w *migration) requireEqual() int64 {
 	return revision
 }
 
-// requireSame waits until each running node of the target lists what the source does. It has to wait because a link polls for
-// leases, users and compactions.
+// requireSame waits until each running node of the target lists what the source does. It has to
+// wait because a link polls for leases, users and compactions.
 func (w *migration) requireSame(what string, list listing) {
 	w.t.Helper()
 	source := w.source.client(w.source.leader())

@@ -43,7 +43,8 @@ var leaderFaults = []leaderFault{
 
 var abortSteps = []crashpoint.Point{crashpoint.SwitchAborted, crashpoint.SwitchLifted}
 
-// The leader fails at each step of a switch and of its abort, while one client writes to the source and others through the keyspace.
+// The leader fails at each step of a switch and of its abort, while one client writes to the source
+// and others through the keyspace.
 func TestLeaderFailsDuringSwitch(t *testing.T) {
 	t.Parallel()
 	for i, fault := range leaderFaults {
@@ -107,7 +108,8 @@ func (w *migration) failLeaderAt(step crashpoint.Point, fault leaderFault) {
 	}
 }
 
-// A leader without a quorum lifts its fence if it has not proposed the commit. If it has, the commit may still take effect.
+// A leader without a quorum lifts its fence if it has not proposed the commit. If it has, the
+// commit may still take effect.
 func TestQuorumIsLostDuringSwitch(t *testing.T) {
 	t.Parallel()
 	w := newMigration(t, setup{source: etcd37, nodes: 3, crashpoints: true, defaultTimings: true})
@@ -184,7 +186,8 @@ func (w *migration) retrySwitch() (result switchResult) {
 	return result
 }
 
-// switchUntil starts a switch, and returns when the leader has stopped at a step. A foreign alarm leads it to the steps of an abort.
+// switchUntil starts a switch, and returns when the leader has stopped at a step. A foreign alarm
+// leads it to the steps of an abort.
 func (w *migration) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-chan outcome) {
 	const foreign = 42
 	first, ended := step, make(chan outcome, 1)

@@ -31,7 +31,8 @@ func (w *migration) requireCheck(result switchResult, name, verdict string, word
 	w.t.Errorf("want the check %s with %q: %+v", name, verdict, result.Checks)
 }
 
-// awaitFenced waits until every member of the source refuses a delete. Under NOSPACE alone it would refuse only puts.
+// awaitFenced waits until every member of the source refuses a delete. Under NOSPACE alone it would
+// refuse only puts.
 func (w *migration) awaitFenced() {
 	w.t.Helper()
 	for _, m := range w.source.running() {

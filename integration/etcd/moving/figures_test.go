@@ -28,8 +28,9 @@ var profiles = flag.String("profiles", "", "an absolute directory for CPU profil
 
 const figuresRate = 1000 // puts a second at each source
 
-// TestFiguresUnderLoad gives two etcds the same writes at the same time. A keyspace follows one, and the other has a plain watcher.
-// So both meet exactly the same load on the machine. They swap roles in each round.
+// TestFiguresUnderLoad gives two etcds the same writes at the same time. A keyspace follows one,
+// and the other has a plain watcher. So both meet exactly the same load on the machine. They swap
+// roles in each round.
 func TestFiguresUnderLoad(t *testing.T) {
 	s := setup{source: etcd37, nodes: 3, defaultTimings: true}
 	w := newMigration(t, s)
@@ -163,7 +164,8 @@ func (s *site) cpuSeconds() (sum float64) {
 	return sum
 }
 
-// A timedLoad is the only writer of a source. Its slices have one element for each revision from first on.
+// A timedLoad is the only writer of a source. Its slices have one element for each revision from
+// first on.
 type timedLoad struct {
 	client             *clientv3.Client
 	first              int64
@@ -178,7 +180,8 @@ func newTimedLoad(s *site, span time.Duration) *timedLoad {
 	}
 }
 
-// putInStep sends each put to both sources when it is due, without waiting for earlier ones. So a stall counts in full.
+// putInStep sends each put to both sources when it is due, without waiting for earlier ones. So a
+// stall counts in full.
 func putInStep(ctx context.Context, a, b *timedLoad) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)

@@ -30,8 +30,9 @@ const (
 
 var forwardedKeys = []string{"load/a", "load/b", "load/c", "load/d"}
 
-// Clients at all four nodes, one of which has no replica, write, read, watch and renew leases while the keyspace takes over.
-// They repeat no call and reopen no stream, so every failure shows. The last round at full size has 1 GiB of other keys.
+// Clients at all four nodes, one of which has no replica, write, read, watch and renew leases while
+// the keyspace takes over. They repeat no call and reopen no stream, so every failure shows. The
+// last round at full size has 1 GiB of other keys.
 func TestSwitchUnderForwardedLoad(t *testing.T) {
 	t.Parallel()
 	for round := 1; round <= size(1, 20); round++ {
@@ -153,7 +154,8 @@ func (l *forwardedLoad) report(who string, err error) {
 	}
 }
 
-// holdLeases grants leases with a key each, and renews each three times in its TTL. When running ends, it renews all once more.
+// holdLeases grants leases with a key each, and renews each three times in its TTL. When running
+// ends, it renews all once more.
 func (l *forwardedLoad) holdLeases(
 	running context.Context,
 	conn *grpc.ClientConn,
@@ -196,7 +198,8 @@ func (l *forwardedLoad) holdLeases(
 	return nil
 }
 
-// write puts keys at one node. Every third time it reads the key at another node first, and compares its revision.
+// write puts keys at one node. Every third time it reads the key at another node first, and
+// compares its revision.
 func (l *forwardedLoad) write(running context.Context, writer int) error {
 	at := func(i int) clientv3.KV {
 		return clientv3.NewKVFromKVClient(pb.NewKVClient(l.conns[i%len(l.conns)]), nil)
@@ -281,8 +284,8 @@ func (l *forwardedLoad) watch(ctx context.Context, conn *grpc.ClientConn, into *
 	return err
 }
 
-// judge checks the watches against the acknowledged writes, and the requests against the model of etcd's robustness tests.
-// A lost lease would show as an event that no write accounts for.
+// judge checks the watches against the acknowledged writes, and the requests against the model of
+// etcd's robustness tests. A lost lease would show as an event that no write accounts for.
 func (l *forwardedLoad) judge(watches []check.Watch) {
 	var log check.Log
 	for _, m := range watches[0].Messages {

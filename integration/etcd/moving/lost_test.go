@@ -10,7 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestLostSourceReturns promotes a standby whose source is only cut off, and has taken writes that the standby lacks.
+// TestLostSourceReturns promotes a standby whose source is only cut off, and has taken writes that
+// the standby lacks.
 func TestLostSourceReturns(t *testing.T) {
 	forKinds(t, size([]kind{otherFlotilla}, kinds), func(t *testing.T, k kind) {
 		w := newMigration(t, setup{

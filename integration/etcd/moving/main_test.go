@@ -18,7 +18,8 @@ var (
 	seed = flag.Uint64("seed", 1, "the seed of the random requests")
 )
 
-// A process can have only one network, so all trials share it. lastNodeID is the highest number of a node in it.
+// A process can have only one network, so all trials share it. lastNodeID is the highest number of
+// a node in it.
 var (
 	fabric     *network.Network
 	lastNodeID atomic.Int32

@@ -109,7 +109,8 @@ func (w *migration) writeCredential(file, content string) {
 	must(w.t, os.WriteFile(filepath.Join(w.credentials, file), []byte(content), 0o600))
 }
 
-// cut drops all packets between m and the nodes of the given sites. Clients and commands still reach m.
+// cut drops all packets between m and the nodes of the given sites. Clients and commands still
+// reach m.
 func (w *migration) cut(m *rig.Member, from ...*site) (heal func()) {
 	w.t.Helper()
 	if len(w.places) == 0 {
@@ -150,7 +151,8 @@ func (w *migration) within(limit time.Duration, what string, try func(context.Co
 	}
 }
 
-// awaitRevision waits until every running node of the target has the source's present revision, and returns that.
+// awaitRevision waits until every running node of the target has the source's present revision, and
+// returns that.
 func (w *migration) awaitRevision() int64 {
 	w.t.Helper()
 	want := w.source.revision()

@@ -20,10 +20,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// reportLimit is how soon status must name a problem. The small trials share their machine, so only the full ones enforce it.
+// reportLimit is how soon status must name a problem. The small trials share their machine, so only
+// the full ones enforce it.
 const reportLimit = 10 * time.Second
 
-// forSmallSource runs a trial with a source of one member that has some keys. At the small size it takes only one kind of source.
+// forSmallSource runs a trial with a source of one member that has some keys. At the small size it
+// takes only one kind of source.
 func forSmallSource(t *testing.T, small kind, trial func(*testing.T, *migration)) {
 	forKinds(t, size([]kind{small}, kinds), func(t *testing.T, k kind) {
 		w := newMigration(t, setup{source: k, nodes: size(1, 3), defaultTimings: *full})
@@ -62,7 +64,8 @@ func (w *migration) awaitNoProblem() {
 	})
 }
 
-// requireRefusedSwitch also checks that the source still takes writes, and that the keyspace does not.
+// requireRefusedSwitch also checks that the source still takes writes, and that the keyspace
+// does not.
 func (w *migration) requireRefusedSwitch(reason string, flags ...string) {
 	w.t.Helper()
 	const exitRefused = 8
@@ -94,7 +97,8 @@ func (s *site) offline(change func(*rig.Member)) {
 	s.revision()
 }
 
-// TestPlantedDifference changes one byte in etcd's database, which has no checksums. No watch shows such a change.
+// TestPlantedDifference changes one byte in etcd's database, which has no checksums. No watch shows
+// such a change.
 func TestPlantedDifference(t *testing.T) {
 	forKinds(t, size([]kind{etcd34}, []kind{etcd34, etcd37}), func(t *testing.T, k kind) {
 		w := newMigration(t, setup{source: k})
@@ -125,7 +129,8 @@ func TestPlantedDifference(t *testing.T) {
 	})
 }
 
-// requireCopyKept has lose destroy the source's history. The copy may then be the only good one, so it must not change.
+// requireCopyKept has lose destroy the source's history. The copy may then be the only good one, so
+// it must not change.
 func (w *migration) requireCopyKept(code, reason string, lose func()) {
 	w.t.Helper()
 	w.follow()
@@ -141,7 +146,8 @@ func (w *migration) requireCopyKept(code, reason string, lose func()) {
 	must(w.t, firstDifference(w.target.list(keysAt(0)), want))
 }
 
-// imageDisk copies the data directory of the site's only member, and returns a function that goes back to that copy.
+// imageDisk copies the data directory of the site's only member, and returns a function that goes
+// back to that copy.
 func (s *site) imageDisk() (revert func()) {
 	image := filepath.Join(s.Dir, "image")
 	s.offline(func(m *rig.Member) { must(s.t, exec.Command("cp", "-a", m.Data, image).Run()) })
@@ -156,7 +162,8 @@ func TestSourceRestored(t *testing.T) {
 	})
 }
 
-// TestSourceRestoredUnseen lets the restored source pass the copy's revision before the link reaches it again.
+// TestSourceRestoredUnseen lets the restored source pass the copy's revision before the link
+// reaches it again.
 func TestSourceRestoredUnseen(t *testing.T) {
 	forSmallSource(t, etcd34, func(_ *testing.T, w *migration) {
 		revert := w.source.imageDisk()
@@ -173,7 +180,8 @@ func TestSourceRestoredUnseen(t *testing.T) {
 	})
 }
 
-// saveSnapshot saves the site's only member, and returns a function that restores it as is advised for Kubernetes.
+// saveSnapshot saves the site's only member, and returns a function that restores it as is advised
+// for Kubernetes.
 func (w *migration) saveSnapshot() (restoreWithBump func()) {
 	stream, err := w.source.client().SnapshotWithVersion(w.boundedContext())
 	must(w.t, err)

@@ -16,8 +16,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestRandomRevisions follows each kind of source through random revisions and faults at both ends, and then switches.
-// A new copy would hide a wrong replay, so only the compaction that overtakes may cause one. Its revisions are not counted.
+// TestRandomRevisions follows each kind of source through random revisions and faults at both ends,
+// and then switches. A new copy would hide a wrong replay, so only the compaction that overtakes
+// may cause one. Its revisions are not counted.
 func TestRandomRevisions(t *testing.T) {
 	forKinds(t, kinds, func(t *testing.T, k kind) {
 		r := newReplay(t, k)
@@ -128,7 +129,8 @@ func (r *replay) faults() []replayFault {
 	}
 }
 
-// writeAround calls event while the random writers write, and returns when they have made at least the given number of revisions.
+// writeAround calls event while the random writers write, and returns when they have made at least
+// the given number of revisions.
 func (r *replay) writeAround(revisions int64, event func()) {
 	goal := r.source.revision() + revisions
 	r.writeDuring(func() {
@@ -147,7 +149,8 @@ func (r *replay) writeAround(revisions int64, event func()) {
 	})
 }
 
-// writeDuring gives the random writers a new client. Each writes every common shape once, and then random ones until wait has returned.
+// writeDuring gives the random writers a new client. Each writes every common shape once, and then
+// random ones until wait has returned.
 func (r *replay) writeDuring(wait func()) {
 	r.own.client = r.source.client()
 	ctx, cancel := context.WithTimeout(r.t.Context(), commandTimeout)
@@ -207,7 +210,8 @@ func (s *site) compact(revision int64) {
 	})
 }
 
-// overtake compacts revisions that the target has missed. The last of them has a delete, which etcd 3.4 then hides from watches.
+// overtake compacts revisions that the target has missed. The last of them has a delete, which etcd
+// 3.4 then hides from watches.
 func (r *replay) overtake() {
 	r.source.put("overtaken", "")
 	r.awaitRevision()
@@ -227,7 +231,8 @@ func (r *replay) overtake() {
 	}
 }
 
-// changeUsers adds the user of a round, changes the password of the one before, and deletes the one before that.
+// changeUsers adds the user of a round, changes the password of the one before, and deletes the one
+// before that.
 func (r *replay) changeUsers(round int) {
 	ctx, c := r.boundedContext(), r.source.client()
 	must(r.t, rig.AddUser(ctx, c, roundUser(round), "first", "k/", clientv3.PermissionType(round%3)))
@@ -243,7 +248,8 @@ func (r *replay) changeUsers(round int) {
 
 func roundUser(round int) string { return fmt.Sprint("user-", round) }
 
-// checkAndCompact compares the revisions since its last call, and then compacts the source at one of them.
+// checkAndCompact compares the revisions since its last call, and then compacts the source at one
+// of them.
 func (r *replay) checkAndCompact() {
 	last := r.awaitRevision()
 	r.requireSame("events", eventsOf(r.checked+1, last))
@@ -252,7 +258,8 @@ func (r *replay) checkAndCompact() {
 	r.checked = last
 }
 
-// switchAndCheck changes a password at the last moment. With etcd 3.4, nothing but a snapshot shows that change.
+// switchAndCheck changes a password at the last moment. With etcd 3.4, nothing but a snapshot shows
+// that change.
 func (r *replay) switchAndCheck(lastRound int) {
 	r.requireEqual()
 	r.target.admin("keyspace", "compare", name, "--hash")

@@ -138,7 +138,8 @@ func (s *randomWriter) nested(ctx context.Context) error {
 	return s.commit(ctx, parts...)
 }
 
-// putThenDelete and deleteToEndThenPut name a key twice in one revision, in the two ways that etcd's check for duplicates misses.
+// putThenDelete and deleteToEndThenPut name a key twice in one revision, in the two ways that
+// etcd's check for duplicates misses.
 func (s *randomWriter) putThenDelete(ctx context.Context) error {
 	key := s.key()
 	return s.commit(ctx, txnOf(s.putOp(key)), txnOf(clientv3.OpDelete(key)))

@@ -20,7 +20,8 @@ import (
 
 const rootPassword = "password of root"
 
-// A site is one cluster and the keyspace that a trial uses there. Unless a method says otherwise, it is for the test's goroutine.
+// A site is one cluster and the keyspace that a trial uses there. Unless a method says otherwise,
+// it is for the test's goroutine.
 type site struct {
 	*rig.Cluster
 	t              *testing.T
@@ -130,7 +131,8 @@ func (s *site) enableAuth() {
 	}
 }
 
-// leader waits until a running node says that it leads the keyspace, and no node reports a later term.
+// leader waits until a running node says that it leads the keyspace, and no node reports a
+// later term.
 func (s *site) leader() (leader *rig.Member) {
 	s.t.Helper()
 	clients := map[*rig.Member]*clientv3.Client{}

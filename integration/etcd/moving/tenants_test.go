@@ -28,7 +28,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// A tenant is a keyspace with one client, which keeps its certificate throughout a trial and puts new keys all the time.
+// A tenant is a keyspace with one client, which keeps its certificate throughout a trial and puts
+// new keys all the time.
 type tenant struct {
 	name  string
 	conns map[*site]*grpc.ClientConn
@@ -49,8 +50,9 @@ type write struct {
 	sent, acked time.Time
 }
 
-// addTenants creates keyspaces at a site, and starts their clients. Every fifth has a CA of its own, and the others get a
-// certificate from the CA of that site. A client knows the CAs of both sites, to verify their nodes.
+// addTenants creates keyspaces at a site, and starts their clients. Every fifth has a CA of its
+// own, and the others get a certificate from the CA of that site. A client knows the CAs of both
+// sites, to verify their nodes.
 func (p *pair) addTenants(at *site, n int) {
 	t := p.t
 	t.Helper()
@@ -105,7 +107,8 @@ func (p *pair) addTenants(at *site, n int) {
 	}
 }
 
-// ownCertificate writes a new CA to a file, and returns a client's certificate of it. It uses none of flotilla's code.
+// ownCertificate writes a new CA to a file, and returns a client's certificate of it. It uses none
+// of flotilla's code.
 func (p *pair) ownCertificate(file string) tls.Certificate {
 	issue := func(template, parent *x509.Certificate, signer *ecdsa.PrivateKey) ([]byte, *ecdsa.PrivateKey) {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -139,7 +142,8 @@ func (k *tenant) takeLock(ctx context.Context, at *site) error {
 	return err
 }
 
-// keepWriting tries the sites of pair.endpoints in turn, with a new key each time. All tenants together put at most 200 keys a second.
+// keepWriting tries the sites of pair.endpoints in turn, with a new key each time. All tenants
+// together put at most 200 keys a second.
 func (k *tenant) keepWriting(ctx context.Context, p *pair) {
 	for i := 0; testbed.Sleep(ctx, time.Duration(max(*tenants, 10))*5*time.Millisecond); {
 		for _, s := range *p.endpoints.Load() {
@@ -179,7 +183,8 @@ func (k *tenant) firstWrite(at *site, after time.Time) (write, error) {
 	return k.written[i], nil
 }
 
-// stored reads a tenant's keys with the tenant's certificate. It returns the revision of each, and whether the lock has a live lease.
+// stored reads a tenant's keys with the tenant's certificate. It returns the revision of each, and
+// whether the lock has a live lease.
 func (k *tenant) stored(ctx context.Context, at *site) (revisions map[string]int64, locked bool, _ error) {
 	r, err := pb.NewKVClient(k.conns[at]).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	if err != nil {

@@ -24,13 +24,16 @@ var tenants = flag.Int("tenants", 5, "the number of tenants with which TestTwoSi
 
 const (
 	maxCommands = 6
-	// maxFailover is the time from the loss of a site in which every tenant must take a write at the other.
+	// maxFailover is the time from the loss of a site in which every tenant must take a write at
+	// the other.
 	maxFailover = 30 * time.Second
-	// samples is the number of tenants whose moments are restored. They are the first ones, and the newest.
+	// samples is the number of tenants whose moments are restored. They are the first ones, and
+	// the newest.
 	samples = 3
 )
 
-// TestTwoSites takes the tenants of site A to site B after the loss of A, and back by a planned failover, while their clients write.
+// TestTwoSites takes the tenants of site A to site B after the loss of A, and back by a planned
+// failover, while their clients write.
 func TestTwoSites(t *testing.T) {
 	p := newPair(t)
 	a, b := p.a, p.b
@@ -94,7 +97,8 @@ type pair struct {
 	clientsRun  context.Context
 	stopClients func()
 
-	// commands are those that change anything about the protection of the tenants. The others only look, or are the tenants' business.
+	// commands are those that change anything about the protection of the tenants. The others only
+	// look, or are the tenants' business.
 	commands []string
 	moments  []moment
 }
@@ -233,7 +237,8 @@ func (p *pair) awaitProtected(standby *site) {
 	p.t.Logf("%s had all copies after %v", p.nameOf(standby), took.Round(time.Millisecond))
 }
 
-// awaitWrites waits until a site has taken a write of each tenant that was sent after a time, and returns when that was so.
+// awaitWrites waits until a site has taken a write of each tenant that was sent after a time, and
+// returns when that was so.
 func (p *pair) awaitWrites(at *site, after time.Time) (all time.Time) {
 	p.t.Helper()
 	for _, k := range p.tenants {
@@ -248,7 +253,8 @@ func (p *pair) awaitWrites(at *site, after time.Time) (all time.Time) {
 	return all
 }
 
-// audit requires that a site has every acknowledged put at its revision, except for the lost ones, and each tenant's lock.
+// audit requires that a site has every acknowledged put at its revision, except for the lost ones,
+// and each tenant's lock.
 func (p *pair) audit(at *site, lost func(*tenant, write) bool) {
 	writes, missing := 0, 0
 	for _, k := range p.tenants {
@@ -284,7 +290,8 @@ func findingsAt(s *site) []finding {
 	return status.Findings
 }
 
-// requireHealthy allows one finding: site A keeps the old keyspaces that have writes which the loss has taken from their tenants.
+// requireHealthy allows one finding: site A keeps the old keyspaces that have writes which the loss
+// has taken from their tenants.
 func (p *pair) requireHealthy() {
 	for _, s := range []*site{p.a, p.b} {
 		p.within(rig.Timeout, "a healthy site "+p.nameOf(s), func(context.Context) error {
@@ -309,7 +316,8 @@ type moment struct {
 	keys   []string
 }
 
-// noteMoments holds the sampled tenants still until each site has their last write, and notes what they have. The first site takes their writes.
+// noteMoments holds the sampled tenants still until each site has their last write, and notes what
+// they have. The first site takes their writes.
 func (p *pair) noteMoments(phase string, sites ...*site) {
 	p.t.Helper()
 	p.awaitWrites(sites[0], time.Now())

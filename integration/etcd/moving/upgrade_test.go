@@ -22,8 +22,9 @@ import (
 
 func init() { programs = append(programs, rig.Etcd35, rig.Etcd36) }
 
-// TestFollowingThroughRollingUpgrades upgrades three members from etcd 3.4 to 3.7 under writes. flotilla is restarted in each mixed
-// state, so that it talks to the first URL, whose member is the first to be upgraded.
+// TestFollowingThroughRollingUpgrades upgrades three members from etcd 3.4 to 3.7 under writes.
+// flotilla is restarted in each mixed state, so that it talks to the first URL, whose member is the
+// first to be upgraded.
 func TestFollowingThroughRollingUpgrades(t *testing.T) {
 	for _, auth := range []bool{false, true} {
 		t.Run(fmt.Sprint("auth=", auth), func(t *testing.T) {
@@ -83,7 +84,8 @@ func TestFollowingThroughRollingUpgrades(t *testing.T) {
 	}
 }
 
-// keepWriting puts keys at the source until stop is called. stop fails the test if an acknowledged key is missing in the keyspace.
+// keepWriting puts keys at the source until stop is called. stop fails the test if an acknowledged
+// key is missing in the keyspace.
 func (w *migration) keepWriting() (stop func()) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	client, acknowledged := w.source.client(), make(chan []string)
@@ -125,7 +127,8 @@ func (w *migration) keepWriting() (stop func()) {
 	}
 }
 
-// upgrade restarts a member of etcd with another program, and waits until it has applied the whole log.
+// upgrade restarts a member of etcd with another program, and waits until it has applied the
+// whole log.
 func (s *site) upgrade(m *rig.Member, to *rig.Program) {
 	s.t.Helper()
 	bin, err := to.Path()
@@ -141,7 +144,8 @@ func (s *site) upgrade(m *rig.Member, to *rig.Program) {
 		defer cancel()
 		conn := s.conn(m)
 		defer conn.Close()
-		// etcd 3.4 answers /health through an entry of API v2, at which 3.6 panics. A read checks its login only after it has waited for the log.
+		// etcd 3.4 answers /health through an entry of API v2, at which 3.6 panics. A read checks
+		// its login only after it has waited for the log.
 		_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("any")})
 		if !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
 			return err

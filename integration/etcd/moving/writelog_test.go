@@ -15,7 +15,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A writeLog has one client at each node of both sides put new keys, and records the acknowledged puts.
+// A writeLog has one client at each node of both sides put new keys, and records the
+// acknowledged puts.
 type writeLog struct {
 	w      *migration
 	prefix string
@@ -81,8 +82,9 @@ func (l *writeLog) awaitWrite(nodes []*rig.Member) {
 	})
 }
 
-// audit stops the clients after a switch at revision final. The keyspace must have each put at its revision, and the source exactly
-// those up to final. Had both sides taken writes, one of the two would fail. outage is the longest time without an acknowledgement.
+// audit stops the clients after a switch at revision final. The keyspace must have each put at its
+// revision, and the source exactly those up to final. Had both sides taken writes, one of the two
+// would fail. outage is the longest time without an acknowledgement.
 func (l *writeLog) audit(final int64) (writes int, outage time.Duration) {
 	t := l.w.t
 	t.Helper()

@@ -9,9 +9,10 @@ import (
 	"time"
 )
 
-// TestFailoverBesideEtcd runs Patroni with its default timings. The primary must outlive a fault of the node that it watches.
-// Then it dies, and the replica must be promoted at most 5 s later than with etcd. The primary dies just after it has renewed
-// its lease: at a random moment, two runs would differ by up to Patroni's loop_wait of 10 s.
+// TestFailoverBesideEtcd runs Patroni with its default timings. The primary must outlive a fault of
+// the node that it watches. Then it dies, and the replica must be promoted at most 5 s later than
+// with etcd. The primary dies just after it has renewed its lease: at a random moment, two runs
+// would differ by up to Patroni's loop_wait of 10 s.
 func TestFailoverBesideEtcd(t *testing.T) {
 	t.Parallel()
 	for _, r := range []release{debian, recent} {
@@ -48,8 +49,9 @@ func TestFailoverBesideEtcd(t *testing.T) {
 	}
 }
 
-// TestStaleNodeBesideEtcd cuts the leading node off while pg1 is the primary, and then makes pg2 the primary. For a moment pg2
-// reaches only the deposed node, where pg1 still has the lock. Patroni must not believe that.
+// TestStaleNodeBesideEtcd cuts the leading node off while pg1 is the primary, and then makes pg2
+// the primary. For a moment pg2 reaches only the deposed node, where pg1 still has the lock.
+// Patroni must not believe that.
 func TestStaleNodeBesideEtcd(t *testing.T) {
 	t.Parallel()
 	besideEtcd(t, func(w *sandbox, server string) time.Duration {
@@ -71,7 +73,8 @@ func TestStaleNodeBesideEtcd(t *testing.T) {
 		primary.awaitRenewal(logged)
 		started := primary.sql("select pg_postmaster_start_time()")
 		primary.refuse(healthy...)
-		// The event makes the watch's connection send, and so break. Patroni then reads everything again.
+		// The event makes the watch's connection send, and so break. Patroni then reads
+		// everything again.
 		w.run(s.etcdctl(healthy[0].ip, "put", prefix+"demo/nudge", "")...)
 		w.until("Patroni asks the stale node", func() error {
 			return contains(logged(), "Retrying on "+s.url(stale.ip))

@@ -13,7 +13,8 @@ import (
 	"testing"
 )
 
-// TestClients runs the programs that need little time one after the other, on one store for each authMethod.
+// TestClients runs the programs that need little time one after the other, on one store for each
+// authMethod.
 func TestClients(t *testing.T) {
 	t.Parallel()
 	for _, authMethod := range authMethods {
@@ -147,8 +148,8 @@ func (s *store) tryPrometheus() {
 	s.w.must(server.Kill())
 }
 
-// tryHAProxy passes connections on to the first node whose /health passes. When that node is cut off, clients must get to
-// another.
+// tryHAProxy passes connections on to the first node whose /health passes. When that node is cut
+// off, clients must get to another.
 func (s *store) tryHAProxy() {
 	w, check := s.w, "check"
 	if s.tls {

@@ -18,7 +18,8 @@ type release struct{ name, dir string }
 
 var (
 	debian = release{"debian12", packages + "/usr/lib/python3/dist-packages"}
-	// Debian 12's Patroni does not look at raft_term, so it cannot tell a stale node of etcd either.
+	// Debian 12's Patroni does not look at raft_term, so it cannot tell a stale node of
+	// etcd either.
 	recent = release{"debian13", packages + "/recent"}
 )
 
@@ -28,17 +29,20 @@ type settings = map[string]any
 // A database is a host with Patroni and its PostgreSQL.
 type database struct{ *host }
 
-// What Patroni logs at the end of each round of a primary that has renewed its lease, and of a replica that follows one.
+// What Patroni logs at the end of each round of a primary that has renewed its lease, and of a
+// replica that follows one.
 const (
 	leads   = "the leader with the lock"
 	follows = "a secondary, and following a leader"
 )
 
-// pair starts a primary and a replica that has a row from it. Both know all nodes, and begin with one that is not in avoid.
-// timings are Patroni's ttl, loop_wait and retry_timeout, or empty for its defaults.
+// pair starts a primary and a replica that has a row from it. Both know all nodes, and begin with
+// one that is not in avoid. timings are Patroni's ttl, loop_wait and retry_timeout, or empty for
+// its defaults.
 func (s *store) pair(r release, timings settings, avoid ...*host) (primary, replica database) {
 	primary, replica = database{s.w.host("pg1", 11)}, database{s.w.host("pg2", 12)}
-	// Patroni takes a node at random and stays with it while that answers. With a password, each refused node costs it 5 s.
+	// Patroni takes a node at random and stays with it while that answers. With a password, each
+	// refused node costs it 5 s.
 	primary.refuse(avoid...)
 	replica.refuse(avoid...)
 	startPair(primary, replica, r, timings, s.patroniSettings())
@@ -51,7 +55,8 @@ func (s *store) pair(r release, timings settings, avoid ...*host) (primary, repl
 	return primary, replica
 }
 
-// startPair starts both with etcd as their section etcd3, and waits until the replica has a row from the primary.
+// startPair starts both with etcd as their section etcd3, and waits until the replica has a row
+// from the primary.
 func startPair(primary, replica database, r release, timings, etcd settings) {
 	w := primary.w
 	primary.start(r, timings, etcd)
@@ -62,7 +67,8 @@ func startPair(primary, replica database, r release, timings, etcd settings) {
 	replica.awaitNotes("first")
 }
 
-// watched returns the node to which Patroni has two connections: one for its watch, and one for its requests.
+// watched returns the node to which Patroni has two connections: one for its watch, and one for its
+// requests.
 func (d database) watched(s *store) (node *host) {
 	d.w.until(d.name+" watches a node", func() error {
 		connections := d.w.run(d.on("ss", "-Htn", "state", "established", "dport", "2379")...)
@@ -86,7 +92,8 @@ func (s *store) patroniSettings() settings {
 		etcd["cert"], etcd["key"] = certFile, keyFile
 	} else {
 		etcd["username"], etcd["password"] = user, password
-		// Debian's Patroni lists the members before it logs in, which etcd 3.7 refuses. This keeps it to the hosts above.
+		// Debian's Patroni lists the members before it logs in, which etcd 3.7 refuses. This keeps
+		// it to the hosts above.
 		etcd["use_proxies"] = s.server == "etcd"
 	}
 	return etcd
@@ -123,14 +130,16 @@ func (d database) start(r release, timings, etcd settings) {
 		},
 	})
 	w.run("install", "-d", "-o", "nobody", dir)
-	// Where pyOpenSSL is installed, Debian 12's Patroni cannot leave a watch over TLS, and stays on a cut-off node of etcd too.
-	// Python finds this module first, because Patroni is started in its directory.
+	// Where pyOpenSSL is installed, Debian 12's Patroni cannot leave a watch over TLS, and stays on
+	// a cut-off node of etcd too. Python finds this module first, because Patroni is started in its
+	// directory.
 	w.write("OpenSSL.py", "raise ImportError('hidden from Patroni')\n")
 	w.start(d.name, d.on("setpriv", "--reuid", "nobody", "--regid", "nogroup", "--clear-groups",
 		"env", "PYTHONPATH="+r.dir+":"+debian.dir, "python3", "-m", "patroni", config)...)
 }
 
-// postgres returns the directory of PostgreSQL's programs, which are unpacked unless this machine has them.
+// postgres returns the directory of PostgreSQL's programs, which are unpacked unless this machine
+// has them.
 func (w *sandbox) postgres() string {
 	for _, root := range []string{packages, ""} {
 		if found, _ := filepath.Glob(root + "/usr/lib/postgresql/*/bin/initdb"); len(found) > 0 {
@@ -144,7 +153,8 @@ func (w *sandbox) postgres() string {
 // direct is an HTTP client that uses no proxy.
 var direct = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 20 * time.Second}
 
-// is asks Patroni, as a load balancer does, whether the database has the role "primary" or "replica".
+// is asks Patroni, as a load balancer does, whether the database has the role "primary" or
+// "replica".
 func (d database) is(role string) error {
 	answer, err := direct.Get("http://" + d.ip + ":8008/" + role)
 	if err == nil {
@@ -171,7 +181,8 @@ func (d database) awaitNotes(want string) {
 	})
 }
 
-// awaitPromotion waits until the database takes a write, and returns when it was first seen as the primary.
+// awaitPromotion waits until the database takes a write, and returns when it was first seen as the
+// primary.
 func (d database) awaitPromotion() (at time.Time) {
 	d.w.until(d.name+" is promoted", func() error { return d.is("primary") })
 	at = time.Now()
@@ -189,8 +200,8 @@ func (d database) logFromNow() func() string {
 	return func() string { return d.w.log(d.name)[from:] }
 }
 
-// awaitRenewal waits for the end of a round in which the primary has renewed its lease. The test fails if Patroni has begun to
-// stop the primary at any time in logged.
+// awaitRenewal waits for the end of a round in which the primary has renewed its lease. The test
+// fails if Patroni has begun to stop the primary at any time in logged.
 func (d database) awaitRenewal(logged func() string) {
 	d.w.Helper()
 	fresh := d.logFromNow()

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// TestPatroni lets Patroni authenticate with each method. The node that it watches loses its peers, the primary dies, and the replica must
-// take over. No time is checked, so a busy machine does not fail it.
+// TestPatroni lets Patroni authenticate with each method. The node that it watches loses its peers,
+// the primary dies, and the replica must take over. No time is checked, so a busy machine does not
+// fail it.
 func TestPatroni(t *testing.T) {
 	t.Parallel()
 	for _, authMethod := range authMethods {
@@ -30,7 +31,8 @@ func TestPatroni(t *testing.T) {
 	}
 }
 
-// faults are what may happen to the node that Patroni watches. That node leads, unless follower is set.
+// faults are what may happen to the node that Patroni watches. That node leads, unless follower
+// is set.
 var faults = []struct {
 	name     string
 	follower bool

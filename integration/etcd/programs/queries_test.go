@@ -23,8 +23,9 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// TestQueries runs every query of the alert rules and of the dashboard against a Prometheus that scrapes a node as
-// docs/install.md says. A wrong name is no error to Prometheus, so each metric and label is also looked up by itself.
+// TestQueries runs every query of the alert rules and of the dashboard against a Prometheus that
+// scrapes a node as docs/install.md says. A wrong name is no error to Prometheus, so each metric
+// and label is also looked up by itself.
 func TestQueries(t *testing.T) {
 	t.Parallel()
 	isolated(t, func(w *sandbox) {
@@ -102,7 +103,8 @@ func (w *sandbox) scrapedNode(rules string) {
 	run("keyspace follow standby --from https://" + ownIP + ":2379 --credentials " + home + "/team-a" + admin)
 }
 
-// shortenCA makes the node's copy of the CA expire before its certificate. Only then is there a metric of that end.
+// shortenCA makes the node's copy of the CA expire before its certificate. Only then is there a
+// metric of that end.
 func (w *sandbox) shortenCA() {
 	pair, err := tls.LoadX509KeyPair(home+"/ca/ca.crt", home+"/ca/ca.key")
 	w.must(err)
@@ -116,7 +118,8 @@ func (w *sandbox) shortenCA() {
 // A query is PromQL, with the alert or panel that has it.
 type query struct {
 	owner, text string
-	// drawn is set for a query of the dashboard, which must have a result. An alert has none while all is well.
+	// drawn is set for a query of the dashboard, which must have a result. An alert has none while
+	// all is well.
 	drawn bool
 	// shows are the labels that the result must have.
 	shows []string
@@ -192,13 +195,15 @@ func (w *sandbox) dashboardQueries(file string) (list []query) {
 
 var (
 	grouping = regexp.MustCompile(`\b(?:by|without|on|ignoring|group_left|group_right) *\(([^)]*)\)`)
-	// word matches a name with what follows it: the parenthesis of a function, or the matchers of a metric.
+	// word matches a name with what follows it: the parenthesis of a function, or the matchers of
+	// a metric.
 	word      = regexp.MustCompile(`\b([a-zA-Z_][\w:]*)( *\(|\{[^}]*\})?`)
 	matcher   = regexp.MustCompile(`(\w+) *[=!]~?=? *"[^"]*"`)
 	operators = []string{"and", "or", "unless", "bool", "offset"}
 )
 
-// check fails if the query does, if one of its selectors matches no series, or if it names a label that none of those series has.
+// check fails if the query does, if one of its selectors matches no series, or if it names a label
+// that none of those series has.
 func (q query) check() error {
 	result, err := series(q.text)
 	if err != nil {

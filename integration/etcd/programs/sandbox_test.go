@@ -27,18 +27,20 @@ var (
 	long    = flag.Bool("long", false, "also run Patroni with its default timings, beside etcd")
 )
 
-// Inside a sandbox, its files and the unpacked packages have these fixed paths, which every user can reach.
+// Inside a sandbox, its files and the unpacked packages have these fixed paths, which every user
+// can reach.
 const (
 	home     = "/run/world"
 	packages = "/run/programs"
 )
 
-// homeVariable is set in the process that is inside a sandbox, and names its directory as seen from outside.
+// homeVariable is set in the process that is inside a sandbox, and names its directory as seen from
+// outside.
 const homeVariable = "FLOTILLA_PROGRAMS_WORLD"
 
-// A sandbox is the network, mount and process namespaces of one test. It has no route to the outside, so no default of a program
-// reaches anything but the test's own servers, and every process in it ends with the test. The test itself is a host on the
-// sandbox's bridge, at ownIP.
+// A sandbox is the network, mount and process namespaces of one test. It has no route to the
+// outside, so no default of a program reaches anything but the test's own servers, and every
+// process in it ends with the test. The test itself is a host on the sandbox's bridge, at ownIP.
 type sandbox struct {
 	*testing.T
 	began time.Time
@@ -56,7 +58,8 @@ func isolated(t *testing.T, body func(*sandbox)) {
 	})
 }
 
-// measured runs body in a new sandbox and returns its result. It does so by running this test again in a process inside the sandbox.
+// measured runs body in a new sandbox and returns its result. It does so by running this test again
+// in a process inside the sandbox.
 func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Duration) {
 	if inside() {
 		w := enter(t)
@@ -71,7 +74,8 @@ func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Dura
 	}
 
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
-	// The shell is the sandbox's first process. It collects the orphans, among them PostgreSQL's postmaster.
+	// The shell is the sandbox's first process. It collects the orphans, among them PostgreSQL's
+	// postmaster.
 	cmd := exec.Command(
 		"unshare",
 		"--net",
@@ -176,7 +180,8 @@ func (w *sandbox) write(name string, content any) string {
 	return path
 }
 
-// command prepares a program with an environment that has no proxy and no setting of this machine's user.
+// command prepares a program with an environment that has no proxy and no setting of this
+// machine's user.
 func (w *sandbox) command(ctx context.Context, args ...string) *exec.Cmd {
 	libraries, _ := filepath.Glob(packages + "/usr/lib/*-linux-*")
 	older, _ := filepath.Glob(packages + "/lib/*-linux-*")
@@ -294,7 +299,8 @@ func (h *host) refuse(others ...*host) {
 // heal removes the host's rules.
 func (h *host) heal() { h.w.run(h.on("nft", "flush ruleset")...) }
 
-// signal sends sig to every process of the host, as a power cut or a paused virtual machine would hit them.
+// signal sends sig to every process of the host, as a power cut or a paused virtual machine would
+// hit them.
 func (h *host) signal(sig syscall.Signal) {
 	pids := strings.Fields(h.w.run("ip", "netns", "pids", h.name))
 	if len(pids) == 0 {

@@ -40,7 +40,8 @@ const (
 	keyFile  = home + "/tenant/client.key"
 )
 
-// serverCertificates is the --etcd-cert-dir of the nodes that ask for client certificates. It is empty when they start.
+// serverCertificates is the --etcd-cert-dir of the nodes that ask for client certificates. It is
+// empty when they start.
 const serverCertificates = home + "/server-certificates"
 
 // A store is three nodes of flotilla or etcd with default timings, each on its own host.
@@ -49,11 +50,13 @@ type store struct {
 	w      *sandbox
 	server string // "flotilla" or "etcd"
 	nodes  []*host
-	// keyspace is the tenant's. A certificate chooses it, and clients that dial an address with only a password get "default".
+	// keyspace is the tenant's. A certificate chooses it, and clients that dial an address with
+	// only a password get "default".
 	keyspace string
 }
 
-// store starts the nodes and waits until each serves the tenant. frontIPs are further addresses in the nodes' certificates.
+// store starts the nodes and waits until each serves the tenant. frontIPs are further addresses in
+// the nodes' certificates.
 func (w *sandbox) store(server string, authMethod authMethod, frontIPs ...string) *store {
 	s := &store{authMethod: authMethod, w: w, server: server, keyspace: "default"}
 	if authMethod.certificate {

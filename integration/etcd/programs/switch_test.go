@@ -14,11 +14,13 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// etcdName is the address that moves. It does not name the keyspace, so only the old server certificate can choose that.
+// etcdName is the address that moves. It does not name the keyspace, so only the old server
+// certificate can choose that.
 const etcdName = "dcs.example.test"
 
-// TestPatroniAcrossSwitch follows docs/migrate-from-etcd.md, and moves only the address: Patroni is neither reconfigured nor restarted.
-// The primary must keep its lock and take every write. When it dies at the end, the lease that etcd has granted must expire at the keyspace.
+// TestPatroniAcrossSwitch follows docs/migrate-from-etcd.md, and moves only the address: Patroni is
+// neither reconfigured nor restarted. The primary must keep its lock and take every write. When it
+// dies at the end, the lease that etcd has granted must expire at the keyspace.
 func TestPatroniAcrossSwitch(t *testing.T) {
 	testenv.Require(t, *subject != "etcd", "flotilla as the subject")
 	t.Parallel()
@@ -83,7 +85,8 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 	})
 }
 
-// oldEtcd starts Debian's etcd under etcdName. Its CA and certificates are made without flotilla, in the directory "old".
+// oldEtcd starts Debian's etcd under etcdName. Its CA and certificates are made without flotilla,
+// in the directory "old".
 func (w *sandbox) oldEtcd() *host {
 	h := w.host("etcd", 20)
 	w.run("mkdir", "old")
@@ -136,7 +139,8 @@ func (w *sandbox) leaderKey() string {
 	return key
 }
 
-// takeName gives the running nodes etcd's server certificate for a keyspace. Once all present it, etcdName points at them.
+// takeName gives the running nodes etcd's server certificate for a keyspace. Once all present it,
+// etcdName points at them.
 func (s *store) takeName(keyspace string) {
 	for _, extension := range []string{".crt", ".key"} {
 		s.w.run("cp", "old/server"+extension, serverCertificates+"/"+keyspace+extension)
@@ -177,8 +181,9 @@ func (d database) keepsLock(logged func() string, period time.Duration) {
 	d.awaitRenewal(logged)
 }
 
-// keepInserting adds rows to the table ticks until stop is called, which returns their number. A failed insert fails the test.
-// Patroni publishes the position of the WAL, so this also makes it write keys in each round.
+// keepInserting adds rows to the table ticks until stop is called, which returns their number. A
+// failed insert fails the test. Patroni publishes the position of the WAL, so this also makes it
+// write keys in each round.
 func (d database) keepInserting() (stop func() int) {
 	d.sql("create table ticks (at timestamp)")
 	insert := d.psql("insert into ticks values (now())")

@@ -29,7 +29,8 @@ type APIServer struct {
 	client http.Client
 }
 
-// StartAPIServer runs $APISERVER_BIN with its files in dir, and waits until it is ready. The flags must name its etcd.
+// StartAPIServer runs $APISERVER_BIN with its files in dir, and waits until it is ready. The flags
+// must name its etcd.
 func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServer, error) {
 	bin := os.Getenv("APISERVER_BIN")
 	if bin == "" {
@@ -116,10 +117,12 @@ func (s *APIServer) Send(ctx context.Context, method, path, body string) error {
 	return err
 }
 
-// ErrConflict is wrapped by the error of a request that got the status 409, such as the creation of an object that exists.
+// ErrConflict is wrapped by the error of a request that got the status 409, such as the creation of
+// an object that exists.
 var ErrConflict = errors.New("409 Conflict")
 
-// Request makes a request as the administrator, and returns the body of the answer. The caller closes it.
+// Request makes a request as the administrator, and returns the body of the answer. The caller
+// closes it.
 func (s *APIServer) Request(ctx context.Context, method, path, contentType, body string) (io.ReadCloser, error) {
 	request, err := http.NewRequestWithContext(ctx, method, s.URL+path, strings.NewReader(body))
 	if err != nil {

@@ -82,8 +82,9 @@ func Config(secure *tls.Config, keyspace string, endpoints ...string) clientv3.C
 	}
 }
 
-// AddUser adds a user with a role of the same name, which has the given right to the keys below prefix. An empty prefix grants
-// no keys, which suits root. Without a password the user can only come in by certificate.
+// AddUser adds a user with a role of the same name, which has the given right to the keys below
+// prefix. An empty prefix grants no keys, which suits root. Without a password the user can only
+// come in by certificate.
 func AddUser(
 	ctx context.Context,
 	auth clientv3.Auth,
@@ -117,7 +118,8 @@ func EnableAuth(ctx context.Context, auth clientv3.Auth, rootPassword string) er
 	return err
 }
 
-// ClientTLS loads the directory of a client certificate as etcd's tools do. serverName may be empty.
+// ClientTLS loads the directory of a client certificate as etcd's tools do. serverName may
+// be empty.
 func ClientTLS(dir, serverName string) (*tls.Config, error) {
 	return transport.TLSInfo{
 		TrustedCAFile: filepath.Join(dir, "ca.crt"),
@@ -127,7 +129,8 @@ func ClientTLS(dir, serverName string) (*tls.Config, error) {
 	}.ClientConfig()
 }
 
-// Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls wait until it is up.
+// Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls
+// wait until it is up.
 func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
 	return dial(nil, keyspace, endpoint)
 }
@@ -151,7 +154,8 @@ func dial(secure *tls.Config, keyspace, endpoint string, more ...grpc.DialOption
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))...)
 }
 
-// Wait blocks until every node has answered a linearizable read of the keyspace Default. With Auth on, ctx must carry a token.
+// Wait blocks until every node has answered a linearizable read of the keyspace Default. With Auth
+// on, ctx must carry a token.
 func (c *Cluster) Wait(ctx context.Context) error {
 	secure, err := c.clientTLS(Default)
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package rig puts clusters of flotilla or etcd on a testbed so that they serve etcd's API, and connects etcd's client to them.
+// Package rig puts clusters of flotilla or etcd on a testbed so that they serve etcd's API, and
+// connects etcd's client to them.
 package rig
 
 import (
@@ -21,7 +22,8 @@ type (
 	Loopback = testbed.Loopback
 )
 
-// Timeout bounds every wait. It only ends a run that hangs, so it is far above what a busy machine needs.
+// Timeout bounds every wait. It only ends a run that hangs, so it is far above what a busy
+// machine needs.
 const Timeout = 2 * time.Minute
 
 // Default is the keyspace that Start creates. Etcd answers to every name.
@@ -30,23 +32,27 @@ const Default = "default"
 // Options describe a cluster.
 type Options struct {
 	Server *Program // Flotilla or Etcd
-	// Build is another build of Server for the nodes, such as Crashpoints or DebianEtcd. It may be nil.
+	// Build is another build of Server for the nodes, such as Crashpoints or DebianEtcd. It may
+	// be nil.
 	Build *Program
 	Nodes int
 	// FastElections shortens elections, for tests that restart nodes.
 	FastElections bool
-	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its certificate.
+	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its
+	// certificate.
 	TLS bool
-	// Secure gives either system certificates, which Cluster.Connect uses. Clients and etcd's peers then speak TLS, as flotilla's
-	// peers always do. It needs neither TLS nor Flags.
+	// Secure gives either system certificates, which Cluster.Connect uses. Clients and etcd's peers
+	// then speak TLS, as flotilla's peers always do. It needs neither TLS nor Flags.
 	Secure bool
-	// Plaintext makes flotilla treat its clients as anonymous, although they are on loopback. The keyspace Default is then opened.
+	// Plaintext makes flotilla treat its clients as anonymous, although they are on loopback. The
+	// keyspace Default is then opened.
 	Plaintext bool
 	// Places has one for each node, or is empty for loopback. Off loopback, flotilla needs Secure.
 	Places []Place
 	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
 	Zones string
-	// Reopen has what Peers returned for an earlier cluster in the same directory, whose data the nodes start from. It may be empty.
+	// Reopen has what Peers returned for an earlier cluster in the same directory, whose data the
+	// nodes start from. It may be empty.
 	Reopen []string
 	// Flags come last on every node's command line.
 	Flags []string
@@ -83,7 +89,8 @@ func Start(ctx context.Context, dir string, o Options) (*Cluster, error) {
 	return c, nil
 }
 
-// StartInTest is Start for a cluster that ends with the test. Its directory is a testbed.TempDir below parent.
+// StartInTest is Start for a cluster that ends with the test. Its directory is a testbed.TempDir
+// below parent.
 func StartInTest(t testing.TB, parent string, o Options) *Cluster {
 	t.Helper()
 	c, err := Start(t.Context(), testbed.TempDir(t, parent, "flotilla-rig-"+o.Server.Name+"-"), o)
@@ -162,7 +169,8 @@ func (c *Cluster) addEtcdFlags(m *Member) {
 	}
 
 	m.AddFlags("--enable-grpc-gateway=false")
-	// With TLS, a port that also serves HTTP takes gRPC through net/http, which is slower. Debian's etcd cannot separate them.
+	// With TLS, a port that also serves HTTP takes gRPC through net/http, which is slower. Debian's
+	// etcd cannot separate them.
 	if c.Build != DebianEtcd {
 		m.AddFlags("--listen-client-http-urls", "http://"+m.HTTP)
 	}
@@ -200,7 +208,8 @@ func (c *Cluster) Admin(ctx context.Context, args ...string) (string, error) {
 	return c.Run(ctx, c.ClientArgs(c.Peers(), Timeout, args...)...)
 }
 
-// Rejoin kills a node of flotilla and starts it with an empty directory, as after the loss of its disk. It returns at once.
+// Rejoin kills a node of flotilla and starts it with an empty directory, as after the loss of its
+// disk. It returns at once.
 func (c *Cluster) Rejoin(m *Member) error {
 	if err := errors.Join(m.Kill(), m.Wipe()); err != nil {
 		return err

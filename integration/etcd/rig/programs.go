@@ -10,16 +10,19 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// The programs. Those of etcd are built in the module of the current directory, which must have them as tools.
+// The programs. Those of etcd are built in the module of the current directory, which must have
+// them as tools.
 var (
 	Flotilla, Crashpoints = testbed.Flotilla, testbed.Crashpoints
 
 	Etcd    = tool("etcd", "go.etcd.io/etcd/server/v3")
 	Etcdctl = tool("etcdctl", "go.etcd.io/etcd/etcdctl/v3")
 	Etcdutl = tool("etcdutl", "go.etcd.io/etcd/etcdutl/v3")
-	// DebianEtcd is the etcd that scripts/programs.sh has unpacked, or else the installed one. Debian 12 has version 3.4.
+	// DebianEtcd is the etcd that scripts/programs.sh has unpacked, or else the installed one.
+	// Debian 12 has version 3.4.
 	DebianEtcd = testbed.NewProgram("debian_etcd", findDebianEtcd)
-	// Etcd35 and Etcd36 are built in modules of their own, because a module can have only one version of etcd.
+	// Etcd35 and Etcd36 are built in modules of their own, because a module can have only one
+	// version of etcd.
 	Etcd35, Etcd36 = release("etcd35", "3.5"), release("etcd36", "3.6")
 )
 

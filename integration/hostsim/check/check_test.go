@@ -14,7 +14,8 @@ import (
 // step is one event that is reported to a checker.
 type step[C any] func(c *C) error
 
-// expectViolation shows a checker a good history, and a bad one in which only the last step is wrong.
+// expectViolation shows a checker a good history, and a bad one in which only the last step
+// is wrong.
 func expectViolation[C any](t *testing.T, name string, good, bad []step[C], says string) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
@@ -38,7 +39,8 @@ func expectViolation[C any](t *testing.T, name string, good, bad []step[C], says
 // exercised are the checkers that were shown a bad history.
 var exercised = map[string]bool{}
 
-// TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside it that does not.
+// TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside
+// it that does not.
 func TestCheckersFindViolations(t *testing.T) {
 	elections(t)
 	logs(t)

@@ -1,8 +1,9 @@
-// Package check holds the invariants of whole hosts, one type each. The simulator reports events to a checker's methods, which
-// return an error if the invariant is broken. Where possible, events come from the disk, the wire and the machines, not from the
-// engine's own status.
+// Package check holds the invariants of whole hosts, one type each. The simulator reports events to
+// a checker's methods, which return an error if the invariant is broken. Where possible, events
+// come from the disk, the wire and the machines, not from the engine's own status.
 //
-// The zero value of every checker is ready. After an error a checker is of no further use. Not safe for concurrent use.
+// The zero value of every checker is ready. After an error a checker is of no further use. Not safe
+// for concurrent use.
 //
 //	var elections check.Elections
 //	err := elections.Led(group, term, leader) // "node 2 leads group 1 in term 4, which node 3 has led"
@@ -27,7 +28,8 @@ func Sum(b []byte) uint64 {
 	return h ^ h>>31
 }
 
-// at returns element i of *s, which grows if need be. Groups, nodes and entries of a simulation have small numbers.
+// at returns element i of *s, which grows if need be. Groups, nodes and entries of a simulation
+// have small numbers.
 func at[T any, I wire.GroupID | wire.NodeID | wire.Index](s *[]T, i I) *T {
 	if more := int(i) + 1 - len(*s); more > 0 {
 		*s = append(*s, make([]T, more)...)

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Durability checks that votes and acknowledged entries are on the sender's disk before the message leaves.
+// Durability checks that votes and acknowledged entries are on the sender's disk before the
+// message leaves.
 type Durability struct {
 	nodes [][]onDisk
 }

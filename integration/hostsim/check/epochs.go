@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Epochs checks that each epoch belongs to one term of group 0, that epochs rise by exactly one, and that no node uses an epoch
-// before it is allocated.
+// Epochs checks that each epoch belongs to one term of group 0, that epochs rise by exactly one,
+// and that no node uses an epoch before it is allocated.
 type Epochs struct {
 	terms []wire.Term // by epoch; that of epoch 0 is 0
 	lost  epoch.Epoch // the last one that Forget has dropped; a node may still have observed it
@@ -60,11 +60,13 @@ func (c *Epochs) Leap(e epoch.Epoch, term wire.Term) {
 // Allocated returns the last epoch allocated.
 func (c *Epochs) Allocated() epoch.Epoch { return epoch.Epoch(max(len(c.terms), 1) - 1) }
 
-// Fence checks that no frame reaches a group if its epoch is older than the receiver's applied one. For a request that needs
-// authority, the sender must have applied that epoch, not just observed it.
+// Fence checks that no frame reaches a group if its epoch is older than the receiver's applied one.
+// For a request that needs authority, the sender must have applied that epoch, not just
+// observed it.
 type Fence struct{}
 
-// Reached records a frame's stamp when its messages are handed to groups, or its request to a handler.
+// Reached records a frame's stamp when its messages are handed to groups, or its request to a
+// handler.
 func (Fence) Reached(node wire.NodeID, applied epoch.Epoch, s epoch.Stamp, authority bool) error {
 	if s.Observed < applied || authority && s.Applied < applied {
 		return fmt.Errorf("a frame of epoch %d, authority %d, reaches a group on node %d, which has applied epoch %d",

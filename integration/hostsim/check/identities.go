@@ -6,11 +6,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Identities checks that a node accepts no message from a data directory that it knows to be replaced or removed.
+// Identities checks that a node accepts no message from a data directory that it knows to be
+// replaced or removed.
 type Identities struct{}
 
-// Reached checks messages that reach a group on node at. sent is the sender's generation. known (0 for none) and removed are what
-// the receiver's catalog says about the sender. The simulator gives a later directory a higher generation.
+// Reached checks messages that reach a group on node at. sent is the sender's generation. known (0
+// for none) and removed are what the receiver's catalog says about the sender. The simulator gives
+// a later directory a higher generation.
 func (Identities) Reached(at, from wire.NodeID, sent, known wire.Generation, removed bool) error {
 	switch {
 	case removed:

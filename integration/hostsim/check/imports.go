@@ -11,8 +11,10 @@ import (
 // Imports checks that an import is atomic (ADR 0008):
 //   - Its id is used once.
 //   - It becomes a group only after its first replica has the state.
-//   - No machine applies a command before it has the state, and nothing is acknowledged before the group exists.
-//   - An import that was reported as failed never becomes a group, and a cancelled one leaves no files.
+//   - No machine applies a command before it has the state, and nothing is acknowledged before the
+//     group exists.
+//   - An import that was reported as failed never becomes a group, and a cancelled one leaves
+//     no files.
 type Imports struct {
 	groups []imported
 }
@@ -22,7 +24,8 @@ type imported struct {
 	stage importStage
 	node  wire.NodeID
 	index wire.Index
-	// has lists the nodes that have restored the state. sum digests the imported value that is never overwritten.
+	// has lists the nodes that have restored the state. sum digests the imported value that is
+	// never overwritten.
 	has     []wire.NodeID
 	sum     uint64
 	refused bool
@@ -46,8 +49,8 @@ func (c *Imports) Created(g wire.GroupID) error {
 	return nil
 }
 
-// Begun records that id g was reserved for node's import of a state at index. sum is what CheckValue must see later. idUsed says that a
-// group has or had that id.
+// Begun records that id g was reserved for node's import of a state at index. sum is what
+// CheckValue must see later. idUsed says that a group has or had that id.
 func (c *Imports) Begun(g wire.GroupID, node wire.NodeID, index wire.Index, sum uint64, idUsed bool) error {
 	i := at(&c.groups, g)
 	if i.stage != importNone || idUsed {
@@ -81,7 +84,8 @@ func (c *Imports) Applies(node wire.NodeID, g wire.GroupID, was wire.Index) erro
 	return nil
 }
 
-// Made records that g has become a group. first is the first index of its log on the importing node, or 0.
+// Made records that g has become a group. first is the first index of its log on the importing
+// node, or 0.
 func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	i := at(&c.groups, g)
 	switch {
@@ -97,7 +101,8 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	return nil
 }
 
-// Ended records that g was deleted or its import cancelled. working says that its node cancelled the import while still running it.
+// Ended records that g was deleted or its import cancelled. working says that its node cancelled
+// the import while still running it.
 func (c *Imports) Ended(g wire.GroupID, working bool) error {
 	i := at(&c.groups, g)
 	if working {

@@ -10,7 +10,8 @@ import (
 // leaderGrace is the time that a new leader must leave a lease, unless the lease's TTL is shorter.
 const leaderGrace = time.Minute
 
-// Leases follows the leases of one keyspace: none expires early, and under a steady leader none stays long after its time.
+// Leases follows the leases of one keyspace: none expires early, and under a steady leader none
+// stays long after its time.
 type Leases struct {
 	live map[int64]lease
 	// expired has the time of each expiry.
@@ -33,7 +34,8 @@ func (l *Leases) Granted(id int64, ttl, now time.Duration) {
 	set(&l.live, id, lease{ttl, now})
 }
 
-// Renewed checks a keep-alive when the first node applies it. ttl is the answer, 0 for a dead lease.
+// Renewed checks a keep-alive when the first node applies it. ttl is the answer, 0 for a
+// dead lease.
 func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
 	if want := l.live[id].ttl; ttl != want {
 		return fmt.Errorf("lease %d is renewed for %v, want %v", id, ttl, want)
@@ -44,7 +46,8 @@ func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
 	return nil
 }
 
-// Extended checks a keep-alive that a leader has acknowledged from its memory. It was asked for at that time.
+// Extended checks a keep-alive that a leader has acknowledged from its memory. It was asked for at
+// that time.
 func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
 	if at, expired := l.expired[id]; expired && at < asked+ttl {
 		return fmt.Errorf("lease %d has expired at %v, but a keep-alive of %v gets it %v", id, at, asked, ttl)
@@ -58,7 +61,8 @@ func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
 // Revoked records that a client has ended a lease.
 func (l *Leases) Revoked(id int64) { delete(l.live, id) }
 
-// Expired checks an expiry when the first node applies it. elected is when the term of its entry got its leader.
+// Expired checks an expiry when the first node applies it. elected is when the term of its entry
+// got its leader.
 func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	was := l.live[id]
 	delete(l.live, id)
@@ -70,7 +74,8 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	return nil
 }
 
-// CheckNotOverdue checks that no lease is overdue by more than slack, in a keyspace that has been free of faults and elections since steady.
+// CheckNotOverdue checks that no lease is overdue by more than slack, in a keyspace that has been
+// free of faults and elections since steady.
 func (l *Leases) CheckNotOverdue(steady, slack, now time.Duration) error {
 	for _, id := range slices.Sorted(maps.Keys(l.live)) {
 		if was := l.live[id]; now > max(was.renewed, steady)+was.ttl+slack {

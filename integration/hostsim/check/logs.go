@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Logs checks that two logs that agree on the term at an index agree on everything up to it (log matching, thesis section 3.6.3).
+// Logs checks that two logs that agree on the term at an index agree on everything up to it (log
+// matching, thesis section 3.6.3).
 type Logs struct {
 	groups [][][]storedEntry
 }

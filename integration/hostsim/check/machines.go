@@ -15,8 +15,9 @@ type Applied struct {
 	Command, Result uint64
 }
 
-// Machines checks that all machines of a group get the same commands in the same order and return the same results (state machine
-// safety), and that every later leader holds all applied commands (leader completeness).
+// Machines checks that all machines of a group get the same commands in the same order and return
+// the same results (state machine safety), and that every later leader holds all applied commands
+// (leader completeness).
 type Machines struct {
 	groups []history
 }
@@ -27,8 +28,8 @@ type history struct {
 	knownIn []wire.Term
 }
 
-// Apply records the n-th command that a node's machine of group g is given, counted from 0, and the node's term.
-// fresh says that no other machine has been that far.
+// Apply records the n-th command that a node's machine of group g is given, counted from 0, and the
+// node's term. fresh says that no other machine has been that far.
 func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, term wire.Term) (fresh bool, err error) {
 	h := at(&c.groups, g)
 	switch {
@@ -75,7 +76,8 @@ func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64
 	return fmt.Errorf("a command of group %d was acknowledged at %d, where no machine has been given it", g, index)
 }
 
-// Elected records that node leads group g in term; termAt reads its log, on disk or not, and is 0 where it has nothing.
+// Elected records that node leads group g in term; termAt reads its log, on disk or not, and is 0
+// where it has nothing.
 func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, termAt func(wire.Index) wire.Term) error {
 	h := at(&c.groups, g)
 	n, _ := slices.BinarySearch(h.knownIn, term) // those before it were committed in earlier terms

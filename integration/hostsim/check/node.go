@@ -6,12 +6,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Readiness checks that a process becomes ready once, when group 0 has applied an entry of the current leader's term.
+// Readiness checks that a process becomes ready once, when group 0 has applied an entry of the
+// current leader's term.
 type Readiness struct {
 	incarnations []int
 }
 
-// BecameReady records that node became ready in term. applied is the term of group 0's last applied entry there.
+// BecameReady records that node became ready in term. applied is the term of group 0's last applied
+// entry there.
 func (c *Readiness) BecameReady(node wire.NodeID, incarnation int, term, applied wire.Term) error {
 	if *at(&c.incarnations, node) == incarnation {
 		return fmt.Errorf("node %d is ready twice in incarnation %d", node, incarnation)

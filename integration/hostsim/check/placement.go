@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placement checks a healed cluster: every group has its wanted members and the configured number of voters, all voters are active
-// nodes and spread over the zones as well as can be, no node is still leaving, and exactly the members have replicas.
+// Placement checks a healed cluster: every group has its wanted members and the configured number
+// of voters, all voters are active nodes and spread over the zones as well as can be, no node is
+// still leaving, and exactly the members have replicas.
 type Placement struct{}
 
 // Healed checks the catalog against the replicas of each running node.
@@ -78,8 +79,8 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	return nil
 }
 
-// countWithinZoneLimit returns how many of the nodes can be chosen with at most perZone from each zone. A node without a zone is one of
-// its own.
+// countWithinZoneLimit returns how many of the nodes can be chosen with at most perZone from each
+// zone. A node without a zone is one of its own.
 func countWithinZoneLimit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
 	perZoneCount := map[string]int{}
 	for _, id := range nodes {

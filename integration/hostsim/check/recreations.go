@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Recreations checks that a node that lost a replica gets a new one only after the group has removed it. Otherwise the group
-// would still count on its forgotten votes and entries (ADR 0006). Memberships come from the logs, not from the catalog.
+// Recreations checks that a node that lost a replica gets a new one only after the group has
+// removed it. Otherwise the group would still count on its forgotten votes and entries (ADR 0006).
+// Memberships come from the logs, not from the catalog.
 type Recreations struct {
 	groups []groupMembers
 }
@@ -20,7 +21,8 @@ type groupMembers struct {
 	lost []wire.NodeID
 }
 
-// MembershipApplied records a membership that took effect somewhere; that of index 0 is the group's origin.
+// MembershipApplied records a membership that took effect somewhere; that of index 0 is the
+// group's origin.
 func (c *Recreations) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	k := at(&c.groups, g)
 	if m.Index < k.latest.Index || len(k.latest.Voters) > 0 && m.Index == k.latest.Index {

@@ -7,8 +7,9 @@ import (
 	"flotilla/kv"
 )
 
-// Registers checks that the operations on each key of one group are linearizable. Revisions give the order of the writes, so it
-// is enough that no answer is older than one that was given before the operation began.
+// Registers checks that the operations on each key of one group are linearizable. Revisions give
+// the order of the writes, so it is enough that no answer is older than one that was given before
+// the operation began.
 type Registers struct {
 	keys map[string]*register
 }
@@ -53,7 +54,8 @@ func (c *Registers) Removed(key []byte, at kv.Revision) {
 	r.versions = append(r.versions, version{revision: at, absent: true})
 }
 
-// Floor returns the latest revision of key that any client has seen. It is the floor for an operation that begins now.
+// Floor returns the latest revision of key that any client has seen. It is the floor for an
+// operation that begins now.
 func (c *Registers) Floor(key []byte) kv.Revision { return c.key(key).floor }
 
 // Wrote records the answer to a write that began at floor and took effect at revision.
@@ -69,7 +71,8 @@ func (c *Registers) Wrote(key []byte, floor, revision kv.Revision) error {
 	return nil
 }
 
-// Found records the answer to a linearizable read, or of the revision in a conflict: value is nil then.
+// Found records the answer to a linearizable read, or of the revision in a conflict: value is
+// nil then.
 func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte) error {
 	r := c.key(key)
 	i := r.find(revision)

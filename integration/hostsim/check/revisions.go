@@ -17,15 +17,17 @@ type Write struct {
 	Revision   int64 // 0 in a Txn
 }
 
-// Txn makes its writes if the key Guard was last written at revision At. An empty Guard always holds, and At 0 means no such key.
+// Txn makes its writes if the key Guard was last written at revision At. An empty Guard always
+// holds, and At 0 means no such key.
 type Txn struct {
 	Guard  string
 	At     int64
 	Writes []Write
 }
 
-// Revisions is a model of one keyspace. A transaction or the end of a lease that changes keys makes exactly one revision,
-// nothing else makes any, and a read returns the keys as of its revision. Only a recovery skips revisions.
+// Revisions is a model of one keyspace. A transaction or the end of a lease that changes keys makes
+// exactly one revision, nothing else makes any, and a read returns the keys as of its revision.
+// Only a recovery skips revisions.
 type Revisions struct {
 	history   []Write // by rising revision
 	made      int64   // revisions after the first, skipped ones included
@@ -120,7 +122,8 @@ func (r *Revisions) CheckCompacted(revision int64) error {
 	return nil
 }
 
-// Read checks all keys, in their order, as they were read at a revision. The revision must be at least floor.
+// Read checks all keys, in their order, as they were read at a revision. The revision must be at
+// least floor.
 func (r *Revisions) Read(floor, revision int64, got []Write) error {
 	if revision < floor || revision > r.Now() {
 		return fmt.Errorf("a read at revision %d, want %d to %d", revision, floor, r.Now())

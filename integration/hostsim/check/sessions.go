@@ -6,7 +6,8 @@ import (
 	"flotilla/kv"
 )
 
-// Sessions checks that a command of a session takes effect once, however often it is repeated. One for each group.
+// Sessions checks that a command of a session takes effect once, however often it is repeated. One
+// for each group.
 type Sessions struct {
 	revision kv.Revision
 	done     map[sequence]kv.Result

@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshots checks that all snapshots at one index are equal, and hold the state and the membership as of that index. It also
-// checks that machines restore only such snapshots, and never go backwards (I7).
+// Snapshots checks that all snapshots at one index are equal, and hold the state and the membership
+// as of that index. It also checks that machines restore only such snapshots, and never go
+// backwards (I7).
 type Snapshots struct {
 	groups []states
 }
@@ -27,7 +28,8 @@ type made struct {
 	sum  uint64
 }
 
-// MembershipApplied records a membership that took effect somewhere; that of index 0 is the group's origin.
+// MembershipApplied records a membership that took effect somewhere; that of index 0 is the
+// group's origin.
 func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	k := at(&c.groups, g)
 	i := len(k.memberships)
@@ -40,14 +42,16 @@ func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	k.memberships = slices.Insert(k.memberships, i, *m)
 }
 
-// Forget drops the snapshots of group g that are not of the history which is kept. They were lost with its majority.
+// Forget drops the snapshots of group g that are not of the history which is kept. They were lost
+// with its majority.
 func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
 	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool {
 		return !kept(i, m.s.Term)
 	})
 }
 
-// CheckStoredMembership checks that the stored membership, from index change, includes all changes before the log's first index.
+// CheckStoredMembership checks that the stored membership, from index change, includes all changes
+// before the log's first index.
 func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, change, first wire.Index) error {
 	k := at(&c.groups, g).memberships
 	for i := len(k) - 1; i >= 0 && k[i].Index > change; i-- {
@@ -59,8 +63,8 @@ func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, chan
 	return nil
 }
 
-// Made checks a new snapshot. sum digests its state, and commands counts the commands in it. known is the number of commands that
-// the log has up to its index.
+// Made checks a new snapshot. sum digests its state, and commands counts the commands in it. known
+// is the number of commands that the log has up to its index.
 func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum uint64, commands, known int) error {
 	k := at(&c.groups, g)
 	if commands != known {

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Tombstones checks that a node never serves a deleted group after it has removed its replica, even after a restart.
+// Tombstones checks that a node never serves a deleted group after it has removed its replica, even
+// after a restart.
 type Tombstones struct {
 	nodes [][]bool
 }
@@ -16,7 +17,8 @@ func (c *Tombstones) Ended(node wire.NodeID, g wire.GroupID) {
 	*at(at(&c.nodes, node), g) = true
 }
 
-// Served records that node sends a message of g, applies a command or creates a replica. Relaying an answer does not count.
+// Served records that node sends a message of g, applies a command or creates a replica. Relaying
+// an answer does not count.
 func (c *Tombstones) Served(node wire.NodeID, g wire.GroupID) error {
 	if *at(at(&c.nodes, node), g) {
 		return fmt.Errorf("node %d serves group %d, which was deleted and had ended there", node, g)

@@ -1,7 +1,7 @@
 package replay
 
-// Hash is a running hash over everything that happens in a run: FNV-1a over 64-bit words instead of bytes, with the high
-// bits folded down. NewHash begins one.
+// Hash is a running hash over everything that happens in a run: FNV-1a over 64-bit words instead of
+// bytes, with the high bits folded down. NewHash begins one.
 type Hash uint64
 
 // NewHash returns the hash of nothing.

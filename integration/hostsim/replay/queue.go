@@ -1,8 +1,8 @@
 package replay
 
-// EventQueue holds what is still to happen, ordered by time and then by the order of insertion, so that two tasks that
-// are due at once always run in the same order. The heap holds no pointers, because a run spends most of its time
-// there. The zero value is empty.
+// EventQueue holds what is still to happen, ordered by time and then by the order of insertion, so
+// that two tasks that are due at once always run in the same order. The heap holds no pointers,
+// because a run spends most of its time there. The zero value is empty.
 type EventQueue[Time ~int64, Task any] struct {
 	heap   []due[Time]
 	slab   []Task

@@ -1,5 +1,6 @@
-// Package snapdisk holds the snapshots of a simulated node. It runs the product's store on an in-memory disk that loses
-// power, fills up and corrupts files on demand. It implements multiraft.SnapshotStore, never blocks and is deterministic.
+// Package snapdisk holds the snapshots of a simulated node. It runs the product's store on an
+// in-memory disk that loses power, fills up and corrupts files on demand. It implements
+// multiraft.SnapshotStore, never blocks and is deterministic.
 //
 //	d := snapdisk.New()
 //	err := d.Open(full)                 // as a node's start does
@@ -21,8 +22,8 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Disk is one node's snapshot directory. Written, if set, is called with each state that Save has written. From then on a start
-// may find that state, even if Save fails.
+// Disk is one node's snapshot directory. Written, if set, is called with each state that Save has
+// written. From then on a start may find that state, even if Save fails.
 type Disk struct {
 	*snapshotstream.Shelf // nil unless the disk is open
 
@@ -34,7 +35,8 @@ type Disk struct {
 // New returns an empty Disk.
 func New() *Disk { return &Disk{disk: snapshottest.NewDisk()} }
 
-// Open opens the store, as a starting process does. full reports whether the disk is full. Open fails if the power is cut.
+// Open opens the store, as a starting process does. full reports whether the disk is full. Open
+// fails if the power is cut.
 func (d *Disk) Open(full func() bool) (err error) {
 	d.store, err = snapshotstream.Open(snapshotstream.Config{
 		Dir: "/", Files: d.disk, ReserveBytes: 1, ChunkSize: snapshotstream.MinChunk,
@@ -84,7 +86,8 @@ func (d *Disk) Recovered() (published int) {
 	return published
 }
 
-// Corrupt damages the files of the n newest snapshots of group g: flips a bit, cuts the end off, or removes the file, as draw chooses.
+// Corrupt damages the files of the n newest snapshots of group g: flips a bit, cuts the end off, or
+// removes the file, as draw chooses.
 func (d *Disk) Corrupt(g wire.GroupID, n int, draw func(n int) int) error {
 	list := d.store.List(g)
 	for _, h := range list[:min(n, len(list))] {

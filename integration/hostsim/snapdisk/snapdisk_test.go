@@ -44,7 +44,8 @@ func TestCorruptSnapshotIsSkipped(t *testing.T) {
 	}
 }
 
-// A power cut during a Save leaves the old snapshot or the new one, and Written has reported whichever is left.
+// A power cut during a Save leaves the old snapshot or the new one, and Written has reported
+// whichever is left.
 func TestPowerCutDuringSave(t *testing.T) {
 	kept, lost := 0, 0
 	for n := range 20 {

@@ -20,7 +20,8 @@ const (
 	Restored                // no flag, because the directory exists
 )
 
-// reserveAddresses chooses the ports on this process's loopback, and gives them the address of the node's place.
+// reserveAddresses chooses the ports on this process's loopback, and gives them the address of the
+// node's place.
 func (n *Node) reserveAddresses() error {
 	c, peerNetwork := n.cluster, "udp"
 	if c.IsEtcd() {
@@ -74,7 +75,8 @@ func (n *Node) identityArgs() []string {
 	return []string{"--node-id", strconv.Itoa(n.ID), "--data", n.Data, "--tls-dir", n.TLSDir}
 }
 
-// flotillaArgs needs n.mu. It leaves --etcd-listen to the user, because not every test wants it, and version 0.1 lacks it.
+// flotillaArgs needs n.mu. It leaves --etcd-listen to the user, because not every test wants it,
+// and version 0.1 lacks it.
 func (n *Node) flotillaArgs() []string {
 	c := n.cluster
 	args := append([]string{"serve", "--listen", n.Peer, "--http", n.HTTP}, n.identityArgs()...)

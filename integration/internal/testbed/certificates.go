@@ -8,12 +8,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file writes what `flotilla cert` would. Starting the program for each certificate takes as much CPU time as a short test.
+// This file writes what `flotilla cert` would. Starting the program for each certificate takes as
+// much CPU time as a short test.
 
 // clusterName is the default of the program.
 const clusterName = "flotilla"
 
-// lacks reports whether dir is still to be written. Another cluster may have made it, and one without Bin has no certificates.
+// lacks reports whether dir is still to be written. Another cluster may have made it, and one
+// without Bin has no certificates.
 func (c *Cluster) lacks(dir string) bool {
 	_, err := os.Stat(dir)
 	return err != nil && c.Bin != ""

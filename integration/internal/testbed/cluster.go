@@ -21,21 +21,26 @@ const Domain = ".etcd.test"
 
 // Config describes a cluster.
 type Config struct {
-	// Dir takes all files, unless LogDir or CertDir is set. Clusters with the same CertDir share their CA and certificates.
+	// Dir takes all files, unless LogDir or CertDir is set. Clusters with the same CertDir share
+	// their CA and certificates.
 	Dir, LogDir, CertDir string
-	// Bin is the flotilla that runs commands. A cluster of etcd needs none, and then has no certificates.
+	// Bin is the flotilla that runs commands. A cluster of etcd needs none, and then has no
+	// certificates.
 	Bin string
 	// EtcdBin, if set, makes the nodes etcd's. Otherwise they run Bin.
 	EtcdBin string
-	// EtcdClientTLS and EtcdPeerTLS give etcd's URLs the scheme https. The nodes' flags must then name their certificates.
+	// EtcdClientTLS and EtcdPeerTLS give etcd's URLs the scheme https. The nodes' flags must then
+	// name their certificates.
 	EtcdClientTLS, EtcdPeerTLS bool
-	// PublicHTTP makes flotilla serve HTTP at the address of its Place, with Cluster.Token. Otherwise it uses the Place's loopback.
+	// PublicHTTP makes flotilla serve HTTP at the address of its Place, with Cluster.Token.
+	// Otherwise it uses the Place's loopback.
 	PublicHTTP bool
 	// HTTPTimeout bounds Node.Request, unless it is 0.
 	HTTPTimeout time.Duration
 }
 
-// Cluster is a set of nodes. Its methods are safe for concurrent use, but only one goroutine may add a node at a time.
+// Cluster is a set of nodes. Its methods are safe for concurrent use, but only one goroutine may
+// add a node at a time.
 type Cluster struct {
 	Config
 	// Token is the bearer token of the HTTP ports, with PublicHTTP.
@@ -128,7 +133,8 @@ func (c *Cluster) Members() []*Node {
 	return slices.Clone(c.mu.members)
 }
 
-// Peers lists the addresses at which the members reach each other. Flotilla's own client uses them too.
+// Peers lists the addresses at which the members reach each other. Flotilla's own client uses
+// them too.
 func (c *Cluster) Peers() []string {
 	return Map(c.Members(), func(n *Node) string { return n.Peer })
 }
@@ -146,14 +152,16 @@ func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 	return Output(Command(ctx, c.Bin, args...))
 }
 
-// ClientArgs completes a client command, so that the administrator sends it to the given values of Node.Peer.
+// ClientArgs completes a client command, so that the administrator sends it to the given values of
+// Node.Peer.
 func (c *Cluster) ClientArgs(peers []string, timeout time.Duration, args ...string) []string {
 	return slices.Concat(args, []string{
 		"--endpoints", strings.Join(peers, ","), "--tls-dir", c.AdminCertificate(), "--timeout", timeout.String(),
 	})
 }
 
-// Restore runs `flotilla snapshot restore` with flags for every founder. They then start from the restored directories.
+// Restore runs `flotilla snapshot restore` with flags for every founder. They then start from the
+// restored directories.
 func (c *Cluster) Restore(ctx context.Context, archive string, flags ...string) error {
 	for _, n := range c.founders() {
 		n.SetOrigin(Restored)
@@ -165,7 +173,8 @@ func (c *Cluster) Restore(ctx context.Context, archive string, flags ...string) 
 	return nil
 }
 
-// Retire is Node.Kill, and also releases the node's disk and drops it from Members. The other nodes are not notified.
+// Retire is Node.Kill, and also releases the node's disk and drops it from Members. The other nodes
+// are not notified.
 func (c *Cluster) Retire(n *Node) error {
 	c.mu.Lock()
 	c.mu.members = slices.DeleteFunc(c.mu.members, func(m *Node) bool { return m == n })

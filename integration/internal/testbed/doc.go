@@ -1,8 +1,10 @@
-// Package testbed runs clusters of real flotilla or etcd processes on one machine. Every test, benchmark and chaos run below
-// integration uses it to start, signal, kill, wait for and address nodes, and for their ports, certificates, logs and clean-up.
+// Package testbed runs clusters of real flotilla or etcd processes on one machine. Every test,
+// benchmark and chaos run below integration uses it to start, signal, kill, wait for and address
+// nodes, and for their ports, certificates, logs and clean-up.
 //
-// A user chooses each node's program (Launch), network (Place) and storage (Disk). The defaults are the cluster's flotilla,
-// loopback and a plain directory. The package imports nothing of etcd: integration/etcd/rig adds etcd's client.
+// A user chooses each node's program (Launch), network (Place) and storage (Disk). The defaults are
+// the cluster's flotilla, loopback and a plain directory. The package imports nothing of etcd:
+// integration/etcd/rig adds etcd's client.
 //
 // # Files
 //

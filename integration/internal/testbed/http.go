@@ -57,7 +57,8 @@ func (n *Node) dial(ctx context.Context, network, addr string) (conn net.Conn, e
 	return conn, err
 }
 
-// Metric returns the sum of those samples of a metric that have all the labels, such as `reason="full"`. No sample is an error.
+// Metric returns the sum of those samples of a metric that have all the labels, such as
+// `reason="full"`. No sample is an error.
 func (n *Node) Metric(ctx context.Context, name string, labels ...string) (sum float64, err error) {
 	body, err := n.Get(ctx, "/metrics")
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// NodeConfig describes a node. The zero value is a founder on loopback, with its data in the cluster's directory.
+// NodeConfig describes a node. The zero value is a founder on loopback, with its data in the
+// cluster's directory.
 type NodeConfig struct {
 	Origin Origin
 	Place  Place
@@ -24,7 +25,8 @@ type NodeConfig struct {
 	Bin string
 	// Crashpoints lets Node.CrashAt reach the node's processes.
 	Crashpoints bool
-	// Exited, if set, is called when a process ends that neither Kill nor Stop has ended, before Node.Running says so.
+	// Exited, if set, is called when a process ends that neither Kill nor Stop has ended, before
+	// Node.Running says so.
 	Exited func(Exit)
 }
 
@@ -35,7 +37,8 @@ type Launch struct {
 	Flags, Env []string
 }
 
-// Node is a member of a cluster. It outlives its processes. Its methods are safe for concurrent use.
+// Node is a member of a cluster. It outlives its processes. Its methods are safe for
+// concurrent use.
 type Node struct {
 	ID   int
 	Peer string // for other nodes and flotilla's own client
@@ -130,7 +133,8 @@ func (n *Node) collect(p *Process) {
 	n.mu.started = n.mu.started && n.mu.process != p
 }
 
-// Started reports whether the node was started, and no Kill, Stop or Wait has returned since. It may have crashed meanwhile.
+// Started reports whether the node was started, and no Kill, Stop or Wait has returned since. It
+// may have crashed meanwhile.
 func (n *Node) Started() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -146,7 +150,8 @@ func (n *Node) Running() bool {
 // Pid returns the id of the latest process of a node that has been started.
 func (n *Node) Pid() int { return n.current().Pid() }
 
-// Signal sends sig to the node's process, if it has one. SIGSTOP pauses the node, and SIGCONT resumes it.
+// Signal sends sig to the node's process, if it has one. SIGSTOP pauses the node, and SIGCONT
+// resumes it.
 func (n *Node) Signal(sig syscall.Signal) error {
 	if p := n.current(); p != nil {
 		return p.Signal(sig)
@@ -167,7 +172,8 @@ func (n *Node) Wait(ctx context.Context) (Exit, error) {
 	return exit, err
 }
 
-// Stop sends SIGTERM to a node that has been started, and waits for it. Any end but a clean one is an error.
+// Stop sends SIGTERM to a node that has been started, and waits for it. Any end but a clean one is
+// an error.
 func (n *Node) Stop(ctx context.Context) error {
 	p := n.current()
 	exit, err := p.Stop(ctx)
@@ -182,7 +188,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	return nil
 }
 
-// Kill is kill -9. If the node had exited by itself, and neither Wait nor NodeConfig.Exited has reported it, that is an error.
+// Kill is kill -9. If the node had exited by itself, and neither Wait nor NodeConfig.Exited has
+// reported it, that is an error.
 func (n *Node) Kill() error {
 	p, started := n.current(), n.Started()
 	Kill(n)
@@ -208,7 +215,8 @@ func Kill(nodes ...*Node) {
 	}
 }
 
-// CrashAt makes the running process kill itself when it next passes the point. The empty point, or a restart, takes that back.
+// CrashAt makes the running process kill itself when it next passes the point. The empty point, or
+// a restart, takes that back.
 func (n *Node) CrashAt(point crashpoint.Point) error {
 	if err := os.WriteFile(n.crashFile(), []byte(point), 0o600); err != nil {
 		return err

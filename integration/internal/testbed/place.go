@@ -32,7 +32,8 @@ type Disk interface {
 	Close() error
 }
 
-// Wipe deletes the data of a node that is down. From then on the node starts with --join, as docs/reference/recovery.md demands.
+// Wipe deletes the data of a node that is down. From then on the node starts with --join, as
+// docs/reference/recovery.md demands.
 func (n *Node) Wipe() error {
 	n.SetOrigin(Join)
 	if n.config.Disk != nil {

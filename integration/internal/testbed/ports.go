@@ -12,8 +12,9 @@ import (
 // firstKernelPort is the lowest port that Linux gives to sockets that ask for any.
 const firstKernelPort = 32768
 
-// ReservePort returns a loopback address that is free for network, "udp" or "tcp". held is the same port of the other network.
-// Until it is closed, no other cluster takes the address while its node is down. Tests of other packages use lower ports.
+// ReservePort returns a loopback address that is free for network, "udp" or "tcp". held is the same
+// port of the other network. Until it is closed, no other cluster takes the address while its node
+// is down. Tests of other packages use lower ports.
 func ReservePort(network string) (addr string, held io.Closer, err error) {
 	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
 		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)

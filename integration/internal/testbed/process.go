@@ -27,7 +27,8 @@ type Process struct {
 type Exit struct {
 	// Code is the exit code, or 128 plus the number of the signal, as in a shell.
 	Code int
-	// LastLines are the last two lines of the log: the program's error, and the next step that it advises.
+	// LastLines are the last two lines of the log: the program's error, and the next step that it
+	// advises.
 	LastLines string
 }
 
@@ -82,7 +83,8 @@ func (p *Process) copyOutput(log io.Writer, stdout io.Reader) {
 	_, _ = io.Copy(log, stdout)
 }
 
-// reap waits for the process, and reports whether it has ended by itself. One that fails just before SIGKILL reaches it has.
+// reap waits for the process, and reports whether it has ended by itself. One that fails just
+// before SIGKILL reaches it has.
 func (p *Process) reap() (byItself bool) {
 	_ = p.cmd.Wait() // the state has the result
 	lines := strings.Split(p.logTail(), "\n")

@@ -17,11 +17,13 @@ import (
 // Program is a program that is built when it is first needed.
 type Program struct {
 	Name string
-	// Path returns the executable: $NAME_BIN if that is set, as in FLOTILLA_BIN, and otherwise one that it builds.
+	// Path returns the executable: $NAME_BIN if that is set, as in FLOTILLA_BIN, and otherwise one
+	// that it builds.
 	Path func() (string, error)
 }
 
-// The builds of flotilla. They are made in the root module, with the dependencies that flotilla ships with.
+// The builds of flotilla. They are made in the root module, with the dependencies that flotilla
+// ships with.
 var (
 	Flotilla = NewProgram("flotilla", func() (string, error) { return buildFlotilla("") })
 	// Crashpoints has the crash points that Node.CrashAt arms.
@@ -59,8 +61,9 @@ func buildFlotilla(tag string) (string, error) {
 	return Build(testenv.ProgramPackage, "-C", root, "-tags="+tag)
 }
 
-// Build links a main package into Go's build cache, where later runs find it, and returns the executable.
-// It avoids go tool, which ignores -trimpath in GOFLAGS and so would compile every dependency a second time.
+// Build links a main package into Go's build cache, where later runs find it, and returns the
+// executable. It avoids go tool, which ignores -trimpath in GOFLAGS and so would compile every
+// dependency a second time.
 func Build(pkg string, flags ...string) (path string, err error) {
 	const printPath = `/bin/sh -c 'echo "$0"'`
 	for range 2 { // the run that links may name a temporary file
@@ -96,8 +99,8 @@ func (p *Program) Run(ctx context.Context, args ...string) (string, error) {
 	return Output(p.Command(ctx, args...))
 }
 
-// Command prepares a process that ends with this one. Its environment lacks the user's settings for flotilla and etcd, which could
-// point a node or a command at a real cluster.
+// Command prepares a process that ends with this one. Its environment lacks the user's settings for
+// flotilla and etcd, which could point a node or a command at a real cluster.
 func Command(ctx context.Context, bin string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, bin, args...)
 	cmd.SysProcAttr = EndWithParent()
@@ -126,7 +129,8 @@ func Output(cmd *exec.Cmd) (string, error) {
 	return string(out), err
 }
 
-// ExitCode returns the code with which a command ended: 0 for no error, and -1 if it was not run to its end.
+// ExitCode returns the code with which a command ended: 0 for no error, and -1 if it was not run to
+// its end.
 func ExitCode(err error) int {
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		return failed.ExitCode()

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TempDir is os.MkdirTemp for a test. The directory is removed with the test, but kept for its logs if the test has failed.
+// TempDir is os.MkdirTemp for a test. The directory is removed with the test, but kept for its logs
+// if the test has failed.
 func TempDir(t testing.TB, parent, prefix string) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(parent, prefix)

@@ -7,7 +7,8 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Retry calls try until it succeeds, and sleeps for interval between calls. After timeout it returns the last error.
+// Retry calls try until it succeeds, and sleeps for interval between calls. After timeout it
+// returns the last error.
 func Retry(ctx context.Context, timeout, interval time.Duration, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

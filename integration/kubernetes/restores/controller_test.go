@@ -41,8 +41,9 @@ func (s *site) launchController() {
 	s.must(err)
 }
 
-// await repeats try until it succeeds, while the controller runs. On a busy machine a controller can lose its Lease and exit. It is
-// then started again, as a kubelet would. Any other exit ends the round.
+// await repeats try until it succeeds, while the controller runs. On a busy machine a controller
+// can lose its Lease and exit. It is then started again, as a kubelet would. Any other exit ends
+// the round.
 func (s *site) await(try func(context.Context) error) {
 	s.t.Helper()
 	s.must(testbed.Retry(s.ctx, rig.Timeout, sampleInterval, func(ctx context.Context) error {
@@ -69,14 +70,16 @@ func (s *site) stopController() {
 	s.controller = nil
 }
 
-// killController also deletes the Lease, so that the next controller need not wait for it to expire.
+// killController also deletes the Lease, so that the next controller need not wait for it
+// to expire.
 func (s *site) killController() {
 	s.must(s.controller.Kill())
 	s.controller = nil
 	s.must(s.api.Send(s.ctx, http.MethodDelete, string(leasesIn(s.release)), ""))
 }
 
-// awaitIdle returns when two samples in a row show a controller with nothing to do. Retries and polls may still come later.
+// awaitIdle returns when two samples in a row show a controller with nothing to do. Retries and
+// polls may still come later.
 func (s *site) awaitIdle() {
 	wasIdle := false
 	s.awaitMetrics("become idle", func(m map[string]float64) bool {

@@ -1,5 +1,6 @@
-// Package restores tests the Keyspace controller through restores of Kubernetes from a backup, against a real kube-apiserver.
-// It knows the controller only from the manual, and imports none of its code. `scripts/kubernetes.sh restores` runs it.
+// Package restores tests the Keyspace controller through restores of Kubernetes from a backup,
+// against a real kube-apiserver. It knows the controller only from the manual, and imports none of
+// its code. `scripts/kubernetes.sh restores` runs it.
 //
 // # Files
 //

@@ -17,7 +17,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// judge follows every change of a site's objects during one round, and tries the certificates when the round asks for it.
+// judge follows every change of a site's objects during one round, and tries the certificates when
+// the round asks for it.
 type judge struct {
 	site *site
 
@@ -26,12 +27,14 @@ type judge struct {
 		// hasData has the keyspaces that were never lost, and those whose restore has begun.
 		hasData map[string]bool
 		ready   map[*tenant]condition
-		// issued has the certificates that have appeared in Secrets during the round, and are not from before.
+		// issued has the certificates that have appeared in Secrets during the round, and are not
+		// from before.
 		issued map[*tenant][]client
 	}
 }
 
-// startJudge begins the watches, which call reject with their verdict. stop ends them, and may be called again.
+// startJudge begins the watches, which call reject with their verdict. stop ends them, and may be
+// called again.
 func startJudge(s *site, reject context.CancelCauseFunc) (j *judge, stop func()) {
 	j = &judge{site: s}
 	j.mu.hasData, j.mu.ready, j.mu.issued = map[string]bool{}, map[*tenant]condition{}, map[*tenant][]client{}
@@ -95,8 +98,8 @@ func (j *judge) noteSecret(k *tenant, secret object) error {
 	return nil
 }
 
-// noteReady demands that a resource which has become ready has the data of all its keyspaces. It reads as the operator, so the verdict
-// does not depend on the tenant's certificates.
+// noteReady demands that a resource which has become ready has the data of all its keyspaces. It
+// reads as the operator, so the verdict does not depend on the tenant's certificates.
 func (j *judge) noteReady(ctx context.Context, k *tenant, ready condition) error {
 	if ready.Status == "True" && j.readyOf(k).Status != "True" {
 		for _, keyspace := range k.keyspaces {
@@ -141,7 +144,8 @@ func (j *judge) hasData(keyspace string) bool {
 	return j.mu.hasData[keyspace]
 }
 
-// expectData must be called before the keyspaces come back, since the controller may see them first.
+// expectData must be called before the keyspaces come back, since the controller may see
+// them first.
 func (j *judge) expectData(keyspaces ...string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -190,7 +194,8 @@ func (j *judge) checkKeyspaces() (err error) {
 	return err
 }
 
-// access says whether a certificate may be refused. No certificate may ever open a keyspace that lacks the data.
+// access says whether a certificate may be refused. No certificate may ever open a keyspace that
+// lacks the data.
 type access int
 
 const (
@@ -198,7 +203,8 @@ const (
 	mustWork
 )
 
-// checkClients has each client read its key in each keyspace, on a new connection. Those that must work also write.
+// checkClients has each client read its key in each keyspace, on a new connection. Those that must
+// work also write.
 func (j *judge) checkClients(k *tenant, clients []client, due access) error {
 	var faults []error
 	for _, c := range clients {

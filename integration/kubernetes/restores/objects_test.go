@@ -35,7 +35,8 @@ func leasesIn(namespace string) collection {
 	return collection("/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases")
 }
 
-// object is an object of any kind. Its metadata is what Velero keeps, so it has no UID and no owners.
+// object is an object of any kind. Its metadata is what Velero keeps, so it has no UID and
+// no owners.
 type object struct {
 	in collection
 
@@ -178,7 +179,8 @@ type event struct {
 	Object object
 }
 
-// watch returns once the server has begun the watch. The function next blocks until the next change, and fails when ctx ends.
+// watch returns once the server has begun the watch. The function next blocks until the next
+// change, and fails when ctx ends.
 func (a apiServer) watch(ctx context.Context, in collection) (next func() (event, error), _ error) {
 	answer, err := a.Request(ctx, http.MethodGet, string(in)+"?watch=true", "", "")
 	if err != nil {

@@ -28,8 +28,9 @@ func insertAfter(random *rand.Rand, n int, steps []step, more ...step) []step {
 	return slices.Insert(steps, n+random.IntN(len(steps)-n+1), more...)
 }
 
-// planObjects returns the restore of Kubernetes. The seeds take the moments of the controller's start in turn: before, amid and after
-// the objects. They also take the kinds of order in turn, so nine seeds in a row have every combination.
+// planObjects returns the restore of Kubernetes. The seeds take the moments of the controller's
+// start in turn: before, amid and after the objects. They also take the kinds of order in turn, so
+// nine seeds in a row have every combination.
 func (r *round) planObjects() (steps []step) {
 	groupings := []func(object) string{
 		func(object) string { return "" },
@@ -43,7 +44,8 @@ func (r *round) planObjects() (steps []step) {
 		},
 	}
 	groupOf := groupings[(r.seed+r.seed/3)%3]
-	// The names of records differ from site to site. Sorting them by their resources gives a seed the same order at every site.
+	// The names of records differ from site to site. Sorting them by their resources gives a seed
+	// the same order at every site.
 	objects := shuffled(r.random, slices.SortedStableFunc(slices.Values(r.saved), func(a, b object) int {
 		return cmp.Or(cmp.Compare(a.in, b.in), cmp.Compare(
 			a.Metadata.Annotations[resourceAnnotation], b.Metadata.Annotations[resourceAnnotation],
@@ -84,8 +86,9 @@ func (r *round) planObjects() (steps []step) {
 // resourceAnnotation names the resource of a record.
 const resourceAnnotation = "flotilla.dev/resource"
 
-// planData returns the restore of flotilla. The controller reads the cluster only every ten seconds, so most plans restart it to make
-// it look at once. One in four leaves it to notice the last change by itself.
+// planData returns the restore of flotilla. The controller reads the cluster only every ten
+// seconds, so most plans restart it to make it look at once. One in four leaves it to notice the
+// last change by itself.
 func (r *round) planData() (steps []step) {
 	restart := step{"restart the controller", r.restartController}
 	if r.seed%4 != 0 { // a command for each keyspace costs more than the rest of a round

@@ -30,7 +30,8 @@ var must, noError = testenv.Must, testenv.NoError
 
 const (
 	repository = "../../.."
-	// sampleInterval is the pause between two looks at a controller. It is longer than one needs to notice a new object.
+	// sampleInterval is the pause between two looks at a controller. It is longer than one needs to
+	// notice a new object.
 	sampleInterval = 200 * time.Millisecond
 )
 
@@ -45,7 +46,8 @@ func TestRestores(t *testing.T) {
 		must(t, err)
 	}
 
-	// The programs mostly wait for each other. With one thread each and less garbage collection, they use less CPU time.
+	// The programs mostly wait for each other. With one thread each and less garbage collection,
+	// they use less CPU time.
 	t.Setenv("GOMAXPROCS", "1")
 	t.Setenv("GOGC", "400")
 	api := startAPIServer(t)
@@ -181,7 +183,8 @@ func (r *round) pause() {
 	})...))
 }
 
-// checkTenant tries all certificates of a tenant. The old ones must work if the data was never lost, or if the resource is ready.
+// checkTenant tries all certificates of a tenant. The old ones must work if the data was never
+// lost, or if the resource is ready.
 func (r *round) checkTenant(k *tenant) error {
 	old := mayBeRefused
 	if !r.dataLost || r.judge.readyOf(k).Status == "True" {
@@ -193,7 +196,8 @@ func (r *round) checkTenant(k *tenant) error {
 	)
 }
 
-// restoreKeyspace also tries the clients of a tenant with shards, because one keyspace must not stand in for another that is still missing.
+// restoreKeyspace also tries the clients of a tenant with shards, because one keyspace must not
+// stand in for another that is still missing.
 func (r *round) restoreKeyspace(keyspace string) {
 	r.judge.expectData(keyspace)
 	r.admin("keyspace", "restore", keyspace, "--from", r.bucket, "--life", r.life, "--yes")

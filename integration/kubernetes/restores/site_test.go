@@ -20,15 +20,17 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// site is one release: a node, a controller and their tenants, in namespaces of their own. It is set up once, and then serves one round
-// after another. Each round begins with a copy of the same volume and bucket, so none depends on an earlier one.
+// site is one release: a node, a controller and their tenants, in namespaces of their own. It is
+// set up once, and then serves one round after another. Each round begins with a copy of the same
+// volume and bucket, so none depends on an earlier one.
 type site struct {
 	// t and ctx are those of the round that has the site now.
 	t   *testing.T
 	ctx context.Context
 
 	api apiServer
-	// release is the namespace of the records and Services, and namespaces are those of the tenants.
+	// release is the namespace of the records and Services, and namespaces are those of the
+	// tenants.
 	release    string
 	namespaces []string
 	tenants    []*tenant
@@ -48,7 +50,8 @@ type site struct {
 	metricsAddr string
 }
 
-// must ends the round if err is not nil. If the judge has ended the round, its verdict is the cause of err.
+// must ends the round if err is not nil. If the judge has ended the round, its verdict is the cause
+// of err.
 func (s *site) must(err error) {
 	s.t.Helper()
 	if err != nil {
@@ -137,7 +140,8 @@ func (s *site) collections() []collection {
 	return all
 }
 
-// saveObjects backs Kubernetes up. Each tenant learns the names of its keyspaces, and keeps a copy of its Secrets.
+// saveObjects backs Kubernetes up. Each tenant learns the names of its keyspaces, and keeps a copy
+// of its Secrets.
 func (s *site) saveObjects() {
 	byPath := map[string]object{}
 	for _, in := range s.collections() {
@@ -193,7 +197,8 @@ func (s *site) keyspaces() []string {
 	return slices.Concat(testbed.Map(s.tenants, func(k *tenant) []string { return k.keyspaces })...)
 }
 
-// reset removes the objects, as if this were a new Kubernetes, and puts the bucket back. No controller runs, so none sees a deletion.
+// reset removes the objects, as if this were a new Kubernetes, and puts the bucket back. No
+// controller runs, so none sees a deletion.
 func (s *site) reset() {
 	for _, in := range append(s.collections(), leasesIn(s.release)) {
 		s.must(s.api.clear(s.ctx, in))

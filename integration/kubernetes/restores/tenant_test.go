@@ -53,8 +53,9 @@ type limits struct {
 
 type fields = map[string]any
 
-// newTenant returns the ith tenant. The periods of its traits differ, so that they meet in many combinations. It creates the keyspace
-// that a tenant adopts, and adds to allowed what the operator must allow.
+// newTenant returns the ith tenant. The periods of its traits differ, so that they meet in many
+// combinations. It creates the keyspace that a tenant adopts, and adds to allowed what the operator
+// must allow.
 func (s *site) newTenant(i int, allowed map[string]*limits) *tenant {
 	namespace, name := s.namespaces[i%len(s.namespaces)], fmt.Sprint("plane-", i/len(s.namespaces))
 	spec := fields{"quota": "64Mi"}
@@ -103,7 +104,8 @@ func (s *site) newTenant(i int, allowed map[string]*limits) *tenant {
 	return k
 }
 
-// askForSecrets takes the formats in turn. Their names and keys are those that keyspace-crd.yaml describes.
+// askForSecrets takes the formats in turn. Their names and keys are those that keyspace-crd.yaml
+// describes.
 func (k *tenant) askForSecrets(i int) {
 	name := k.resource.Metadata.Name
 	spec := k.resource.Spec
@@ -174,7 +176,8 @@ func (s *site) sign(template *x509.Certificate, ca *tls.Certificate) tls.Certifi
 // keyOf returns the key that only this keyspace has. It stands for the tenant's data.
 func keyOf(keyspace string) []byte { return []byte("/data/" + keyspace) }
 
-// hostOf returns what a client of k dials to reach a keyspace. As in the chart, only the host of a shard names a keyspace.
+// hostOf returns what a client of k dials to reach a keyspace. As in the chart, only the host of a
+// shard names a keyspace.
 func (k *tenant) hostOf(keyspace string) string {
 	if keyspace == k.keyspaces[0] {
 		return "127.0.0.1"
@@ -182,7 +185,8 @@ func (k *tenant) hostOf(keyspace string) string {
 	return rig.ServerName(keyspace)
 }
 
-// call runs f on a new connection to the node, and repeats it until the node has served or refused it.
+// call runs f on a new connection to the node, and repeats it until the node has served or
+// refused it.
 func (s *site) call(
 	ctx context.Context,
 	c client,
@@ -216,8 +220,9 @@ func (s *site) call(
 	return err
 }
 
-// isRefusal reports whether the node has answered that it does not let the client in. If the main keyspace is missing and two shards
-// are back, its clients are told with InvalidArgument to name a keyspace.
+// isRefusal reports whether the node has answered that it does not let the client in. If the main
+// keyspace is missing and two shards are back, its clients are told with InvalidArgument to name a
+// keyspace.
 func isRefusal(err error) bool {
 	return slices.Contains(
 		[]codes.Code{codes.Unauthenticated, codes.PermissionDenied, codes.NotFound, codes.InvalidArgument},

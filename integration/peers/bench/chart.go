@@ -7,7 +7,8 @@ import (
 	"flotilla/integration/etcd/bench/bars"
 )
 
-// chart returns an SVG image with a panel of bars for each load. If there are several systems, loads that only one has run are left out.
+// chart returns an SVG image with a panel of bars for each load. If there are several systems,
+// loads that only one has run are left out.
 func (r *report) chart() []byte {
 	systems := len(distinct(r.Rows, func(r *row) string { return r.System }))
 	var panels []bars.Panel

@@ -88,7 +88,8 @@ func (j *job) start(sys system.System) (err error) {
 	return err
 }
 
-// findLeaders returns at once if j.leaders still lead. Otherwise it waits until the new leaders are steady.
+// findLeaders returns at once if j.leaders still lead. Otherwise it waits until the new leaders
+// are steady.
 func (j *job) findLeaders(ctx context.Context) error {
 	var changed time.Time
 	return system.Await(ctx, "steady leaders", func() bool {

@@ -28,8 +28,9 @@ const (
 	tail   = "p99 ms"
 )
 
-// keptLatencies bounds the latencies that the clients of a load keep together. They share a heap with the nodes, and millions of
-// them would make the nodes' garbage collections rarer than they really are.
+// keptLatencies bounds the latencies that the clients of a load keep together. They share a heap
+// with the nodes, and millions of them would make the nodes' garbage collections rarer than they
+// really are.
 const keptLatencies = 1 << 16
 
 // client owns one key and has one request under way at a time.
@@ -100,7 +101,8 @@ func (c *client) timed(ctx context.Context, request func() error) error {
 	return nil
 }
 
-// record counts a request. Each has the same chance to be in c.took at the end (reservoir sampling).
+// record counts a request. Each has the same chance to be in c.took at the end (reservoir
+// sampling).
 func (c *client) record(ms float64) {
 	c.requests++
 	if len(c.took) < cap(c.took) {

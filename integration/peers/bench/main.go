@@ -1,5 +1,5 @@
-// Package bench runs the same loads over several systems in turn and reports medians. Each cluster has a process of its own,
-// so that none inherits the heap of another.
+// Package bench runs the same loads over several systems in turn and reports medians. Each cluster
+// has a process of its own, so that none inherits the heap of another.
 package bench
 
 import (

@@ -24,7 +24,8 @@ type row struct {
 	Shape   shape
 	Samples []sample
 	Median  sample
-	// Ratio is the rate of the first system divided by this one's. OfBaseline is this rate divided by that of shape.baseline.
+	// Ratio is the rate of the first system divided by this one's. OfBaseline is this rate divided
+	// by that of shape.baseline.
 	Ratio      float64 `json:",omitempty"`
 	OfBaseline float64 `json:",omitempty"`
 }

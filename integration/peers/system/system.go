@@ -1,4 +1,5 @@
-// Package system says what the benchmark needs from a replicated store. Its subpackages provide that.
+// Package system says what the benchmark needs from a replicated store. Its subpackages
+// provide that.
 package system
 
 import (
@@ -21,11 +22,13 @@ type System struct {
 	Name string
 	// ManyGroups says that it can run more than one group, Forwards that a follower takes writes.
 	ManyGroups, Forwards bool
-	// Start runs Nodes nodes in this process, on loopback, with their data below dir. They end with the process.
+	// Start runs Nodes nodes in this process, on loopback, with their data below dir. They end with
+	// the process.
 	Start func(ctx context.Context, dir string, groups int) (Cluster, error)
 }
 
-// Cluster is a running System. Nodes and groups count from 0. Its methods are safe for concurrent use.
+// Cluster is a running System. Nodes and groups count from 0. Its methods are safe for
+// concurrent use.
 type Cluster interface {
 	// Leaders returns the leading node of each group, or nil while a group has none.
 	Leaders() []int

@@ -8,7 +8,8 @@ import (
 	"sync"
 )
 
-// Table is the state that the Raft libraries replicate: the last command of each key. The zero value is empty.
+// Table is the state that the Raft libraries replicate: the last command of each key. The zero
+// value is empty.
 type Table struct {
 	mu   sync.RWMutex
 	last map[uint64][CommandBytes]byte

@@ -21,9 +21,11 @@ import (
 )
 
 const (
-	// maxConcurrentKeyspaces bounds the keyspaces that are changed at a time. Concurrent changes share the commits of group 0.
+	// maxConcurrentKeyspaces bounds the keyspaces that are changed at a time. Concurrent changes
+	// share the commits of group 0.
 	maxConcurrentKeyspaces = 32
-	// maxFailures ends a run, because then the cluster is at fault, and each further step would wait for its timeout.
+	// maxFailures ends a run, because then the cluster is at fault, and each further step would
+	// wait for its timeout.
 	maxFailures = maxConcurrentKeyspaces
 	// defaultTimeout outlasts several elections.
 	defaultTimeout = 30 * time.Second
@@ -31,28 +33,31 @@ const (
 	quotaPoll = 250 * time.Millisecond
 )
 
-// phase orders the steps of a plan. A run may end after any step, and must not leave a keyspace with less protection than it has
-// before or after the whole run.
+// phase orders the steps of a plan. A run may end after any step, and must not leave a keyspace
+// with less protection than it has before or after the whole run.
 type phase int
 
 const (
-	// protecting closes and suspends existing keyspaces, and sets their own values, which exempt them from the cluster's.
+	// protecting closes and suspends existing keyspaces, and sets their own values, which exempt
+	// them from the cluster's.
 	protecting phase = iota
 	// defaulting changes the settings of the cluster, one at a time.
 	defaulting
 	// creating makes keyspaces with their quota and settings, and lets existing ones inherit again.
 	creating
-	// bindingCAs adds the trusted CAs that decide which keyspace a CA's clients reach, one at a time.
+	// bindingCAs adds the trusted CAs that decide which keyspace a CA's clients reach, one at
+	// a time.
 	bindingCAs
 	// admitting changes the other trusted CAs, and then opens and resumes.
 	admitting
-	// resizing changes existing quotas. It comes last, because only it needs the quorum of a keyspace.
+	// resizing changes existing quotas. It comes last, because only it needs the quorum of a
+	// keyspace.
 	resizing
 	phases
 )
 
-// Target is the cluster on which a plan is carried out. A *client.Client is one, and the methods are as that has them. They are called
-// concurrently.
+// Target is the cluster on which a plan is carried out. A *client.Client is one, and the methods
+// are as that has them. They are called concurrently.
 type Target interface {
 	ops.Sender
 	CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error)
@@ -74,7 +79,8 @@ type step struct {
 type Options struct {
 	// Timeout bounds each change. Zero is 30 seconds.
 	Timeout time.Duration
-	// Before, if set, is called before each change of a keyspace, concurrently. Its error counts as the failure of that change.
+	// Before, if set, is called before each change of a keyspace, concurrently. Its error counts as
+	// the failure of that change.
 	Before func(ctx context.Context, keyspace string) error
 	// Done is called for each change that was made, by one goroutine at a time.
 	Done func(Change)
@@ -90,8 +96,9 @@ type run struct {
 	failures []error
 }
 
-// Apply makes the changes. After a failure it leaves that keyspace alone, and goes on with the others unless they depend on it.
-// The error joins those of the client. A new plan has what is left.
+// Apply makes the changes. After a failure it leaves that keyspace alone, and goes on with the
+// others unless they depend on it. The error joins those of the client. A new plan has what
+// is left.
 func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 	r := run{Options: o, client: c}
 	for when := range phases {
@@ -124,7 +131,8 @@ func (r *run) concurrently(ctx context.Context, steps []step) {
 	_ = running.Wait() // the failures are in r
 }
 
-// inOrder stops at the first step that fails or must be left out, and reports whether all were made.
+// inOrder stops at the first step that fails or must be left out, and reports whether all
+// were made.
 func (r *run) inOrder(ctx context.Context, steps []step) bool {
 	timeout := cmp.Or(r.Timeout, defaultTimeout)
 	for _, s := range steps {
@@ -170,7 +178,8 @@ func (r *run) recordResult(s step, err error) {
 	}
 }
 
-// create also succeeds if the keyspace was created meanwhile: by a try whose answer was lost, or by another run.
+// create also succeeds if the keyspace was created meanwhile: by a try whose answer was lost, or by
+// another run.
 func create(ctx context.Context, c Target, name string) error {
 	for {
 		_, err := c.CreateKeyspace(ctx, name)
@@ -188,7 +197,8 @@ func create(ctx context.Context, c Target, name string) error {
 	}
 }
 
-// setUnknownQuota waits until a replica reports the quota, so that a run right after a restart does not set every quota again.
+// setUnknownQuota waits until a replica reports the quota, so that a run right after a restart does
+// not set every quota again.
 func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) error {
 	for {
 		state, err := Read(ctx, c, name)

@@ -13,19 +13,23 @@ type origin int
 
 const (
 	fromFile origin = iota
-	// fromChange is a command that changes keyspaces which exist, and fromCreation one that creates those which do not.
+	// fromChange is a command that changes keyspaces which exist, and fromCreation one that creates
+	// those which do not.
 	fromChange
 	fromCreation
 )
 
-// standbyTimeout bounds a command's question about the standby. Its source may be down, which must not hold up a suspension.
+// standbyTimeout bounds a command's question about the standby. Its source may be down, which must
+// not hold up a suspension.
 const standbyTimeout = time.Second
 
-// Review returns the plan of a command that makes the changes of f in keyspaces that exist. It has the warnings that the same changes get
-// in a file. Where a file would be refused to protect its author, a command only gets a notice, because it names its change explicitly.
+// Review returns the plan of a command that makes the changes of f in keyspaces that exist. It has
+// the warnings that the same changes get in a file. Where a file would be refused to protect its
+// author, a command only gets a notice, because it names its change explicitly.
 //
-// The command then sends its own request, and does not call Apply. So the cluster refuses a wrong name or value with the class that scripts
-// expect. And a request that changes nothing is still audited, and still tells a restored cluster that the value is as intended.
+// The command then sends its own request, and does not call Apply. So the cluster refuses a wrong
+// name or value with the class that scripts expect. And a request that changes nothing is still
+// audited, and still tells a restored cluster that the value is as intended.
 func Review(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	f.origin = fromChange
 	return review(ctx, c, &f)
@@ -53,7 +57,8 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 	return &p.plan, nil
 }
 
-// concerns reports whether f can change a keyspace. The cluster refuses a command for any other, so there is nothing to warn of.
+// concerns reports whether f can change a keyspace. The cluster refuses a command for any other, so
+// there is nothing to warn of.
 func (f *File) concerns(exists bool) bool {
 	return f.origin == fromFile || exists == (f.origin == fromChange)
 }
@@ -61,7 +66,8 @@ func (f *File) concerns(exists bool) bool {
 // Warnings returns all sentences of p for the operator.
 func (p *Plan) Warnings() []string { return slices.Concat(p.Costs, p.Rights, p.Notices) }
 
-// Spelling returns the value to send for the reviewed setting. A file may say `true` for `on`, or `2d` for `48h`, and so may a command.
+// Spelling returns the value to send for the reviewed setting. A file may say `true` for `on`, or
+// `2d` for `48h`, and so may a command.
 func (p *Plan) Spelling(keyspace, name, written string) string {
 	if value, accepted := p.accepted[fieldRef{keyspace, name}]; accepted {
 		return value
@@ -69,7 +75,8 @@ func (p *Plan) Spelling(keyspace, name, written string) string {
 	return settingForNodes(name, written)
 }
 
-// acceptedSettings returns the settings of f as the cluster would show them, if it has refused none.
+// acceptedSettings returns the settings of f as the cluster would show them, if it has
+// refused none.
 func (p *planner) acceptedSettings() map[fieldRef]string {
 	if len(p.mistakes) > 0 {
 		return nil

@@ -49,7 +49,8 @@ var toggleEffects = map[string]string{
 	"suspended false": "the suspension ends, and clients are let in again",
 }
 
-// settingCost says what a change of a setting gives up, or returns "". before and after are the settings of the cluster.
+// settingCost says what a change of a setting gives up, or returns "". before and after are the
+// settings of the cluster.
 func settingCost(c Change, before, after map[string]string) string {
 	if c.From == "default" {
 		c.From = before[c.Field]
@@ -77,8 +78,8 @@ func settingCost(c Change, before, after map[string]string) string {
 	return ""
 }
 
-// MayCost reports whether a setting of f can give something up, whatever the present values are. It stands in for settingCost where the
-// cluster does not say what they are.
+// MayCost reports whether a setting of f can give something up, whatever the present values are. It
+// stands in for settingCost where the cluster does not say what they are.
 func (f File) MayCost() bool {
 	return mayCost(f.Cluster.Settings) ||
 		slices.ContainsFunc(f.Keyspaces, func(k Keyspace) bool { return mayCost(k.Settings) })
@@ -125,7 +126,8 @@ func compactionCost(c Change) string {
 		retention.WithUnit(c.From), retention.WithUnit(c.To), who, next.Kept())
 }
 
-// newSettingRisk warns of a new keyspace that has less redundancy than the cluster gives it, or none. It returns "" for any other setting.
+// newSettingRisk warns of a new keyspace that has less redundancy than the cluster gives it, or
+// none. It returns "" for any other setting.
 func newSettingRisk(c Change, cluster map[string]string) string {
 	usual, _ := strconv.Atoi(cluster[c.Field])
 	voters, err := strconv.Atoi(c.To)

@@ -1,13 +1,14 @@
-// Package declared makes a cluster match a description of its settings and keyspaces. It is the code behind `flotilla apply`,
-// `flotilla cluster dump` and the Kubernetes controller (ADR 0037), and gives the copies of a standby the terms of their originals.
-// The commands that make a single change, such as `flotilla keyspace set`, get their warnings from its plan too.
+// Package declared makes a cluster match a description of its settings and keyspaces. It is the
+// code behind `flotilla apply`, `flotilla cluster dump` and the Kubernetes controller (ADR 0037),
+// and gives the copies of a standby the terms of their originals. The commands that make a single
+// change, such as `flotilla keyspace set`, get their warnings from its plan too.
 //
 //	file, err := declared.Parse("tenants.yaml", text, ".")
 //	plan, err := declared.Prepare(ctx, c, file)
 //	err = plan.Apply(ctx, c, declared.Options{})
 //
-// What a description omits stays as it is, and no keyspace is ever deleted. Nothing is stored about a run: the next plan is made from
-// the cluster's state, so it finishes an interrupted one.
+// What a description omits stays as it is, and no keyspace is ever deleted. Nothing is stored about
+// a run: the next plan is made from the cluster's state, so it finishes an interrupted one.
 //
 // # Files
 //

@@ -12,11 +12,13 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// File returns the description whose plan for s is empty. It omits a quota that is unknown. It also omits that no node is in
-// maintenance and that a keyspace is not suspended, so that a pipeline which applies it does not undo an operator's emergency measure.
+// File returns the description whose plan for s is empty. It omits a quota that is unknown. It also
+// omits that no node is in maintenance and that a keyspace is not suspended, so that a pipeline
+// which applies it does not undo an operator's emergency measure.
 //
-// The keyspaces of Keyspace resources are left out. Applied later, their entries would trust a revoked CA, lock out the clients of
-// the current one, and put an empty keyspace in the place of a lost one.
+// The keyspaces of Keyspace resources are left out. Applied later, their entries would trust a
+// revoked CA, lock out the clients of the current one, and put an empty keyspace in the place of a
+// lost one.
 func (s *State) File() File {
 	f := File{Cluster: Cluster{Settings: maps.Clone(s.Settings)}, Keyspaces: []Keyspace{}}
 	if f.Cluster.Settings["maintenance"] == "none" {

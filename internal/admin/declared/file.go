@@ -27,15 +27,19 @@ const (
 	// MaxQuota is the largest quota that an operator can set.
 	MaxQuota = 1 << 40
 
-	// minBareQuota is the smallest quota without a unit that is taken as bytes in silence. A smaller one may be meant as MiB.
+	// minBareQuota is the smallest quota without a unit that is taken as bytes in silence. A
+	// smaller one may be meant as MiB.
 	minBareQuota = 1 << 20
-	// maxSettings and maxSettingBytes are far above what a cluster accepts. With them, any keyspace fits one request.
+	// maxSettings and maxSettingBytes are far above what a cluster accepts. With them, any keyspace
+	// fits one request.
 	maxSettings, maxSettingBytes = 32, 400
-	// maxMistakes bounds the mistakes that one error lists. A generated file repeats the same one for every keyspace.
+	// maxMistakes bounds the mistakes that one error lists. A generated file repeats the same one
+	// for every keyspace.
 	maxMistakes = 10
 )
 
-// ErrInvalid says that a description is wrong, or that the cluster cannot meet it. Nothing has been changed.
+// ErrInvalid says that a description is wrong, or that the cluster cannot meet it. Nothing has been
+// changed.
 var ErrInvalid = errors.New("the description is not valid")
 
 // File describes a cluster, or a part of it.
@@ -44,7 +48,8 @@ type File struct {
 	// Standby stays as it is if it is nil.
 	Standby   *Standby   `json:"standby,omitempty" yaml:"standby,omitempty"`
 	Keyspaces []Keyspace `json:"keyspaces" yaml:"keyspaces"`
-	// FromResource is set by the controller. No other description may change the keyspace of a Keyspace resource.
+	// FromResource is set by the controller. No other description may change the keyspace of a
+	// Keyspace resource.
 	FromResource bool `json:"-" yaml:"-"`
 
 	// places says where Parse has found each field.
@@ -80,8 +85,8 @@ type Keyspace struct {
 	Trust     CAs   `json:"trust,omitzero" yaml:"trust,omitempty"`
 	Open      *bool `json:"open,omitempty" yaml:"open,omitempty"`
 	Suspended *bool `json:"suspended,omitempty" yaml:"suspended,omitempty"`
-	// AllowEmpty lets the keyspace be created although an earlier one of its name had data. A file cannot say that, because it would
-	// then hold for every later loss too.
+	// AllowEmpty lets the keyspace be created although an earlier one of its name had data. A file
+	// cannot say that, because it would then hold for every later loss too.
 	AllowEmpty bool `json:"-" yaml:"-"`
 }
 
@@ -105,11 +110,13 @@ type CA struct {
 	PEM string `json:"pem,omitempty" yaml:"pem,omitempty"`
 	// File is a path. Only Parse reads files, and it puts their content into PEM.
 	File string `json:"file,omitempty" yaml:"file,omitempty"`
-	// Home moves the clients that name no keyspace to this one, even from another tenant (ADR 0033).
+	// Home moves the clients that name no keyspace to this one, even from another tenant
+	// (ADR 0033).
 	Home bool `json:"home,omitempty" yaml:"home,omitempty"`
 }
 
-// WithDefaults returns k with the quota, settings and trust of a new keyspace in place of those that it omits.
+// WithDefaults returns k with the quota, settings and trust of a new keyspace in place of those
+// that it omits.
 func (k Keyspace) WithDefaults() Keyspace {
 	settings := defaultSettings()
 	maps.Copy(settings, k.Settings)
@@ -267,7 +274,8 @@ func indexOf(list []ops.TrustedCA, der []byte) int {
 // pemMarker finds the lines around a block, also where YAML has folded them into one.
 var pemMarker = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
 
-// certificates returns all certificates in a text. Unlike pki.ParseAuthorities it skips none, since to skip one would distrust it.
+// certificates returns all certificates in a text. Unlike pki.ParseAuthorities it skips none, since
+// to skip one would distrust it.
 func certificates(text string) (certs []*x509.Certificate, _ error) {
 	for block, rest := pem.Decode([]byte(pemMarker.ReplaceAllString(
 		text, "\n$1\n",

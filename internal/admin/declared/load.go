@@ -13,7 +13,8 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// extensions mark the files of a directory that Load reads. Others, such as the CAs beside them, are left alone.
+// extensions mark the files of a directory that Load reads. Others, such as the CAs beside them,
+// are left alone.
 var extensions = []string{".yaml", ".yml", ".json"}
 
 // loader reads files into one description.
@@ -28,9 +29,9 @@ type loader struct {
 	subdirectories []string
 }
 
-// Load reads files and directories as one description, as if they were the documents of one file. The path "-" is stdin. A file that
-// several paths lead to is read once. Subdirectories are not read, and a warning names those that seem to have descriptions.
-// Every error is ErrInvalid.
+// Load reads files and directories as one description, as if they were the documents of one file.
+// The path "-" is stdin. A file that several paths lead to is read once. Subdirectories are not
+// read, and a warning names those that seem to have descriptions. Every error is ErrInvalid.
 func Load(paths []string, stdin io.Reader) (_ File, warnings []string, _ error) {
 	l := loader{parser: newParser(), stdin: stdin, seen: map[string]bool{}}
 	for _, path := range paths {
@@ -79,8 +80,9 @@ func (l *loader) refusePath(path string, err error) {
 	l.mistakes = append(l.mistakes, fmt.Sprintf("%s: %v", path, err))
 }
 
-// list returns the descriptions and the subdirectories in dir, by name. It follows symbolic links and skips hidden names, because a
-// mounted ConfigMap has a link for each file, and the files themselves again below "..data".
+// list returns the descriptions and the subdirectories in dir, by name. It follows symbolic links
+// and skips hidden names, because a mounted ConfigMap has a link for each file, and the files
+// themselves again below "..data".
 func list(dir string) (files, subdirectories []string, _ error) {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {

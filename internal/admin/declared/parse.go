@@ -23,11 +23,14 @@ import (
 )
 
 const (
-	// MaxBytes bounds all files of a description together. The dump of a cluster with as many keyspaces and CAs as it can have is smaller.
+	// MaxBytes bounds all files of a description together. The dump of a cluster with as many
+	// keyspaces and CAs as it can have is smaller.
 	MaxBytes = 16 << 20
-	// maxExpanded bounds a file with its aliases expanded and its CA files read. Each value counts for nodeBytes more than its text.
+	// maxExpanded bounds a file with its aliases expanded and its CA files read. Each value counts
+	// for nodeBytes more than its text.
 	maxExpanded, nodeBytes = 4 * MaxBytes, 32
-	// maxFields bounds one mapping. It leaves space for several anchors per keyspace at the top level.
+	// maxFields bounds one mapping. It leaves space for several anchors per keyspace at the
+	// top level.
 	maxFields = 100_000
 	// maxMergeDepth also ends a mapping that merges itself.
 	maxMergeDepth = 8
@@ -35,7 +38,8 @@ const (
 	maxCAFile = 384 << 10
 )
 
-// The settings with their defaults. A file may have a million unknown fields that are looked up in them.
+// The settings with their defaults. A file may have a million unknown fields that are looked up
+// in them.
 var (
 	keyspaceSettings = sync.OnceValue(defaultSettings)
 	clusterSettings  = sync.OnceValue(func() map[string]string {
@@ -43,8 +47,8 @@ var (
 	})
 )
 
-// parser takes every value as the text that was written. So `name: 007` and `compaction: off` mean what they say, whatever type
-// YAML would give them.
+// parser takes every value as the text that was written. So `name: 007` and `compaction: off` mean
+// what they say, whatever type YAML would give them.
 type parser struct {
 	file     File
 	mistakes mistakes
@@ -53,8 +57,8 @@ type parser struct {
 	name, dir string
 }
 
-// Parse reads a description in YAML or JSON, as package textutil returns it. Messages begin with name. The paths of CAs are relative
-// to dir. Every error is ErrInvalid.
+// Parse reads a description in YAML or JSON, as package textutil returns it. Messages begin with
+// name. The paths of CAs are relative to dir. Every error is ErrInvalid.
 func Parse(name, text, dir string) (File, error) {
 	p := newParser()
 	p.read(name, text, dir)
@@ -80,7 +84,8 @@ func (p *parser) read(name, text, dir string) {
 	}
 }
 
-// overLimit reports whether the description has become too large. Nothing more is read or recorded then.
+// overLimit reports whether the description has become too large. Nothing more is read or
+// recorded then.
 func (p *parser) overLimit() bool {
 	return p.expanded > maxExpanded || len(p.file.Keyspaces) > protocol.MaxGroups
 }
@@ -104,7 +109,8 @@ func isNull(n *yaml.Node) bool { return n.Tag == "!!null" }
 
 func (p *parser) placeOf(n *yaml.Node) place { return place{p.name, n.Line} }
 
-// earlier returns where a field was found before, as "line 2" or "other.yaml:2", or "" if it is new.
+// earlier returns where a field was found before, as "line 2" or "other.yaml:2", or "" if it
+// is new.
 func (p *parser) earlier(at fieldRef) string {
 	switch where, found := p.file.places[at]; {
 	case !found:
@@ -246,7 +252,8 @@ func (p *parser) keyspace(n *yaml.Node) {
 	p.file.Keyspaces = append(p.file.Keyspaces, k)
 }
 
-// settings adds to values. The names are left for the cluster to check, which may be newer than this program.
+// settings adds to values. The names are left for the cluster to check, which may be newer than
+// this program.
 func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]string) {
 	for _, f := range p.fields(n, "settings", 0) {
 		at := fieldRef{keyspace, f.key.Value}
@@ -413,7 +420,8 @@ func (p *parser) items(f field) iter.Seq[*yaml.Node] {
 	}
 }
 
-// text returns a single value. An empty one is refused, because it is usually a variable that a template has not filled in.
+// text returns a single value. An empty one is refused, because it is usually a variable that a
+// template has not filled in.
 func (p *parser) text(f field) string {
 	switch value := strings.TrimSpace(f.value.Value); {
 	case f.value.Kind != yaml.ScalarNode:

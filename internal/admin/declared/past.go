@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// HadDataError says that a plan would put empty keyspaces in the place of ones that had data. Nothing has been changed.
+// HadDataError says that a plan would put empty keyspaces in the place of ones that had data.
+// Nothing has been changed.
 type HadDataError struct{ Keyspaces []ops.PastKeyspace }
 
 // Error has a line for each keyspace, with the two ways to go on.
@@ -22,8 +23,9 @@ func (e *HadDataError) Error() string {
 	return lines.Error()
 }
 
-// Past returns those of some free names that belonged to a keyspace with data, as far as the catalog and the backup know. Nodes that are too
-// old for the question count as a backup that was not read.
+// Past returns those of some free names that belonged to a keyspace with data, as far as the
+// catalog and the backup know. Nodes that are too old for the question count as a backup that was
+// not read.
 func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ error) {
 	for page := range slices.Chunk(names, ops.MaxPastNames) {
 		pasts, err := ops.ShowPast.Call(ctx, c, ops.PastRequest{Keyspaces: page, Unread: all.Unread})
@@ -41,8 +43,9 @@ func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ 
 	return all, nil
 }
 
-// CheckPast refuses to create a keyspace that had data, unless its entry allows that. A Keyspace resource may also follow a keyspace that was
-// deleted while no resource used it. The result has the keyspaces that are so replaced by empty ones. It asks nothing if the plan creates none.
+// CheckPast refuses to create a keyspace that had data, unless its entry allows that. A Keyspace
+// resource may also follow a keyspace that was deleted while no resource used it. The result has
+// the keyspaces that are so replaced by empty ones. It asks nothing if the plan creates none.
 func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastKeyspace, error) {
 	var created []string
 	allowed := map[string]bool{}

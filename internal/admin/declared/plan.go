@@ -19,15 +19,18 @@ type Plan struct {
 	State *State
 	// Changes are in the order of the file.
 	Changes []Change
-	// Costs say what redundancy or history is given up, and Rights who gains or loses access. Each is a sentence.
+	// Costs say what redundancy or history is given up, and Rights who gains or loses access. Each
+	// is a sentence.
 	Costs, Rights []string
-	// Notices are warnings about changes that give nothing up, such as a new keyspace with one replica. They are no reason to ask.
+	// Notices are warnings about changes that give nothing up, such as a new keyspace with one
+	// replica. They are no reason to ask.
 	Notices []string
 	// Replaced has the earlier keyspaces with data whose names the plan gives to empty ones.
 	Replaced []ops.PastKeyspace
 	// Unmet says what PrepareWhatFits has left out.
 	Unmet []string
-	// Standby says what the cluster follows, and what keeps it from that. It is nil unless the file declares a standby.
+	// Standby says what the cluster follows, and what keeps it from that. It is nil unless the file
+	// declares a standby.
 	Standby *ops.StandbyPlan
 
 	steps [phases][]step
@@ -38,7 +41,8 @@ type Plan struct {
 // Change is one difference. Keyspace is empty for a setting of the cluster.
 type Change struct {
 	Keyspace string `json:"keyspace,omitempty"`
-	// Field is quota, trust, home, open, suspended, standby or the name of a setting. It is keyspace for a creation.
+	// Field is quota, trust, home, open, suspended, standby or the name of a setting. It is
+	// keyspace for a creation.
 	Field string `json:"field"`
 	// From is empty for what is added, and To for what is removed.
 	From string `json:"from,omitempty"`
@@ -68,8 +72,8 @@ func (c Change) String() string {
 	return fmt.Sprintf("~ %s: %s %s -> %s", subject(c.Keyspace), c.Field, c.From, c.To)
 }
 
-// ForPeople is String with a quota in the unit in which it was probably written: 2GB, where programs compare 1953125KiB.
-// A number of revisions gets its unit too.
+// ForPeople is String with a quota in the unit in which it was probably written: 2GB, where
+// programs compare 1953125KiB. A number of revisions gets its unit too.
 func (c Change) ForPeople() string {
 	for _, text := range []*string{&c.From, &c.To} {
 		if size, ok := textutil.ParseSize(*text); ok && c.Field == "quota" {
@@ -81,8 +85,9 @@ func (c Change) ForPeople() string {
 	return c.String()
 }
 
-// Prepare checks all of f, and returns what it would change. Like Read, it proposes nothing. It is as cheap too, except that the backup is
-// searched for each keyspace that is to be created. Its own errors are ErrInvalid and *HadDataError.
+// Prepare checks all of f, and returns what it would change. Like Read, it proposes nothing. It is
+// as cheap too, except that the backup is searched for each keyspace that is to be created. Its own
+// errors are ErrInvalid and *HadDataError.
 func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	plan, err := PrepareWithoutPast(ctx, c, f)
 	if err == nil {
@@ -94,8 +99,8 @@ func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	return plan, nil
 }
 
-// PrepareWithoutPast is Prepare without the search of the backup. It is for a caller that has cheaper reasons to refuse f, and then calls
-// Plan.CheckPast.
+// PrepareWithoutPast is Prepare without the search of the backup. It is for a caller that has
+// cheaper reasons to refuse f, and then calls Plan.CheckPast.
 func PrepareWithoutPast(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	p, err := prepare(ctx, c, &f)
 	if err != nil {
@@ -108,8 +113,8 @@ func PrepareWithoutPast(ctx context.Context, c ops.Sender, f File) (*Plan, error
 	return &p.plan, nil
 }
 
-// PrepareWhatFits is Prepare for the keyspaces of another cluster. It leaves out the settings that this one cannot meet or does not know,
-// where Prepare would refuse the file.
+// PrepareWhatFits is Prepare for the keyspaces of another cluster. It leaves out the settings that
+// this one cannot meet or does not know, where Prepare would refuse the file.
 func PrepareWhatFits(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	p, err := prepare(ctx, c, &f)
 	if err != nil {
@@ -144,7 +149,8 @@ type planner struct {
 	created, trustBytes int
 }
 
-// newPlan is a pure function. q is the declaration of f, and d the cluster's answer to it. The result has the mistakes.
+// newPlan is a pure function. q is the declaration of f, and d the cluster's answer to it. The
+// result has the mistakes.
 func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) {
 	state, err := StateOf(d)
 	if err != nil {
@@ -222,7 +228,8 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 	}
 }
 
-// changeSettings gets the settings as they are written, as they are, and the node's trials of those that differ.
+// changeSettings gets the settings as they are written, as they are, and the node's trials of those
+// that differ.
 func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
 		change := Change{keyspace, t.Name, current[t.Name], t.Value}

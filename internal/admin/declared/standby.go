@@ -14,7 +14,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// Standby makes the cluster the standby of another, as catalog.Standby describes. The zero value takes a declaration away.
+// Standby makes the cluster the standby of another, as catalog.Standby describes. The zero value
+// takes a declaration away.
 type Standby struct {
 	Of          []string `json:"of" yaml:"of,flow"`
 	Credentials string   `json:"credentials,omitempty" yaml:"credentials,omitempty"`
@@ -33,8 +34,8 @@ func (s *Standby) stored() catalog.Standby {
 
 var standbyField = fieldRef{field: "standby"}
 
-// addStandby completes a plan by the declaration of a standby. It asks the cluster to read its source only if f has one, or if the plan
-// changes a keyspace that the stored one covers.
+// addStandby completes a plan by the declaration of a standby. It asks the cluster to read its
+// source only if f has one, or if the plan changes a keyspace that the stored one covers.
 func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Description) (err error) {
 	concerned := slices.ContainsFunc(p.Changes, func(c Change) bool {
 		return c.Keyspace != "" && d.Standby.Covers(c.Keyspace)
@@ -66,7 +67,8 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 	return check.mistakes.orNil()
 }
 
-// isStored reports whether a declaration of a file is the stored one, whose URLs have a scheme and a port.
+// isStored reports whether a declaration of a file is the stored one, whose URLs have a scheme and
+// a port.
 func isStored(given, stored catalog.Standby) bool {
 	sameURL := func(given, stored string) bool {
 		_, address, _ := strings.Cut(stored, "://")
@@ -95,7 +97,8 @@ func (p *Plan) removeStandby(d *ops.Description) {
 	}
 }
 
-// declareStandby refuses a new source that cannot be read. The patterns can be changed while the source is down.
+// declareStandby refuses a new source that cannot be read. The patterns can be changed while the
+// source is down.
 func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Description) {
 	was := d.Standby
 	p.Standby = &s
@@ -131,7 +134,8 @@ func (p *Plan) setStandby(c Change, to catalog.Standby) {
 	}})
 }
 
-// checkCopies refuses to create a keyspace in the place of a copy, and warns of changes that the standby would undo.
+// checkCopies refuses to create a keyspace in the place of a copy, and warns of changes that the
+// standby would undo.
 func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
 	isCopy := map[string]bool{}
 	for _, name := range slices.Concat(s.Copy, s.Update, s.Current) {

@@ -20,7 +20,8 @@ type State struct {
 	Standby  catalog.Standby
 	// Keyspaces has those that were asked for and exist.
 	Keyspaces map[string]Actual
-	// Deleted names those of the others that the cluster remembers deleting. One that was lost with the volumes is not among them.
+	// Deleted names those of the others that the cluster remembers deleting. One that was lost with
+	// the volumes is not among them.
 	Deleted []string
 }
 
@@ -39,8 +40,8 @@ type Actual struct {
 	home []bool
 }
 
-// Read returns the state of the cluster and of some keyspaces. It proposes nothing and wakes no keyspace. Its cost does not depend
-// on how many other keyspaces there are.
+// Read returns the state of the cluster and of some keyspaces. It proposes nothing and wakes no
+// keyspace. Its cost does not depend on how many other keyspaces there are.
 func Read(ctx context.Context, c ops.Sender, names ...string) (*State, error) {
 	var q ops.Declaration
 	for _, name := range names {
@@ -87,7 +88,8 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 	}
 }
 
-// firstRequest returns the keyspaces that fill a quarter of a request. The last one and the cluster's settings fit the remainder.
+// firstRequest returns the keyspaces that fill a quarter of a request. The last one and the
+// cluster's settings fit the remainder.
 func firstRequest(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
 	n := 0
 	for bytes := 0; n < len(list) && bytes < ops.MaxRequestBytes/4; n++ {

@@ -13,13 +13,15 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// issuer says how the keyspaces of a file use one CA. The first keyspace to trust a CA gets the clients that name no keyspace
-// (ADR 0033). So where keyspaces compete, the file must decide which is first, and not a race between concurrent steps.
+// issuer says how the keyspaces of a file use one CA. The first keyspace to trust a CA gets the
+// clients that name no keyspace (ADR 0033). So where keyspaces compete, the file must decide which
+// is first, and not a race between concurrent steps.
 type issuer struct {
 	// first is the keyspace that is declared as the home, or else the first in the file.
 	first    string
 	declared bool
-	// shared says that several keyspaces trust the CA, and chained that the file also has its parent or its child.
+	// shared says that several keyspaces trust the CA, and chained that the file also has its
+	// parent or its child.
 	shared, chained bool
 }
 
@@ -63,14 +65,16 @@ func nameOf(ca *x509.Certificate) string {
 	return fmt.Sprintf("%.60q (%.8x)", ca.Subject, sha256.Sum256(ca.Raw))
 }
 
-// addWarnings adds the cluster's warnings to the plan, with the file's word in place of the command's flag.
+// addWarnings adds the cluster's warnings to the plan, with the file's word in place of the
+// command's flag.
 func (p *planner) addWarnings(warnings []string) {
 	for _, w := range warnings {
 		p.plan.Rights = append(p.plan.Rights, strings.ReplaceAll(w, "--move-clients", "`home: true`"))
 	}
 }
 
-// changeTrust adds CAs before it removes any, so that a rotation locks nobody out. Only as many go first as the limit demands.
+// changeTrust adds CAs before it removes any, so that a rotation locks nobody out. Only as many go
+// first as the limit demands.
 func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspace) {
 	if current.TrustRefusal != "" {
 		p.refuse(fieldRef{current.Name, "trust"}, "trust: %s", current.TrustRefusal)

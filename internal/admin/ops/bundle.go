@@ -32,7 +32,8 @@ type BundleFile struct {
 	Gzip []byte
 	// Problem says why the file is missing or incomplete.
 	Problem string
-	// The index has the files that are ready at once, those that take ProfileMS, and the members of the cluster.
+	// The index has the files that are ready at once, those that take ProfileMS, and the members of
+	// the cluster.
 	Files, Recordings []string
 	Nodes             []BundleNode
 	// Handle is 0 if Gzip ends the file. Otherwise it belongs into the request for the next part.

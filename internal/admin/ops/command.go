@@ -18,7 +18,8 @@ const (
 	MaxReplyBytes = 1 << 20
 )
 
-// limits are the names that the tags of a command's records may use. The values are those of the client protocol.
+// limits are the names that the tags of a command's records may use. The values are those of the
+// client protocol.
 var limits = record.Limits{
 	"text":       512,
 	"nodes":      128,
@@ -44,22 +45,25 @@ var (
 // ErrNewerRequest says that a request sets a field which this program does not know.
 var ErrNewerRequest = errors.New("the request has a field of a newer version")
 
-// Command is an operation that is sent as its name and a record. Request and Reply are structs by the rules of package record.
+// Command is an operation that is sent as its name and a record. Request and Reply are structs by
+// the rules of package record.
 //
-// Both may grow by optional fields at the end, which are not sent while they are zero. A client skips the fields of a reply that it
-// does not know. A node does not skip those of a request, because ignoring an option such as "dry run" would do harm. It answers that
-// it is too old, and the client asks another node.
+// Both may grow by optional fields at the end, which are not sent while they are zero. A client
+// skips the fields of a reply that it does not know. A node does not skip those of a request,
+// because ignoring an option such as "dry run" would do harm. It answers that it is too old, and
+// the client asks another node.
 type Command[Request, Reply any] struct{ *Op }
 
 // None is the record of a command without arguments, or without a result.
 type None struct{}
 
-// FailureReporter is a reply that can report a failure, because the caller needs its other fields then too. The audit log shows the
-// error, so that names no key.
+// FailureReporter is a reply that can report a failure, because the caller needs its other fields
+// then too. The audit log shows the error, so that names no key.
 type FailureReporter interface{ Failure() error }
 
-// NewCommand adds a row to the table. Call it only to initialize a package variable. It panics if a type cannot be a record, so
-// that such a mistake fails every test and never reaches a running node.
+// NewCommand adds a row to the table. Call it only to initialize a package variable. It panics if a
+// type cannot be a record, so that such a mistake fails every test and never reaches a
+// running node.
 func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
 	strict.Marshal(new(Request))
 	strict.Marshal(new(Reply))
@@ -68,7 +72,8 @@ func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
 	return Command[Request, Reply]{&o}
 }
 
-// Sender takes an encoded command to a node that knows it, and blocks until it has the encoded reply. A *client.Client is one.
+// Sender takes an encoded command to a node that knows it, and blocks until it has the encoded
+// reply. A *client.Client is one.
 type Sender interface {
 	Command(ctx context.Context, name string, request []byte) ([]byte, error)
 }

@@ -6,8 +6,8 @@ import (
 	"flotilla/internal/format/record"
 )
 
-// HowToConnect returns the lines with which a client reaches a keyspace. A node with an etcd port writes them, because the rules
-// that choose a keyspace are those of its version and its flags.
+// HowToConnect returns the lines with which a client reaches a keyspace. A node with an etcd port
+// writes them, because the rules that choose a keyspace are those of its version and its flags.
 var HowToConnect = NewCommand[ConnectRequest, Instructions](Op{
 	Name:   "keyspace connect",
 	Action: "ask how to connect to keyspace",
@@ -17,7 +17,8 @@ var HowToConnect = NewCommand[ConnectRequest, Instructions](Op{
 	Audit:  Quiet,
 })
 
-// ConnectService is how the node that gets HowToConnect asks one with an etcd port, which may be itself.
+// ConnectService is how the node that gets HowToConnect asks one with an etcd port, which may
+// be itself.
 var ConnectService = peerrpc.NewService(
 	"etcd.connect",
 	peerrpc.Record[ConnectRequest](&connectCodec),
@@ -26,7 +27,8 @@ var ConnectService = peerrpc.NewService(
 
 var connectCodec = record.Codec{Limits: limits, SkipUnknown: true}
 
-// ConnectRequest names a keyspace. New says that it was just created, so that the example for etcdctl may write a key.
+// ConnectRequest names a keyspace. New says that it was just created, so that the example for
+// etcdctl may write a key.
 type ConnectRequest struct {
 	Keyspace string `max:"text"`
 	New      bool

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Describe reads what `flotilla apply` can declare, and tries declared values without setting them (ADR 0037).
+// Describe reads what `flotilla apply` can declare, and tries declared values without setting them
+// (ADR 0037).
 var Describe = NewCommand[Declaration, Description](Op{
 	Name:   "apply --dry-run",
 	Action: "read settings and keyspaces",
@@ -37,7 +38,8 @@ type DeclaredKeyspace struct {
 	Trust    []TrustedCA `max:"replicas"`
 }
 
-// TrustedCA is a certificate in DER. Home says that its clients are routed to this keyspace if they name none.
+// TrustedCA is a certificate in DER. Home says that its clients are routed to this keyspace if they
+// name none.
 type TrustedCA struct {
 	DER  []byte
 	Home bool
@@ -58,16 +60,19 @@ type Description struct {
 	StandbyMissing bool            `record:",optional"`
 }
 
-// Trial is the result of trying a value that differs from the present one. Trials are listed in an order in which they succeed.
+// Trial is the result of trying a value that differs from the present one. Trials are listed in an
+// order in which they succeed.
 type Trial struct {
 	// Setting has the value as the cluster would show it.
 	Setting
 	Refusal string `cut:"text"`
-	// Early says that the value of a keyspace does not depend on the declared settings of the cluster.
+	// Early says that the value of a keyspace does not depend on the declared settings of the
+	// cluster.
 	Early bool
 }
 
-// DescribedKeyspace is the state of a keyspace. If it does not exist, Group is 0 and the settings are the defaults.
+// DescribedKeyspace is the state of a keyspace. If it does not exist, Group is 0 and the settings
+// are the defaults.
 type DescribedKeyspace struct {
 	Name  string `max:"text"`
 	Group wire.GroupID
@@ -77,7 +82,8 @@ type DescribedKeyspace struct {
 	Trust           []TrustedCA
 	Open, Suspended bool
 	Trials          []Trial
-	// NameRefusal says why the keyspace cannot be created, and TrustRefusal why a declared CA cannot be trusted.
+	// NameRefusal says why the keyspace cannot be created, and TrustRefusal why a declared CA
+	// cannot be trusted.
 	NameRefusal, TrustRefusal string `cut:"text"`
 	// Warnings say whose rights change as a side effect.
 	Warnings []string

@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Diagnose is the part of keyspace show that says why a keyspace is full or slow. Its reply names keys. Whoever may ask for it
-// may also export the keyspace.
+// Diagnose is the part of keyspace show that says why a keyspace is full or slow. Its reply names
+// keys. Whoever may ask for it may also export the keyspace.
 var Diagnose = NewCommand[KeyspaceRequest, Diagnosis](Op{
 	Name:   "keyspace diagnose",
 	Action: "diagnose keyspace",
@@ -31,25 +31,29 @@ type Space struct {
 	Keys     int64       `json:"keys"`
 	// Compacted is the revision of the last compaction, or 0.
 	Compacted int64 `json:"compact_revision"`
-	// LiveBytes is what a compaction at Revision would leave, including leases and users. HistoryBytes is what it would free.
+	// LiveBytes is what a compaction at Revision would leave, including leases and users.
+	// HistoryBytes is what it would free.
 	LiveBytes    int64     `json:"live_bytes"`
 	HistoryBytes int64     `json:"history_bytes"`
 	Retention    Retention `json:"compaction,omitzero"`
-	// Prefixes may be of an earlier revision. Pending says that a count is under way, so that asking again gives a newer one.
+	// Prefixes may be of an earlier revision. Pending says that a count is under way, so that
+	// asking again gives a newer one.
 	Prefixes diagnose.PrefixListing `json:"prefixes,omitzero"`
 	Pending  bool                   `json:"prefixes_pending,omitzero"`
 	// Problem says why something is missing.
 	Problem string `json:"problem,omitzero"`
 }
 
-// Retention is the effective value of the setting compaction, where it is set, and the history that it keeps in words.
+// Retention is the effective value of the setting compaction, where it is set, and the history that
+// it keeps in words.
 type Retention struct {
 	Value  string `json:"value"`
 	Source string `json:"source"`
 	Keeps  string `json:"keeps"`
 }
 
-// Compact discards history of a keyspace. It proposes etcd's Compact, which replicas of all versions apply.
+// Compact discards history of a keyspace. It proposes etcd's Compact, which replicas of all
+// versions apply.
 var Compact = NewCommand[CompactRequest, Compaction](Op{
 	Name:   "keyspace compact",
 	Action: "compact keyspace",

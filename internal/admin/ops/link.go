@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands about the link between a keyspace and its source. A person may repeat any of them. The client does not repeat a change
-// by itself, because each attempt of a switch pauses the writes of the source.
+// The commands about the link between a keyspace and its source. A person may repeat any of them.
+// The client does not repeat a change by itself, because each attempt of a switch pauses the writes
+// of the source.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
 		Name:   "keyspace follow",
@@ -50,8 +51,9 @@ var (
 		Audit:  LogChange,
 		Traits: Untimed,
 	})
-	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. Their work is bounded, so they need no connection of their
-	// own, and those for all keyspaces of a site can wait side by side. They pause no source, so the client repeats them.
+	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. Their work is bounded,
+	// so they need no connection of their own, and those for all keyspaces of a site can wait side
+	// by side. They pause no source, so the client repeats them.
 	PlanPromotion = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --all --source-lost --dry-run",
 		Action: "check the switch",
@@ -79,7 +81,8 @@ var (
 		Audit:  LogChange,
 		Traits: Untimed,
 	})
-	// ShowLink may name a key. That reveals nothing new, because every role that may call it may also export the keyspace.
+	// ShowLink may name a key. That reveals nothing new, because every role that may call it may
+	// also export the keyspace.
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
 		Name:   "keyspace link",
 		Action: "read the link",
@@ -90,8 +93,9 @@ var (
 	})
 )
 
-// Links carries out the commands of this file at a node. Package server calls it, and package link implements it, so that a program
-// without keyspaces compiles no gRPC client. The methods block, and are called concurrently.
+// Links carries out the commands of this file at a node. Package server calls it, and package link
+// implements it, so that a program without keyspaces compiles no gRPC client. The methods block,
+// and are called concurrently.
 type Links interface {
 	Follow(context.Context, FollowRequest) (Followed, error)
 	Compare(context.Context, CompareRequest) (Comparison, error)
@@ -101,7 +105,8 @@ type Links interface {
 	Show(context.Context, KeyspaceRequest) (Link, error)
 	// BeforeDelete fails if an unfinished switch may have left the keyspace's source fenced.
 	BeforeDelete(ctx context.Context, keyspace string) error
-	// BeforeSuspend fails only during a switch. An unreachable source must not keep an operator from locking clients out.
+	// BeforeSuspend fails only during a switch. An unreachable source must not keep an operator
+	// from locking clients out.
 	BeforeSuspend(ctx context.Context, keyspace string) error
 }
 
@@ -113,12 +118,14 @@ type Source struct {
 	Forward     bool   `json:"forward"`
 }
 
-// FollowRequest creates a keyspace that follows a source, or replaces the Source of one that does. A Quota of 0 is one that fits the source.
+// FollowRequest creates a keyspace that follows a source, or replaces the Source of one that does.
+// A Quota of 0 is one that fits the source.
 type FollowRequest struct {
 	Keyspace string `max:"text"`
 	Source   Source
 	Quota    int64
-	// Anew gives up the keyspace's content for a new copy, even if the source does not continue its history.
+	// Anew gives up the keyspace's content for a new copy, even if the source does not continue its
+	// history.
 	Anew bool `record:",optional"`
 }
 
@@ -135,7 +142,8 @@ type Link struct {
 	Source Source
 	// Reason says why the keyspace has diverged.
 	Reason string
-	// CopiedBytes and ComparedKeys are the progress of a copy and of a comparison that are under way.
+	// CopiedBytes and ComparedKeys are the progress of a copy and of a comparison that are
+	// under way.
 	CopiedBytes, ComparedKeys int64
 }
 
@@ -224,7 +232,8 @@ func (s Switchover) Failure() error {
 	return errors.New("the switch is refused by these checks: " + strings.Join(failed, ", "))
 }
 
-// FinishRequest ends a link. With Force, it does so even if the source is not fenced, or has writes that the keyspace lacks.
+// FinishRequest ends a link. With Force, it does so even if the source is not fenced, or has writes
+// that the keyspace lacks.
 type FinishRequest struct {
 	Keyspace string `max:"text"`
 	Force    bool
@@ -235,9 +244,10 @@ type Finished struct {
 	Notes []string `json:"notes,omitzero"`
 }
 
-// ForReturningClients returns a NameWarning without its advice to revoke the name's certificates. A keyspace that follows a source under
-// an old name is on its way back to a site, and its clients need those certificates. It edits the text, because a node of version 0.4 sends
-// nothing else in AccessSummary.
+// ForReturningClients returns a NameWarning without its advice to revoke the name's certificates. A
+// keyspace that follows a source under an old name is on its way back to a site, and its clients
+// need those certificates. It edits the text, because a node of version 0.4 sends nothing else in
+// AccessSummary.
 func ForReturningClients(warning string) string {
 	sentences := strings.Split(warning, "; ")
 	for i, sentence := range sentences {

@@ -38,7 +38,8 @@ type TenantRequest struct {
 	Tenant   uint64
 }
 
-// RepeatRevocation revokes the certificates of a keyspace as a saved revocation did. Revoke would end those that were issued since, too.
+// RepeatRevocation revokes the certificates of a keyspace as a saved revocation did. Revoke would
+// end those that were issued since, too.
 var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
 	Name:   "cert revoke saved",
 	Action: "repeat the revocation of keyspace",

@@ -1,8 +1,9 @@
-// Package ops is the table of administrative operations. A row says what an operation is called, which cluster level it needs, who may
-// ask for it, whether a client retries it, and how it is audited. The protocol, the client and the server all read these facts here.
+// Package ops is the table of administrative operations. A row says what an operation is called,
+// which cluster level it needs, who may ask for it, whether a client retries it, and how it is
+// audited. The protocol, the client and the server all read these facts here.
 //
-// The handlers are bound to the rows in server/handlers.go, because a client must not import the server. Package server describes how
-// to add an operation.
+// The handlers are bound to the rows in server/handlers.go, because a client must not import the
+// server. Package server describes how to add an operation.
 //
 // # Files
 //
@@ -28,15 +29,16 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// Op is a row of the table. Every exported field but Traits is required, so zero is not a valid value of any of them.
+// Op is a row of the table. Every exported field but Traits is required, so zero is not a valid
+// value of any of them.
 type Op struct {
-	// Name is the command line that asks for the operation, and its action in the audit log. A Command is sent under this name, so the
-	// name never changes.
+	// Name is the command line that asks for the operation, and its action in the audit log. A
+	// Command is sent under this name, so the name never changes.
 	Name string
 	// Action names the operation in a client's error messages.
 	Action string
-	// Level is the cluster level below which a node refuses the operation. If only some arguments need a higher level, they are refused
-	// when they are proposed.
+	// Level is the cluster level below which a node refuses the operation. If only some arguments
+	// need a higher level, they are refused when they are proposed.
 	Level  level.Level
 	Rights Rights
 	Retry  Retry
@@ -52,10 +54,12 @@ type Rights uint8
 const (
 	// Admins are the callers with all rights.
 	Admins Rights = iota + 1
-	// DataReaders also include read-only certificates for the whole cluster. A node that has lost contact with the metadata quorum
-	// refuses those, because it would not know of their revocation.
+	// DataReaders also include read-only certificates for the whole cluster. A node that has lost
+	// contact with the metadata quorum refuses those, because it would not know of their
+	// revocation.
 	DataReaders
-	// StatusReaders are the same callers, but a node without that contact still admits them, as it does for the status.
+	// StatusReaders are the same callers, but a node without that contact still admits them, as it
+	// does for the status.
 	StatusReaders
 )
 
@@ -65,17 +69,19 @@ type Retry uint8
 const (
 	// Read is for an operation that changes nothing. The client tries again.
 	Read Retry = iota + 1
-	// Idempotent is for a change that is harmless to make twice. The client tries again, and reports an unknown outcome unless a later
-	// try succeeds.
+	// Idempotent is for a change that is harmless to make twice. The client tries again, and
+	// reports an unknown outcome unless a later try succeeds.
 	Idempotent
-	// Once is for any other change. The client reports an unknown outcome. Deleting a keyspace is one, because its name may belong to a
-	// new keyspace by the second try.
+	// Once is for any other change. The client reports an unknown outcome. Deleting a keyspace is
+	// one, because its name may belong to a new keyspace by the second try.
 	Once
-	// UntilUpload is for a change that needs a file from the client. The client tries again until a node has asked for the file.
+	// UntilUpload is for a change that needs a file from the client. The client tries again until a
+	// node has asked for the file.
 	UntilUpload
 )
 
-// Audit says how an operation appears in the audit log. A refusal for lack of rights is always logged.
+// Audit says how an operation appears in the audit log. A refusal for lack of rights is
+// always logged.
 type Audit uint8
 
 const (
@@ -91,16 +97,18 @@ const (
 type Traits uint8
 
 const (
-	// LongTimeout gives one attempt the longest timeout of the protocol, for an operation that cannot be tried at another node.
+	// LongTimeout gives one attempt the longest timeout of the protocol, for an operation that
+	// cannot be tried at another node.
 	LongTimeout Traits = 1 << iota
 	// AtNode sends a protocol.Admin to the node that it names.
 	AtNode
 	// WithValue appends Request.Value to a protocol.Keyspace.
 	WithValue
-	// Anytime lets a node answer that does not serve, because it has failed or has not heard from group 0 since its start.
+	// Anytime lets a node answer that does not serve, because it has failed or has not heard from
+	// group 0 since its start.
 	Anytime
-	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of its own, on which the node sends
-	// keep-alives. Closing that connection cancels it.
+	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of
+	// its own, on which the node sends keep-alives. Closing that connection cancels it.
 	Untimed
 )
 
@@ -110,10 +118,12 @@ func (o *Op) Has(t Traits) bool { return o.Traits&t != 0 }
 // Repeatable reports whether an attempt of unknown outcome may be repeated.
 func (o *Op) Repeatable() bool { return o.Retry == Read || o.Retry == Idempotent }
 
-// AllowedIn reports whether o may be sent in a version of the client protocol. Version 0 counts as the first.
+// AllowedIn reports whether o may be sent in a version of the client protocol. Version 0 counts as
+// the first.
 func (o *Op) AllowedIn(version uint16) bool { return max(version, 1) >= o.since }
 
-// The declarations in table.go fill these indexes while the program starts. They are only read afterwards.
+// The declarations in table.go fill these indexes while the program starts. They are only read
+// afterwards.
 var (
 	rows                []*Op
 	byAdmin, byKeyspace [256]*Op
@@ -144,7 +154,8 @@ func Admin(number uint8) *Op {
 	return unknown(fmt.Sprint("admin operation ", number), 3)
 }
 
-// Keyspace returns the row of a protocol.KeyspaceOp, or a cautious stand-in if the number is unknown.
+// Keyspace returns the row of a protocol.KeyspaceOp, or a cautious stand-in if the number is
+// unknown.
 func Keyspace(number uint8) *Op {
 	if o := byKeyspace[number]; o != nil {
 		return o
@@ -164,7 +175,8 @@ func Named(name string) *Op {
 	return unknown(name, CommandsSince)
 }
 
-// unknown describes an operation of a newer program: it needs all rights, is not repeated, and is logged.
+// unknown describes an operation of a newer program: it needs all rights, is not repeated, and
+// is logged.
 func unknown(name string, since uint16) *Op {
 	return &Op{
 		Name:   name,

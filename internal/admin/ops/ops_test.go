@@ -117,7 +117,8 @@ func TestRecordsAreBounded(t *testing.T) {
 	}
 }
 
-// No bytes make a node or a client panic, both agree on what is well formed, and what they accept survives a round trip.
+// No bytes make a node or a client panic, both agree on what is well formed, and what they accept
+// survives a round trip.
 func FuzzRecords(f *testing.F) {
 	f.Add(strict.Marshal(&plain))
 	for _, v := range grown {

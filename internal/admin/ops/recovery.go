@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
+// The commands that recover group 0. They work at any level, because the level cannot be raised
+// without that group.
 var (
 	PlanRecovery = NewCommand[LostNodes, Recovery](Op{
 		Name:   "cluster recover --dry-run",
@@ -33,7 +34,8 @@ var (
 // LostNodes names the nodes that are permanently lost, sorted.
 type LostNodes struct {
 	Nodes []wire.NodeID
-	// WithQuorum accepts a group 0 that has its quorum, which then removes the nodes by ordinary commits. Version 0.4 does not know it.
+	// WithQuorum accepts a group 0 that has its quorum, which then removes the nodes by ordinary
+	// commits. Version 0.4 does not know it.
 	WithQuorum bool `record:",optional"`
 }
 
@@ -55,7 +57,8 @@ type Recovery struct {
 	Done      bool          `json:"done"`
 	Gone      []wire.NodeID `json:"gone"`
 	Survivors []wire.NodeID `json:"survivors"`
-	// Source is the node with the most up-to-date replica, in a plan. Changes after the entry KeptUpTo of its log may be missing.
+	// Source is the node with the most up-to-date replica, in a plan. Changes after the entry
+	// KeptUpTo of its log may be missing.
 	Source   wire.NodeID `json:"source,omitzero"`
 	KeptUpTo wire.Index  `json:"kept_up_to"`
 	// NewestKeyspace is the one that was created last among those that are kept.
@@ -65,17 +68,21 @@ type Recovery struct {
 	FirstFree wire.GroupID `json:"first_free_group,omitzero"`
 	// Finalizes says that the recovery raises the upgrade level.
 	Finalizes bool `json:"finalizes_upgrade"`
-	// Serving counts the data groups that have a quorum. WithoutQuorum lists the others, and MoreWithoutQuorum counts the overflow.
+	// Serving counts the data groups that have a quorum. WithoutQuorum lists the others, and
+	// MoreWithoutQuorum counts the overflow.
 	Serving           uint64               `json:"groups_with_majority"`
 	WithoutQuorum     []GroupWithoutQuorum `json:"without_majority,omitzero" max:"groups"`
 	MoreWithoutQuorum uint64               `json:"more_without_majority,omitzero"`
-	// Unknown are the groups that a survivor has a replica of although the catalog does not know them.
+	// Unknown are the groups that a survivor has a replica of although the catalog does not
+	// know them.
 	Unknown []wire.GroupID `json:"unknown_groups,omitzero" cut:"groups"`
-	// KeptQuorum says that group 0 needs no election, and so loses nothing. It is set only in the reply to LostNodes.WithQuorum.
+	// KeptQuorum says that group 0 needs no election, and so loses nothing. It is set only in the
+	// reply to LostNodes.WithQuorum.
 	KeptQuorum bool `json:"group_0_kept_quorum,omitzero" record:",optional"`
 }
 
-// The commands that recover a group of kv whose majority was removed. They store nothing that an earlier version cannot read.
+// The commands that recover a group of kv whose majority was removed. They store nothing that an
+// earlier version cannot read.
 var (
 	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
 		Name:   "group recover --dry-run",
@@ -97,23 +104,27 @@ var (
 	})
 )
 
-// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica survives.
+// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica
+// survives.
 type LostGroup struct {
 	Group       wire.GroupID
 	AcceptEmpty bool
 }
 
-// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor, has a quorum.
+// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor,
+// has a quorum.
 type GroupRecovery struct {
 	Group     wire.GroupID  `json:"group"`
 	Done      bool          `json:"done"`
 	Survivors []wire.NodeID `json:"replicas_left,omitzero"`
-	// Source has the most up-to-date replica, if one is needed and survives. Writes after the entry KeptUpTo of its log are lost.
+	// Source has the most up-to-date replica, if one is needed and survives. Writes after the entry
+	// KeptUpTo of its log are lost.
 	Source   wire.NodeID `json:"source,omitzero"`
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
 	// Successor is the empty group that has taken over the shards.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewIncarnation says that the backup has begun another incarnation, because it may have had a later state of the group than Source.
+	// NewIncarnation says that the backup has begun another incarnation, because it may have had a
+	// later state of the group than Source.
 	NewIncarnation bool `json:"new_backup_life,omitzero"`
 
 	// Keyspace is empty for any other group.
@@ -122,9 +133,11 @@ type GroupRecovery struct {
 	From string `json:"from,omitzero" cut:"text" record:",optional"`
 	// Problem says why the group cannot come back or has not, and what to do.
 	Problem string `json:"problem,omitzero" cut:"text" record:",optional"`
-	// Revision is the last one that Source has applied, if its replica says so. Its log may have later ones, which are kept.
+	// Revision is the last one that Source has applied, if its replica says so. Its log may have
+	// later ones, which are kept.
 	Revision int64 `json:"revision,omitzero" record:",optional"`
-	// Follows says that the keyspace follows a source, and Switching that it was about to take over from it.
+	// Follows says that the keyspace follows a source, and Switching that it was about to take over
+	// from it.
 	Follows   bool `json:"follows,omitzero" record:",optional"`
 	Switching bool `json:"switching,omitzero" record:",optional"`
 	// Backup is zero if the backup has nothing of the group.
@@ -147,7 +160,8 @@ func (g *GroupRecovery) Name() string {
 	return fmt.Sprint("group ", g.Group)
 }
 
-// The commands that recover all groups that have lost their quorum. Package disaster calls them around Recover.
+// The commands that recover all groups that have lost their quorum. Package disaster calls them
+// around Recover.
 var (
 	PlanGroups = NewCommand[LostGroups, GroupPlans](Op{
 		Name:   "cluster recover groups --dry-run",
@@ -169,7 +183,8 @@ var (
 	})
 )
 
-// MaxGroupsPerRequest bounds the groups that one request plans or recovers, so that its reply fits even if each has a Problem.
+// MaxGroupsPerRequest bounds the groups that one request plans or recovers, so that its reply fits
+// even if each has a Problem.
 const MaxGroupsPerRequest = 1000
 
 // LostGroups asks for many groups at once.
@@ -189,15 +204,18 @@ type GroupPlans struct {
 	Groups []GroupRecovery `max:"groups"`
 	// Next is where the next page of a plan begins, or 0 after the last.
 	Next wire.GroupID
-	// Finalizes says that a keyspace among Groups needs a higher upgrade level than the cluster has.
+	// Finalizes says that a keyspace among Groups needs a higher upgrade level than the
+	// cluster has.
 	Finalizes bool
 	// BackupError says why the backup cannot be read.
 	BackupError string `cut:"text"`
-	// OnlyInBackup are the keyspaces that the catalog has lost. Only the first page of a plan has them.
+	// OnlyInBackup are the keyspaces that the catalog has lost. Only the first page of a plan
+	// has them.
 	OnlyInBackup []GroupRecovery `max:"groups"`
 }
 
-// GroupWithoutQuorum is a data group that has lost its quorum. Survivors are the remaining nodes that have a replica of it.
+// GroupWithoutQuorum is a data group that has lost its quorum. Survivors are the remaining nodes
+// that have a replica of it.
 type GroupWithoutQuorum struct {
 	ID        wire.GroupID  `json:"group"`
 	Keyspace  string        `json:"keyspace,omitzero" cut:"text"`

@@ -10,15 +10,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CompareBackup says what the backup has of groups that have lost their quorum. It changes nothing, and works while group 0 has no
-// leader. An error means that the backup cannot be read.
+// CompareBackup says what the backup has of groups that have lost their quorum. It changes nothing,
+// and works while group 0 has no leader. An error means that the backup cannot be read.
 type CompareBackup func(context.Context, []Remains) (BackupComparison, error)
 
 // Remains is what the survivors have of a group without a quorum.
 type Remains struct {
 	Group    wire.GroupID
 	Keyspace string
-	// Source has the furthest replica, which the other fields describe. It is NoNode if no replica is left.
+	// Source has the furthest replica, which the other fields describe. It is NoNode if no replica
+	// is left.
 	Source        wire.NodeID
 	LastTerm      wire.Term
 	Last, Applied wire.Index
@@ -41,14 +42,16 @@ type BackupCopy struct {
 	// Life is the id of the life that has it. Earlier says that the cluster no longer ships there.
 	Life    string `json:"life" cut:"text"`
 	Earlier bool   `json:"earlier_life,omitzero"`
-	// Name and Group are those in the backup. The group is a later one than the cluster's if a restore was lost.
+	// Name and Group are those in the backup. The group is a later one than the cluster's if a
+	// restore was lost.
 	Name  string       `json:"keyspace,omitzero" cut:"text"`
 	Group wire.GroupID `json:"group"`
 	// Only says that the cluster has no keyspace of that name.
 	Only bool `json:"only_in_backup,omitzero"`
 	// Time is that of the last change, in Unix milliseconds.
 	Time int64 `json:"time_ms,omitzero"`
-	// Doubt names an object that cannot be read and may have later changes. The copy then counts as Ahead.
+	// Doubt names an object that cannot be read and may have later changes. The copy then counts
+	// as Ahead.
 	Doubt string `json:"doubt,omitzero" cut:"text"`
 }
 
@@ -71,8 +74,8 @@ func (c BackupCopy) Describe() string {
 
 // The commands with which a recovery uses the backup.
 var (
-	// ReviewBackup says what the backup has of one keyspace that has no quorum or does not exist. Without a name it lists what recoveries
-	// of group 0 have lost. It needs no leader of group 0.
+	// ReviewBackup says what the backup has of one keyspace that has no quorum or does not exist.
+	// Without a name it lists what recoveries of group 0 have lost. It needs no leader of group 0.
 	ReviewBackup = NewCommand[KeyspaceRequest, BackupReview](Op{
 		Name:   "backup review",
 		Action: "compare the backup",
@@ -82,7 +85,8 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	})
-	// SettleBackup records that what recoveries have lost of some lives is back, or was named to the operator.
+	// SettleBackup records that what recoveries have lost of some lives is back, or was named to
+	// the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
 		Name:   "backup settle",
 		Action: "close an earlier history of the backup",
@@ -92,7 +96,8 @@ var (
 		Audit:  LogChange,
 		Traits: LongTimeout,
 	})
-	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the backup, which the node reads.
+	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the
+	// backup, which the node reads.
 	RestoreGroup = NewCommand[SavedGroup, GroupRecovery](Op{
 		Name:   "group restore",
 		Action: "restore group",
@@ -104,7 +109,8 @@ var (
 	})
 )
 
-// BackupRecovery carries out those commands, and the backup's part of ShowPast, at a node. A *backup.Shipper is one.
+// BackupRecovery carries out those commands, and the backup's part of ShowPast, at a node. A
+// *backup.Shipper is one.
 type BackupRecovery interface {
 	Compare(context.Context, []Remains) (BackupComparison, error)
 	Review(ctx context.Context, keyspace string) (BackupReview, error)
@@ -113,7 +119,8 @@ type BackupRecovery interface {
 	RestoreGroup(context.Context, SavedGroup) (successor wire.GroupID, _ error)
 }
 
-// SavedGroup names a group of kv to restore. If the backup is encrypted, FileKey opens the group's last snapshot and nothing else.
+// SavedGroup names a group of kv to restore. If the backup is encrypted, FileKey opens the group's
+// last snapshot and nothing else.
 type SavedGroup struct {
 	Group   wire.GroupID
 	FileKey []byte
@@ -125,7 +132,8 @@ type Lives struct{ IDs []string }
 // BackupReview is the result of ReviewBackup.
 type BackupReview struct {
 	Keyspaces []BackupCopy `max:"groups"`
-	// LaterCatalogs are the lives that have a catalog with changes which the cluster may have lost, oldest first.
+	// LaterCatalogs are the lives that have a catalog with changes which the cluster may have lost,
+	// oldest first.
 	LaterCatalogs []string
 	// Error says why the backup cannot be read.
 	Error string `cut:"text"`

@@ -5,7 +5,8 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// ListRevokedNames returns a part of catalog.Access.RevokedNames. A client needs it if the reply of Revocations is full.
+// ListRevokedNames returns a part of catalog.Access.RevokedNames. A client needs it if the reply of
+// Revocations is full.
 var ListRevokedNames = NewCommand[RevokedNamesRequest, RevokedNames](Op{
 	Name:   "cert revoked names",
 	Action: "list revocations",

@@ -23,7 +23,8 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	})
-	// PlanStandby does so for a declaration that is not stored. It has a node show credentials to any address, so it needs all rights.
+	// PlanStandby does so for a declaration that is not stored. It has a node show credentials to
+	// any address, so it needs all rights.
 	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
 		Name:   "standby declare --dry-run",
 		Action: "check the standby",
@@ -53,16 +54,17 @@ var (
 	})
 )
 
-// Standbys carries out the first three of those at a node. Package internal/link/standby implements it. The methods block, and are
-// called concurrently.
+// Standbys carries out the first three of those at a node. Package internal/link/standby implements
+// it. The methods block, and are called concurrently.
 type Standbys interface {
 	Show(context.Context, StandbyRequest) (StandbyPlan, error)
 	Plan(context.Context, catalog.Standby) (StandbyPlan, error)
 	Declare(context.Context, catalog.Standby) (None, error)
 }
 
-// StandbyRequest has the source read at this moment, unless Cached is set. The reply then is what the leader of group 0 has found when
-// it last could, and has only the declaration and a problem if it never could. That needs no source, and no wait for one that is lost.
+// StandbyRequest has the source read at this moment, unless Cached is set. The reply then is what
+// the leader of group 0 has found when it last could, and has only the declaration and a problem if
+// it never could. That needs no source, and no wait for one that is lost.
 type StandbyRequest struct{ Cached bool }
 
 // IssuersRequest has the arguments of steward.Admin.SetIssuers.
@@ -73,30 +75,37 @@ type IssuersRequest struct {
 
 // StandbyPlan says how far a cluster is from a declaration.
 type StandbyPlan struct {
-	// Declared is the declaration as it would be stored, with the present Life of the source. It is zero if there is none.
+	// Declared is the declaration as it would be stored, with the present Life of the source. It is
+	// zero if there is none.
 	Declared catalog.Standby
 	// Failure says why the source cannot be read. All below is empty then.
 	Failure string
-	// These name the keyspaces that the declaration covers. Those in Copy have no complete copy here yet. Those in Update have one,
-	// whose quota, settings or access differ. Current has the other copies, and Primary the keyspaces that take their writes here.
+	// These name the keyspaces that the declaration covers. Those in Copy have no complete copy
+	// here yet. Those in Update have one, whose quota, settings or access differ. Current has the
+	// other copies, and Primary the keyspaces that take their writes here.
 	Copy, Update, Current, Primary []string
-	// Orphans are copies of keyspaces that the source says it has deleted. Conflicts will get no copy unless an operator acts.
+	// Orphans are copies of keyspaces that the source says it has deleted. Conflicts will get no
+	// copy unless an operator acts.
 	Orphans, Conflicts []string
-	// Problems say what keeps the declaration from becoming true. Warnings say what clients would notice after a failover.
+	// Problems say what keeps the declaration from becoming true. Warnings say what clients would
+	// notice after a failover.
 	Problems, Warnings []string
 }
 
-// SiteMethod is the gRPC method of the etcd port with which a standby reads a Site. The request is the Digest that it knows, if any.
+// SiteMethod is the gRPC method of the etcd port with which a standby reads a Site. The request is
+// the Digest that it knows, if any.
 const SiteMethod = "/flotilla.Site/Describe"
 
 // Site is all that a standby needs to know of a cluster, from one state of its catalog.
 type Site struct {
-	// Digest changes with all that follows, except for the sizes of keyspaces. If the caller knows it already, nothing else is set.
+	// Digest changes with all that follows, except for the sizes of keyspaces. If the caller knows
+	// it already, nothing else is set.
 	Digest  []byte
 	Cluster wire.ClusterID
 	// Life is catalog.View.Life.
 	Life uint64
-	// Description has the settings and all keyspaces, sorted by name. Tenants has more about each of those, in the same order.
+	// Description has the settings and all keyspaces, sorted by name. Tenants has more about each
+	// of those, in the same order.
 	Description Description
 	Tenants     []Tenant
 	// Issuers are the cluster's own CAs.
@@ -126,14 +135,16 @@ type Tenant struct {
 	Known bool
 	// Link is an encoded linkwire.Link.
 	Link []byte
-	// Fenced says that the keyspace has the alarm CORRUPT of a switch, and Empty that nothing was ever written to it.
+	// Fenced says that the keyspace has the alarm CORRUPT of a switch, and Empty that nothing was
+	// ever written to it.
 	Fenced, Empty bool
 }
 
 // Port describes the etcd port of the node that has made a Site.
 type Port struct {
 	Serves, TLS, Passwords bool
-	// Chain is the server certificate that clients are shown, with its intermediates, in DER. Names are all host names that it covers.
+	// Chain is the server certificate that clients are shown, with its intermediates, in DER. Names
+	// are all host names that it covers.
 	Chain [][]byte
 	Names []string
 	// OwnCertificates are the keyspaces that have a server certificate of their own.

@@ -5,12 +5,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// NewestReachableCatalog stands for group 0 in a request for an export that accepts the newest reachable catalog, if that group has no
-// leader. No group gets this number, so a node before 0.4 refuses the request.
+// NewestReachableCatalog stands for group 0 in a request for an export that accepts the newest
+// reachable catalog, if that group has no leader. No group gets this number, so a node before 0.4
+// refuses the request.
 const NewestReachableCatalog wire.GroupID = wire.MaxNumber
 
-// The operations that are sent as a protocol.Admin, by number. The columns are name, action, level, rights, retry, audit, traits, and the
-// first version of the client protocol.
+// The operations that are sent as a protocol.Admin, by number. The columns are name, action, level,
+// rights, retry, audit, traits, and the first version of the client protocol.
 var (
 	AddNode         = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0, 1})
 	RemoveNode      = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
@@ -136,9 +137,11 @@ var (
 	})
 )
 
-// No further numbers are given out. Every other operation is a Command: declare it below with NewCommand, beside its records.
+// No further numbers are given out. Every other operation is a Command: declare it below with
+// NewCommand, beside its records.
 
-// The commands that show and raise the upgrade level. They work at any level, because they are needed to reach a higher one.
+// The commands that show and raise the upgrade level. They work at any level, because they are
+// needed to reach a higher one.
 var (
 	ShowUpgrade = NewCommand[None, Upgrade](Op{
 		Name:   "cluster upgrade",
@@ -158,7 +161,8 @@ var (
 	})
 )
 
-// Upgrade is a flotilla.UpgradeStatus. The node formats its texts, because the client may be of a version that knows fewer levels.
+// Upgrade is a flotilla.UpgradeStatus. The node formats its texts, because the client may be of a
+// version that knows fewer levels.
 type Upgrade struct {
 	Level level.Level `json:"level"`
 	Top   level.Level `json:"top_level"`
@@ -179,7 +183,8 @@ type UpgradeNode struct {
 	Up      bool        `json:"up"`
 }
 
-// Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that revoke access call it last.
+// Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that
+// revoke access call it last.
 var Confirm = NewCommand[None, Confirmation](Op{
 	Name:   "cluster confirm",
 	Action: "ask the nodes to confirm",
@@ -194,7 +199,8 @@ type Confirmation struct {
 	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
 }
 
-// ShowAccess reports who can access a keyspace now, so that the command line can warn of what a change would do.
+// ShowAccess reports who can access a keyspace now, so that the command line can warn of what a
+// change would do.
 var ShowAccess = NewCommand[KeyspaceRequest, AccessSummary](Op{
 	Name:   "keyspace entry",
 	Action: "ask who gets into a keyspace",
@@ -214,11 +220,13 @@ type AccessSummary struct {
 	Exists, Open bool
 	// AuthOn and AuthOff are both false if the keyspace has not answered.
 	AuthOn, AuthOff bool
-	// NameWarning is set if the name is free, but certificates of an earlier keyspace may still open it.
+	// NameWarning is set if the name is free, but certificates of an earlier keyspace may still
+	// open it.
 	NameWarning string `cut:"text"`
 }
 
-// The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust, MoveClients raises the upgrade level itself.
+// The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust,
+// MoveClients raises the upgrade level itself.
 var (
 	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
 		Name:   "keyspace trust --dry-run",
@@ -238,7 +246,8 @@ var (
 	})
 )
 
-// TrustRequest names a keyspace and the certificate of a CA, in DER. Move asks PlanTrust for the effects of MoveClients.
+// TrustRequest names a keyspace and the certificate of a CA, in DER. Move asks PlanTrust for the
+// effects of MoveClients.
 type TrustRequest struct {
 	Keyspace  string `max:"text"`
 	Authority []byte
@@ -252,7 +261,8 @@ type TrustPlan struct {
 	Bound bool
 }
 
-// ForgetName lets host names that begin with the name of a deleted keyspace stand for the cluster again.
+// ForgetName lets host names that begin with the name of a deleted keyspace stand for the
+// cluster again.
 var ForgetName = NewCommand[KeyspaceRequest, None](Op{
 	Name:   "keyspace forget",
 	Action: "forget the name of keyspace",

@@ -1,11 +1,13 @@
-// Package catalogsync keeps the catalogs of nodes in sync while they have no leader of group 0 (ADR 0031).
+// Package catalogsync keeps the catalogs of nodes in sync while they have no leader of group 0
+// (ADR 0031).
 //
-// Nodes report to each other how far they have applied group 0. A node that is ahead sends a snapshot to a peer that knows no
-// leader. A snapshot holds only what was committed, so any replica may send it. Revocations, the epoch and everything else in the
-// catalog travel that way.
+// Nodes report to each other how far they have applied group 0. A node that is ahead sends a
+// snapshot to a peer that knows no leader. A snapshot holds only what was committed, so any replica
+// may send it. Revocations, the epoch and everything else in the catalog travel that way.
 //
-// The node that is ahead must act, because the fence refuses the calls of a node whose epoch is behind. So a node calls each peer
-// that it does not know to be in sync, and all its peers while it knows no leader. An idle, healthy cluster makes no calls.
+// The node that is ahead must act, because the fence refuses the calls of a node whose epoch is
+// behind. So a node calls each peer that it does not know to be in sync, and all its peers while it
+// knows no leader. An idle, healthy cluster makes no calls.
 package catalogsync
 
 import (
@@ -26,9 +28,11 @@ import (
 const (
 	// freshElections is for how long a peer's report counts, and how long a call may take.
 	freshElections = 3
-	// awaitSnapshotElections is for how long a node awaits the snapshot of one peer before it asks another.
+	// awaitSnapshotElections is for how long a node awaits the snapshot of one peer before it asks
+	// another.
 	awaitSnapshotElections = 3
-	// sendElections bounds making and sending one snapshot. The next transfer resumes where it has ended.
+	// sendElections bounds making and sending one snapshot. The next transfer resumes where it
+	// has ended.
 	sendElections = 60
 )
 
@@ -55,7 +59,8 @@ type Config struct {
 
 // report is what two nodes send each other, in the request and in the reply.
 type report struct {
-	// Applied is how far the node has applied group 0. CanSend says that it expects to be able to send a snapshot of that.
+	// Applied is how far the node has applied group 0. CanSend says that it expects to be able to
+	// send a snapshot of that.
 	Applied wire.Index
 	CanSend bool
 	// Leads says that the node leads a group.
@@ -135,7 +140,8 @@ func (r *Syncer) due() (due []wire.NodeID) {
 	return due
 }
 
-// canStoreSnapshot reports whether the replica of group 0 can store a snapshot, its own or a peer's.
+// canStoreSnapshot reports whether the replica of group 0 can store a snapshot, its own or
+// a peer's.
 func (r *Syncer) canStoreSnapshot() bool {
 	return r.replica().Err == nil && r.cfg.Engine.DiskErr() == nil
 }
@@ -203,7 +209,8 @@ func (r *Syncer) send(ctx context.Context, to wire.NodeID) error {
 		return err
 	}
 
-	// The term is read after the snapshot was made, so it is no lower than the one in which the last entry was committed.
+	// The term is read after the snapshot was made, so it is no lower than the one in which the
+	// last entry was committed.
 	m := wire.Message{
 		Type: wire.MsgSnapshot, Group: wire.MetadataGroup, From: r.cfg.Self, To: to,
 		Term: max(r.replica().Term, s.Term), Index: s.Index, LogTerm: s.Term,

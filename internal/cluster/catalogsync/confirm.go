@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// appliedService takes an index of group 0, and answers once the node has applied it. Version 0.3 has it under this name for restores.
+// appliedService takes an index of group 0, and answers once the node has applied it. Version 0.3
+// has it under this name for restores.
 var appliedService = peerrpc.NewService(
 	"keyspace.swapped", peerrpc.Record[wire.Index](new(record.Codec)), peerrpc.Empty,
 )
@@ -23,8 +24,8 @@ func (r *Syncer) awaitApplied(ctx context.Context, _ wire.NodeID, index wire.Ind
 	return peerrpc.None{}, w.Wait(ctx, index)
 }
 
-// Unconfirmed returns the nodes that do not confirm, before ctx ends, that their catalog is at least as new as view. It does not wait
-// for nodes that are not connected.
+// Unconfirmed returns the nodes that do not confirm, before ctx ends, that their catalog is at
+// least as new as view. It does not wait for nodes that are not connected.
 func Unconfirmed(ctx context.Context, via peerrpc.Caller, view *catalog.View) []wire.NodeID {
 	var nodes []wire.NodeID
 	for _, node := range view.Topology.Nodes {

@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// timeoutElections is for how many election timeouts a starting node waits for a leader of group 0 while other groups have theirs.
-// That is enough for an election, and for the reports of all connected peers.
+// timeoutElections is for how many election timeouts a starting node waits for a leader of group 0
+// while other groups have theirs. That is enough for an election, and for the reports of all
+// connected peers.
 const timeoutElections = 3
 
 // peerSummary sums up the fresh reports of the peers.
@@ -32,15 +33,16 @@ func (r *Syncer) peerSummary() (s peerSummary) {
 	return s
 }
 
-// ReachesLeader reports whether any group has a leader that this node can reach, with or without a replica of that group.
+// ReachesLeader reports whether any group has a leader that this node can reach, with or without a
+// replica of that group.
 func (r *Syncer) ReachesLeader() bool {
 	t := r.cfg.Engine.Totals()
 	return t.Groups > t.Quarantined+t.Leaderless || r.peerSummary().peerLeads
 }
 
-// AwaitLeaderless returns nil once a starting node should do without group 0: it has known no leader of that group for a while, and
-// no peer offers a newer catalog. Unless alone is set, it must also have reached the leader of another group all that time.
-// It fails only if ctx ends.
+// AwaitLeaderless returns nil once a starting node should do without group 0: it has known no
+// leader of that group for a while, and no peer offers a newer catalog. Unless alone is set, it
+// must also have reached the leader of another group all that time. It fails only if ctx ends.
 func (r *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 	const pollsPerElection = 4
 	for polls := 0; polls <= timeoutElections*pollsPerElection ||
@@ -57,8 +59,9 @@ func (r *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 
 type bestEffortKey struct{}
 
-// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader, such work relies on the newest reachable
-// catalog, and does not fail. That catalog may lack a change that was made beyond a partition, so no change may be decided by it.
+// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader,
+// such work relies on the newest reachable catalog, and does not fail. That catalog may lack a
+// change that was made beyond a partition, so no change may be decided by it.
 func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, true)
 }
@@ -71,8 +74,9 @@ func Strict(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, nil)
 }
 
-// TolerateNoLeader takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
-// this node has a fresh report of a peer, and its catalog has caught up with those that its peers offer now.
+// TolerateNoLeader takes the result of a linearizable read of group 0. It returns nil in place of
+// CodeNoLeader if ctx comes from BestEffort, this node has a fresh report of a peer, and its
+// catalog has caught up with those that its peers offer now.
 func (r *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 	if wire.CodeOf(err) != wire.CodeNoLeader || !IsBestEffort(ctx) {
 		return err

@@ -1,5 +1,6 @@
-// Package closing ends a group with a last entry in its own log, before the catalog deletes it. Otherwise replicas that are cut off
-// from group 0 could go on acknowledging writes to a deleted group (docs/internals/adr/0017-closing-a-group.md).
+// Package closing ends a group with a last entry in its own log, before the catalog deletes it.
+// Otherwise replicas that are cut off from group 0 could go on acknowledging writes to a deleted
+// group (docs/internals/adr/0017-closing-a-group.md).
 package closing
 
 import (
@@ -31,7 +32,8 @@ type Engine interface {
 	TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error
 }
 
-// Closer closes groups from any node. All fields are required, and the methods are safe for concurrent use.
+// Closer closes groups from any node. All fields are required, and the methods are safe for
+// concurrent use.
 type Closer struct {
 	Heartbeat, ElectionTimeout time.Duration
 	Engine                     Engine
@@ -67,9 +69,10 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 
 // Close is steward.Config.Close.
 //
-// A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
-// is deleted unclosed once that leader has stayed the leader for an election timeout, which shows that it has a majority. A group is
-// also deleted unclosed if so many voters are out of service permanently that the others are no majority, or if no member
+// A leader of an earlier version cannot close its group, so it is asked to hand over to a voter
+// that can. If there is none, the group is deleted unclosed once that leader has stayed the leader
+// for an election timeout, which shows that it has a majority. A group is also deleted unclosed if
+// so many voters are out of service permanently that the others are no majority, or if no member
 // has a state left to serve.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
@@ -99,7 +102,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		case time.Since(leaderlessAt) > c.ElectionTimeout:
 			return nil
 		}
-		// A round that the deadline cuts short would leave the outcome unknown, so none begins just before it.
+		// A round that the deadline cuts short would leave the outcome unknown, so none begins just
+		// before it.
 		if end, _ := ctx.Deadline(); time.Until(end) < 2*delay || syncutil.Sleep(ctx, delay) != nil {
 			break
 		}
@@ -118,7 +122,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		}
 	}
 
-	// Without a leader, nobody can tell whether the closing entry of an earlier request is committed.
+	// Without a leader, nobody can tell whether the closing entry of an earlier request is
+	// committed.
 	const earlier = "an earlier deletion with an unknown outcome may have closed it already, and then finishes when a quorum is back; "
 	return &wire.Error{
 		Code:   wire.CodeUnsafe,
@@ -130,7 +135,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 // closeRound is what the members of a group have answered to a request to close it.
 type closeRound struct {
 	closed bool
-	// dead says that the voters which are out of service leave no majority, or that no member is left to repair the others.
+	// dead says that the voters which are out of service leave no majority, or that no member is
+	// left to repair the others.
 	dead bool
 	// stateless says that a member is out of service until a peer sends it a state.
 	stateless bool

@@ -1,4 +1,5 @@
-// Package peek reads the catalog on the hot path of a request, where the copies of a catalog.Group would take 2 KiB of stack.
+// Package peek reads the catalog on the hot path of a request, where the copies of a catalog.Group
+// would take 2 KiB of stack.
 package peek
 
 import (

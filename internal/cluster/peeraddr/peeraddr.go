@@ -1,7 +1,9 @@
-// Package peeraddr keeps a node's dnscache.Cache and Aliases over a restart, and fills the cache from the node's peers.
+// Package peeraddr keeps a node's dnscache.Cache and Aliases over a restart, and fills the cache
+// from the node's peers.
 //
-// With the file, a cluster starts while its name servers are dead. With the peers' help, two nodes that have both moved find each
-// other while their names are out of date, if each reaches a third. Every address is only a guess, which the handshake checks.
+// With the file, a cluster starts while its name servers are dead. With the peers' help, two nodes
+// that have both moved find each other while their names are out of date, if each reaches a third.
+// Every address is only a guess, which the handshake checks.
 package peeraddr
 
 import (
@@ -30,7 +32,8 @@ import (
 const (
 	// File is the name of the file in the data directory.
 	File = "resolved"
-	// askInterval is how often a node that misses a peer asks one other node for it, and how long it waits for the answer.
+	// askInterval is how often a node that misses a peer asks one other node for it, and how long
+	// it waits for the answer.
 	askInterval = time.Second
 )
 
@@ -66,8 +69,9 @@ type Keeper struct {
 	storeNow chan struct{}
 }
 
-// Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts as empty. If ctx is from WithAddresses,
-// the Keeper takes over those names. Load writes nothing. The caller closes the Keeper.
+// Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts
+// as empty. If ctx is from WithAddresses, the Keeper takes over those names. Load writes nothing.
+// The caller closes the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{
 		Bucket:   dnscache.NewBucketCache(),
@@ -97,7 +101,8 @@ func (k *Keeper) Close() {
 	k.Bucket.Close()
 }
 
-// ListenUDP opens a socket of the node, where it was the last time if its name cannot be looked up. Call it before Run.
+// ListenUDP opens a socket of the node, where it was the last time if its name cannot be looked up.
+// Call it before Run.
 func (k *Keeper) ListenUDP(ctx context.Context, addr string) (net.PacketConn, error) {
 	k.own = append(k.own, addr)
 	return dnscache.Listen(ctx, &k.Book, "udp", addr, udpsock.Listen)
@@ -109,13 +114,14 @@ func (k *Keeper) ListenTCP(ctx context.Context, addr string) (net.Listener, erro
 	return dnscache.Listen(ctx, &k.Book, "tcp", addr, net.Listen)
 }
 
-// WithAddresses returns a context for opening the node, which then stores the names that k has listened on. It is for a caller that listens
-// before the data directory is locked.
+// WithAddresses returns a context for opening the node, which then stores the names that k has
+// listened on. It is for a caller that listens before the data directory is locked.
 func (k *Keeper) WithAddresses(ctx context.Context) context.Context {
 	return dnscache.WithEntries(ctx, k.Book.Entries(k.own...))
 }
 
-// PeerConnected says that a peer has connected, so its address is stored at once. It does not block.
+// PeerConnected says that a peer has connected, so its address is stored at once. It does
+// not block.
 func (k *Keeper) PeerConnected() { syncutil.Notify(k.storeNow) }
 
 // Exchange carries the calls of a node.
@@ -208,7 +214,8 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 	}
 }
 
-// WithPeerAddresses returns a context with which a new client starts out knowing where the node self reaches its peers.
+// WithPeerAddresses returns a context with which a new client starts out knowing where the node
+// self reaches its peers.
 func WithPeerAddresses(ctx context.Context, via peerrpc.Caller, self wire.NodeID) context.Context {
 	// without them, the client looks the names up
 	known, _ := service.Call(ctx, via, self, peerrpc.None{})

@@ -21,7 +21,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// testCluster is three transports on a simulated network. The name of node N always leads to 127.0.1.N, unless the name servers are dead.
+// testCluster is three transports on a simulated network. The name of node N always leads to
+// 127.0.1.N, unless the name servers are dead.
 type testCluster struct {
 	t      *testing.T
 	net    *quictest.Network

@@ -13,23 +13,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A large reply is parked, that is kept for a short time, at the node that made it. The caller gets a ticket, and fetches the reply chunk
-// by chunk.
+// A large reply is parked, that is kept for a short time, at the node that made it. The caller gets
+// a ticket, and fetches the reply chunk by chunk.
 const (
 	// MaxInlineBytes is the size above which a reply is worth parking.
 	MaxInlineBytes = 16 << 10
-	// chunkBytes times chunksPerPeer is how much of large replies may be ahead of a small one on the lane.
+	// chunkBytes times chunksPerPeer is how much of large replies may be ahead of a small one on
+	// the lane.
 	chunkBytes    = 256 << 10
 	chunksPerPeer = 4
-	// maxParked bounds the sum of the parked replies that no memory budget counts, unless there is only one.
+	// maxParked bounds the sum of the parked replies that no memory budget counts, unless there is
+	// only one.
 	maxParked = 512 << 20
 	// parkedTTL is how long a reply waits for the next fetch.
 	parkedTTL = 10 * time.Second
-	// A chunk that the fence or a full lane has refused is asked for again, fetchTries times in all.
+	// A chunk that the fence or a full lane has refused is asked for again, fetchTries times
+	// in all.
 	fetchTries   = 20
 	fetchBackoff = 50 * time.Millisecond
 
-	// inlineTag begins a call's reply that was not parked. ticketTag begins a ticket, and no msgpack value.
+	// inlineTag begins a call's reply that was not parked. ticketTag begins a ticket, and no
+	// msgpack value.
 	inlineTag = 0xc0
 	ticketTag = 0xc1
 	// chunkService answers [ticket number, offset] with a chunk.
@@ -61,8 +65,8 @@ func (x *Exchange) Park(caller wire.NodeID, reply []byte) ([]byte, error) {
 	return p.add(caller, reply, func() { p.bytes -= len(reply) }), nil
 }
 
-// ParkCounted is Park for a reply that a keyspace's memory budget counts, so that no other's reply is refused for its sake.
-// onDrop is called when the reply is dropped, and must not block.
+// ParkCounted is Park for a reply that a keyspace's memory budget counts, so that no other's reply
+// is refused for its sake. onDrop is called when the reply is dropped, and must not block.
 func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, onDrop func()) []byte {
 	p := &x.parked
 	p.mu.Lock()
@@ -111,8 +115,9 @@ func (p *parkedReplies) chunk(from wire.NodeID, request []byte) ([]byte, error) 
 // IsTicket reports whether a reply is for Fetch.
 func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketTag }
 
-// Fetch returns the reply that node at has parked. The request was carried out, so every error is CodeUnknownOutcome. If ctx carries a
-// reservation of a memory budget, the reply is taken from it first, and a refusal is the cause of the error.
+// Fetch returns the reply that node at has parked. The request was carried out, so every error is
+// CodeUnknownOutcome. If ctx carries a reservation of a memory budget, the reply is taken from it
+// first, and a refusal is the cause of the error.
 func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]byte, error) {
 	if !IsTicket(ticket) {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}

@@ -5,14 +5,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Codec is the encoding of a request or a reply. New services use Record. Decode gets bytes from a peer, so it must check them.
-// Its result may alias them, but it must not change them.
+// Codec is the encoding of a request or a reply. New services use Record. Decode gets bytes from a
+// peer, so it must check them. Its result may alias them, but it must not change them.
 type Codec[T any] struct {
 	Encode func(T) []byte
 	Decode func([]byte) (T, error)
 }
 
-// Record encodes a T with package record. The numbers of head, such as a version, come before the fields of a struct.
+// Record encodes a T with package record. The numbers of head, such as a version, come before the
+// fields of a struct.
 func Record[T any](c *record.Codec, head ...uint64) Codec[T] {
 	return Codec[T]{
 		Encode: func(v T) []byte { return c.Marshal(&v, head...) },

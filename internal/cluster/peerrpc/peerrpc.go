@@ -1,7 +1,9 @@
-// Package peerrpc carries named calls between nodes on the transport's forward lane. Calls have a budget of their own, and large
-// replies travel in chunks, so that neither takes the lane from forwarded writes. docs/internals/format.md has the bytes.
+// Package peerrpc carries named calls between nodes on the transport's forward lane. Calls have a
+// budget of their own, and large replies travel in chunks, so that neither takes the lane from
+// forwarded writes. docs/internals/format.md has the bytes.
 //
-// Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives it types.
+// Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives
+// it types.
 package peerrpc
 
 import (
@@ -17,7 +19,8 @@ import (
 )
 
 const (
-	// PerPeer bounds the calls under way to one peer. The transport must allow that many requests beside the forwarded ones.
+	// PerPeer bounds the calls under way to one peer. The transport must allow that many requests
+	// beside the forwarded ones.
 	PerPeer = 4096
 	// bytesPerPeer bounds the sum of their requests, at a quarter of what the transport allows.
 	bytesPerPeer = 2 << 20
@@ -26,7 +29,8 @@ const (
 	maxService = 64
 )
 
-// envelope begins every call. It makes the call a forwarded query of a group that no cluster has, which any version can refuse.
+// envelope begins every call. It makes the call a forwarded query of a group that no cluster has,
+// which any version can refuse.
 var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), 2)
 
 // Func is one end of a call: peer is the caller for a handler, and the node to ask for a transport.

@@ -11,15 +11,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Service declares a call between nodes: its name, and the encodings of its request and reply. Both ends use the one declaration.
+// Service declares a call between nodes: its name, and the encodings of its request and reply. Both
+// ends use the one declaration.
 //
 //	var hashService = peerrpc.NewService("keyspace.hash", peerrpc.GroupID, peerrpc.Record[StateHash](&codec))
 //
 //	hashService.Serve(host, serveHash)
 //	hash, err := hashService.Call(ctx, host, node, group)
 //
-// Nodes of different versions call each other, so the name and the bytes of a released service never change. A node that lacks a
-// service answers CodeUnreachable, like one that is down.
+// Nodes of different versions call each other, so the name and the bytes of a released service
+// never change. A node that lacks a service answers CodeUnreachable, like one that is down.
 type Service[Request, Reply any] struct {
 	Name    string
 	Request Codec[Request]
@@ -36,7 +37,8 @@ type Server interface {
 	Handle(service string, handler Func)
 }
 
-// Caller calls a given node, which may be this one. It is used concurrently. Exchange and flotilla.Host implement it.
+// Caller calls a given node, which may be this one. It is used concurrently. Exchange and
+// flotilla.Host implement it.
 type Caller interface {
 	Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error)
 }
@@ -46,8 +48,8 @@ type Group interface {
 	Call(ctx context.Context, service string, request []byte) ([]byte, error)
 }
 
-// Serve makes handler answer the service. A request that cannot be decoded gets CodeBadRequest and never reaches the handler.
-// If the handler returns an error, its reply is dropped.
+// Serve makes handler answer the service. A request that cannot be decoded gets CodeBadRequest and
+// never reaches the handler. If the handler returns an error, its reply is dropped.
 func (s Service[Request, Reply]) Serve(
 	at Server,
 	handler func(ctx context.Context, from wire.NodeID, request Request) (Reply, error),
@@ -72,8 +74,8 @@ func (s Service[Request, Reply]) Serve(
 	})
 }
 
-// Call asks one node. It returns the errors of via unchanged, and CodeInternal for a reply that cannot be decoded. With an error,
-// the reply is zero.
+// Call asks one node. It returns the errors of via unchanged, and CodeInternal for a reply that
+// cannot be decoded. With an error, the reply is zero.
 func (s Service[Request, Reply]) Call(ctx context.Context, via Caller, to wire.NodeID, request Request) (Reply, error) {
 	return s.decodeReply(via.Call(ctx, to, s.Name, s.Request.Encode(request)))
 }
@@ -90,8 +92,9 @@ type Answer[Reply any] struct {
 	Err   error
 }
 
-// Each asks all nodes at once, and yields one Answer for each in the order of arrival, so a silent node delays no other's answer.
-// The calls begin with the loop. Leaving the loop early cancels the remaining calls and waits for them to return.
+// Each asks all nodes at once, and yields one Answer for each in the order of arrival, so a silent
+// node delays no other's answer. The calls begin with the loop. Leaving the loop early cancels the
+// remaining calls and waits for them to return.
 func (s Service[Request, Reply]) Each(
 	ctx context.Context,
 	via Caller,
@@ -121,7 +124,8 @@ func (s Service[Request, Reply]) Each(
 	}
 }
 
-// Gather asks all nodes at once, waits for all, and returns the replies of those whose call has succeeded.
+// Gather asks all nodes at once, waits for all, and returns the replies of those whose call has
+// succeeded.
 func (s Service[Request, Reply]) Gather(
 	ctx context.Context,
 	via Caller,
@@ -156,7 +160,8 @@ func (s Service[Request, Reply]) decodeReply(encoded []byte, err error) (zero Re
 	return reply, nil
 }
 
-// groupOf returns the first group that a request names, so that a panic can be reported with its keyspace.
+// groupOf returns the first group that a request names, so that a panic can be reported with its
+// keyspace.
 func groupOf(request reflect.Value) (id wire.GroupID) {
 	if request.Type() == reflect.TypeFor[wire.GroupID]() {
 		return wire.GroupID(request.Uint())

@@ -15,7 +15,8 @@ import (
 
 var addService = NewService("add", GroupID, GroupID)
 
-// adders returns node 9, which lacks addService. Nodes 1 to 3 add their id to the request, after as many seconds.
+// adders returns node 9, which lacks addService. Nodes 1 to 3 add their id to the request, after as
+// many seconds.
 func adders() (caller *Exchange, running *atomic.Int32) {
 	nodes, running := map[wire.NodeID]*Exchange{}, new(atomic.Int32)
 	for id := wire.NodeID(1); id <= 3; id++ {

@@ -1,4 +1,5 @@
-// Package rollcall has the state with which a node that was away asks its peers whether it is still a member (ADR 0032).
+// Package rollcall has the state with which a node that was away asks its peers whether it is still
+// a member (ADR 0032).
 package rollcall
 
 import (
@@ -11,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Roll is a list of nodes whose answers are awaited. The zero value awaits none. It is safe for concurrent use.
+// Roll is a list of nodes whose answers are awaited. The zero value awaits none. It is safe for
+// concurrent use.
 type Roll struct {
 	mu      sync.Mutex
 	awaited []wire.NodeID
@@ -39,7 +41,8 @@ func (r *Roll) Note(id wire.NodeID) {
 	}
 }
 
-// Wait returns when all have answered, the timeout has passed or ctx has ended. It returns the nodes that have not answered.
+// Wait returns when all have answered, the timeout has passed or ctx has ended. It returns the
+// nodes that have not answered.
 func (r *Roll) Wait(ctx context.Context, timeout time.Duration) (silent []wire.NodeID) {
 	if silent, complete := r.state(); len(silent) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -59,8 +62,9 @@ func (r *Roll) state() (silent []wire.NodeID, complete <-chan struct{}) {
 	return slices.Clone(r.awaited), r.complete
 }
 
-// Presence says whether a process has run without a long pause since it last asked its peers. It lapses by the clock alone, so
-// whichever goroutine runs first after a pause sees that. One goroutine renews it; any may call Lapsed.
+// Presence says whether a process has run without a long pause since it last asked its peers. It
+// lapses by the clock alone, so whichever goroutine runs first after a pause sees that. One
+// goroutine renews it; any may call Lapsed.
 type Presence struct {
 	origin time.Time
 	pause  time.Duration
@@ -68,7 +72,8 @@ type Presence struct {
 	until atomic.Int64
 }
 
-// NewPresence returns a Presence that has lapsed. It lapses again whenever it is not renewed for pause.
+// NewPresence returns a Presence that has lapsed. It lapses again whenever it is not renewed
+// for pause.
 func NewPresence(pause time.Duration) *Presence {
 	return &Presence{origin: time.Now(), pause: pause}
 }

@@ -40,7 +40,8 @@ func TestTheRule(t *testing.T) {
 	}
 }
 
-// A brute-force model tries every set of further failures against Raft's own quorum size. Sets of nodes are bit masks.
+// A brute-force model tries every set of further failures against Raft's own quorum size. Sets of
+// nodes are bit masks.
 func TestMarginIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 	const sets = 1 << 7
 	has := func(set uint, id wire.NodeID) bool { return set>>(id-1)&1 == 1 }

@@ -1,9 +1,11 @@
-// Package etcdfield names the fields of etcd's protobuf messages. A keyspace reads and writes those messages without generated
-// types, so that a request stays encoded from the client to the state machine, and so that embedders compile no protobuf library.
+// Package etcdfield names the fields of etcd's protobuf messages. A keyspace reads and writes those
+// messages without generated types, so that a request stays encoded from the client to the state
+// machine, and so that embedders compile no protobuf library.
 //
-// A constant is the name of the message followed by that of the field: PutRequestLease is the field lease of PutRequest. Only the
-// fields in use are here. TestEveryFieldHasEtcdsNumber in server/etcd reads this package and compares each constant with etcd's
-// descriptors. Package ownfield does the same naming for flotilla's own messages.
+// A constant is the name of the message followed by that of the field: PutRequestLease is the field
+// lease of PutRequest. Only the fields in use are here. TestEveryFieldHasEtcdsNumber in server/etcd
+// reads this package and compares each constant with etcd's descriptors. Package ownfield does the
+// same naming for flotilla's own messages.
 package etcdfield
 
 // Fields that have the same number in a whole family of messages.

@@ -6,10 +6,12 @@ import (
 	"testing"
 )
 
-// released has a checksum of the rows of each level that a release knows. A release adds those of its levels.
+// released has a checksum of the rows of each level that a release knows. A release adds those of
+// its levels.
 var released = map[Level]uint32{Base: 0xc87f91b9, Keyspaces: 0xdeb74b2b, Tenants: 0x2f619a11, Numbered: 0xd4a288e1}
 
-// A row that is copied from its neighbour would tell the cluster that a released version knows something new.
+// A row that is copied from its neighbour would tell the cluster that a released version knows
+// something new.
 func TestReleasedLevelsNeverChange(t *testing.T) {
 	for l, want := range released {
 		a := table[l]

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// find returns the lowest level for which has holds. If there is none, it returns Top, so that a forgotten row harms no older node.
+// find returns the lowest level for which has holds. If there is none, it returns Top, so that a
+// forgotten row harms no older node.
 func find(has func(*additions) bool) (_ Level, listed bool) {
 	for l := Base; l <= Top; l++ {
 		if has(&table[l]) {
@@ -16,7 +17,8 @@ func find(has func(*additions) bool) (_ Level, listed bool) {
 	return Top, false
 }
 
-// OfCommand returns the level of a kind of command of group 0. Its fields may need more: see OfFields.
+// OfCommand returns the level of a kind of command of group 0. Its fields may need more: see
+// OfFields.
 func OfCommand(name string) (_ Level, listed bool) {
 	return find(func(a *additions) bool { return slices.Contains(a.commands, name) })
 }
@@ -46,7 +48,8 @@ var keyspaceOps = func() (ops [256]opLevel) {
 	return ops
 }()
 
-// OfField returns the level of a field of a record. Only optional fields have their own, since a record grows by no others.
+// OfField returns the level of a field of a record. Only optional fields have their own, since a
+// record grows by no others.
 func OfField(record reflect.Type, field reflect.StructField) (_ Level, listed bool) {
 	if !strings.Contains(field.Tag.Get("record"), "optional") {
 		return Base, true
@@ -83,8 +86,9 @@ func OfFormat(name string, number uint64) (_ Level, listed bool) {
 	return find(func(a *additions) bool { return a.formats[name] >= max(number, 1) })
 }
 
-// Format returns the highest number of a stored format that a cluster at l may write, or 0 if it may not write that format at all.
-// A writer has no other source for a number above LastAutomatic: a test refuses it as a constant.
+// Format returns the highest number of a stored format that a cluster at l may write, or 0 if it
+// may not write that format at all. A writer has no other source for a number above LastAutomatic:
+// a test refuses it as a constant.
 func (l Level) Format(name string) (number uint64) {
 	for i := Base; i <= l; i++ {
 		number = max(number, table[i].formats[name])

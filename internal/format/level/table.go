@@ -5,17 +5,20 @@ type additions struct {
 	release, summary string
 	// commands are those of group 0, by the name of their type in package catalog.
 	commands []string
-	// fields are the optional fields of those commands and of the catalog's records, as "Type.Field".
+	// fields are the optional fields of those commands and of the catalog's records, as
+	// "Type.Field".
 	fields []string
 	// settings are those of `cluster set` and `keyspace set`.
 	settings []string
 	// keyspaceOps has the number and the name of each mvccwire.Op.
 	keyspaceOps map[byte]string
-	// formats has the highest number of each stored format that may be written (docs/internals/format.md). One without a number counts as 1.
+	// formats has the highest number of each stored format that may be written
+	// (docs/internals/format.md). One without a number counts as 1.
 	formats map[string]uint64
 }
 
-// table has the level of everything that is replicated or stored. The rows of a released level never change.
+// table has the level of everything that is replicated or stored. The rows of a released level
+// never change.
 var table = [Top + 1]additions{
 	Base: {
 		release: "0.1", summary: "groups and kv",

@@ -1,5 +1,6 @@
-// Package ownfield names the fields of flotilla's own messages to a keyspace. They are encoded as protobuf, like etcd's, whose
-// fields package etcdfield names. A message that only one package reads and writes has its names in that package.
+// Package ownfield names the fields of flotilla's own messages to a keyspace. They are encoded as
+// protobuf, like etcd's, whose fields package etcdfield names. A message that only one package
+// reads and writes has its names in that package.
 //
 // The numbers are stored in logs and travel between nodes, so they never change.
 package ownfield

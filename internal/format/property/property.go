@@ -1,8 +1,10 @@
-// Package property defines what makes up a tenant and a cluster besides their keys, and what each path of recovery does to each part.
+// Package property defines what makes up a tenant and a cluster besides their keys, and what each
+// path of recovery does to each part.
 //
-// table.go names every field of the catalog and of a keyspace's head. The paths copy fields only through Table.Carry, and announce
-// what Table.Dropped returns. To add a field, give it a row there: a test in internal/recovery/carry fails until it has one.
-// docs/reference/properties.md is generated from the table.
+// table.go names every field of the catalog and of a keyspace's head. The paths copy fields only
+// through Table.Carry, and announce what Table.Dropped returns. To add a field, give it a row
+// there: a test in internal/recovery/carry fails until it has one. docs/reference/properties.md is
+// generated from the table.
 //
 // Fields are found by name, so that package catalog can use the table too.
 package property
@@ -27,7 +29,8 @@ const (
 	OverLive
 	// FreeName restores a keyspace under its own name, which no keyspace has.
 	FreeName
-	// Copy makes a keyspace beside the original, as `keyspace copy`, `import` and `restore --as` do.
+	// Copy makes a keyspace beside the original, as `keyspace copy`, `import` and `restore
+	// --as` do.
 	Copy
 	// WholeCluster makes a new cluster from an archive.
 	WholeCluster
@@ -65,10 +68,12 @@ type Property struct {
 	// Fields hold it. Each is the name of a type, and the path of a field in it.
 	Fields []string
 	Rules  Rules
-	// Bookkeeping marks what no operator has chosen. A change of it is not announced, and the reference leaves it out.
+	// Bookkeeping marks what no operator has chosen. A change of it is not announced, and the
+	// reference leaves it out.
 	Bookkeeping bool
-	// Back is the command that brings the property back, and Dismiss the one that says it is not wanted. NAME stands for the
-	// keyspace. A property that has them is a finding while it is missing.
+	// Back is the command that brings the property back, and Dismiss the one that says it is not
+	// wanted. NAME stands for the keyspace. A property that has them is a finding while it is
+	// missing.
 	Back, Dismiss string
 	// Remark explains the rules in the reference.
 	Remark string
@@ -85,8 +90,9 @@ func (t Table) Find(name string) *Property {
 	return nil
 }
 
-// Carry sets the fields of to by the rules of a path. All three arguments point to structs of one type. saved and live may be nil,
-// and the fields that would come from them then stay as they are. So do those whose rule is Adjusted or Own.
+// Carry sets the fields of to by the rules of a path. All three arguments point to structs of one
+// type. saved and live may be nil, and the fields that would come from them then stay as they are.
+// So do those whose rule is Adjusted or Own.
 func (t Table) Carry(path Path, to, saved, live any) {
 	for _, p := range t {
 		for _, name := range p.Fields {
@@ -110,7 +116,8 @@ func (t Table) Carry(path Path, to, saved, live any) {
 	}
 }
 
-// Dropped returns the properties that an operator has set in the given structs, and that a path leaves unset.
+// Dropped returns the properties that an operator has set in the given structs, and that a path
+// leaves unset.
 func (t Table) Dropped(path Path, structs ...any) (dropped Table) {
 	for _, p := range t {
 		if p.Rules[path] == Dropped && !p.Bookkeeping && p.Value(structs...) != "" {
@@ -129,7 +136,8 @@ func (t Table) Names() string {
 	return strings.Join(names, ", ")
 }
 
-// Value returns the fields of p that are set in the given structs, as a text that is only good for comparing. It is empty if none is set.
+// Value returns the fields of p that are set in the given structs, as a text that is only good for
+// comparing. It is empty if none is set.
 func (p *Property) Value(structs ...any) string {
 	var set []string
 	for _, s := range structs {
@@ -142,7 +150,8 @@ func (p *Property) Value(structs ...any) string {
 	return strings.Join(set, " ")
 }
 
-// field returns the named field of the struct that pointer points to. It is not valid if pointer is nil or of another type.
+// field returns the named field of the struct that pointer points to. It is not valid if pointer is
+// nil or of another type.
 func field(pointer any, name string) reflect.Value {
 	v := reflect.Indirect(reflect.ValueOf(pointer))
 	root, path, _ := strings.Cut(name, ".")

@@ -18,12 +18,14 @@ const (
 	Revocations = "revocations"
 )
 
-// The rules that several properties share, in the order InPlace, FromBackup, OverLive, FreeName, Copy, WholeCluster.
+// The rules that several properties share, in the order InPlace, FromBackup, OverLive, FreeName,
+// Copy, WholeCluster.
 var (
 	// withTheData holds for what is part of a keyspace's state.
 	withTheData = Rules{Live, Saved, Saved, Saved, Saved, Saved}
-	// withTheName holds for what the catalog has of a tenant. The commands Swap and PrepareSwap of group 0 apply its rule for
-	// OverLive, so that rule must never change for a field that a release has.
+	// withTheName holds for what the catalog has of a tenant. The commands Swap and PrepareSwap of
+	// group 0 apply its rule for OverLive, so that rule must never change for a field that a
+	// release has.
 	withTheName = Rules{Live, Newest, Live, Saved, Dropped, Saved}
 	// withTheCluster holds for what the catalog has of the cluster.
 	withTheCluster = Rules{Live, Live, Live, Live, Live, Saved}
@@ -44,8 +46,8 @@ func setting(name, unset string, fields ...string) *Property {
 	}
 }
 
-// Tenant has the properties of a keyspace, and of any other data group. A restore gives those of the catalog back in this order:
-// first what restricts or records access, and last what widens it.
+// Tenant has the properties of a keyspace, and of any other data group. A restore gives those of
+// the catalog back in this order: first what restricts or records access, and last what widens it.
 var Tenant = Table{
 	{
 		Name:    Keys,
@@ -56,7 +58,8 @@ var Tenant = Table{
 	},
 	{
 		Name: "revision", Fields: []string{"Head.Revision", "Head.Compacted"}, Bookkeeping: true,
-		// The revision rises, and the history is compacted there. A copy and a keyspace that follows a source keep theirs.
+		// The revision rises, and the history is compacted there. A copy and a keyspace that
+		// follows a source keep theirs.
 		Rules: Rules{Adjusted, Adjusted, Adjusted, Adjusted, Adjusted, Adjusted},
 	},
 	{

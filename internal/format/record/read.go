@@ -2,11 +2,13 @@ package record
 
 import "flotilla/raft/wire"
 
-// check is the walk over bytes from outside. It reads one value of shape s from r and appends it to dst as the library needs it:
-// with nil for each optional field that is missing, and for each empty list. It also reports whether the value is zero.
+// check is the walk over bytes from outside. It reads one value of shape s from r and appends it to
+// dst as the library needs it: with nil for each optional field that is missing, and for each empty
+// list. It also reports whether the value is zero.
 //
-// If r has not failed afterwards, every element that a count declares is there, has the right kind and all its required fields,
-// and is within its limits. So a short input cannot make the library allocate a long list of large structs.
+// If r has not failed afterwards, every element that a count declares is there, has the right kind
+// and all its required fields, and is within its limits. So a short input cannot make the library
+// allocate a long list of large structs.
 func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 	switch s.kind {
 	case kindBool:
@@ -56,7 +58,8 @@ func (s *shape) checkElements(dst []byte, r *wire.Reader, n int) (_ []byte, zero
 	return dst, false
 }
 
-// countFields reads the header of a struct's array and returns how many elements follow the first head ones.
+// countFields reads the header of a struct's array and returns how many elements follow the first
+// head ones.
 func (s *shape) countFields(r *wire.Reader, head int) int {
 	if s.open {
 		return r.ArrayLen(r.Len()) - head
@@ -68,8 +71,9 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 	return s.required
 }
 
-// checkFields checks the next n elements of r as the fields of a struct. It refuses an optional field that should have been left
-// out, so that a value has one encoding, and checksums of it agree.
+// checkFields checks the next n elements of r as the fields of a struct. It refuses an optional
+// field that should have been left out, so that a value has one encoding, and checksums of
+// it agree.
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
 	if n < s.required || n > len(s.fields) && !s.open {
 		r.Fail(s.name, wire.ErrInvalid)
@@ -96,7 +100,8 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 	return dst, zero
 }
 
-// skip reads n values of any kind. It counts the elements of nested arrays and does not recurse, so deep nesting costs no stack.
+// skip reads n values of any kind. It counts the elements of nested arrays and does not recurse, so
+// deep nesting costs no stack.
 func skip(r *wire.Reader, n int) {
 	// A Reader cannot peek, so each kind is tried on a copy.
 	var try wire.Reader

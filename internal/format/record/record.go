@@ -1,5 +1,6 @@
-// Package record writes and reads Go structs as msgpack arrays, with github.com/vmihailenco/msgpack/v5. It serves the records off
-// the hot path. Messages, entries and log blobs use package wire directly (docs/internals/adr/0001-dependencies.md).
+// Package record writes and reads Go structs as msgpack arrays, with
+// github.com/vmihailenco/msgpack/v5. It serves the records off the hot path. Messages, entries and
+// log blobs use package wire directly (docs/internals/adr/0001-dependencies.md).
 //
 //	var codec = record.Codec{Limits: record.Limits{"text": 512, "tags": 16}}
 //
@@ -12,12 +13,14 @@
 //	b := codec.Marshal(&node{ID: 1, Addr: "a:1"}) // [1, "a:1"]
 //	err := codec.Unmarshal(b, new(node))
 //
-// The library alone would not do. It allocates for any count that the input declares, cuts off a number that its field cannot hold,
-// and knows no arrays that have grown by a field. So the library sees bytes from outside only after one walk has checked them
-// against the struct (read.go), and what it writes is brought into the form that all versions read (write.go).
+// The library alone would not do. It allocates for any count that the input declares, cuts off a
+// number that its field cannot hold, and knows no arrays that have grown by a field. So the library
+// sees bytes from outside only after one walk has checked them against the struct (read.go), and
+// what it writes is brought into the form that all versions read (write.go).
 //
-// The exported fields of a struct are the elements of its array, in order. So reordering them changes the format. The fields of an
-// embedded struct count as the outer one's, and a pointer, which must not be nil, stands for what it points to. These tags apply:
+// The exported fields of a struct are the elements of its array, in order. So reordering them
+// changes the format. The fields of an embedded struct count as the outer one's, and a pointer,
+// which must not be nil, stands for what it points to. These tags apply:
 //
 //	max:"name"          a reader refuses a number, a text or a list above Limits[name]
 //	cut:"name"          the same, and a writer cuts the text or list short to fit
@@ -25,11 +28,12 @@
 //	record:"-"          the field is not part of the record
 //	record:",optional"  the field is left out if it and all later ones are zero, which is how a record grows
 //
-// Without a limit, a text or a list is bounded by the bytes at hand, and a number by its type. Ids, terms and indexes end at
-// wire.MaxNumber, and max:"number" asks that of any other field. A negative number is written as its 64 bits, and read only with
-// max:"any". A wire.Membership must be well formed, and a []wire.NodeID without a limit must be a set as wire.ReadNodes wants it.
-// An array with more elements than the struct has fields is refused, unless Codec.SkipUnknown is set: a writer sends a new field only
-// to those that know it.
+// Without a limit, a text or a list is bounded by the bytes at hand, and a number by its type. Ids,
+// terms and indexes end at wire.MaxNumber, and max:"number" asks that of any other field. A
+// negative number is written as its 64 bits, and read only with max:"any". A wire.Membership must
+// be well formed, and a []wire.NodeID without a limit must be a set as wire.ReadNodes wants it. An
+// array with more elements than the struct has fields is refused, unless Codec.SkipUnknown is set:
+// a writer sends a new field only to those that know it.
 package record
 
 import (
@@ -45,14 +49,16 @@ import (
 // Limits gives the values of the names that tags use.
 type Limits map[string]uint64
 
-// Codec writes and reads the records of one package. The zero value knows no limits. It is safe for concurrent use.
+// Codec writes and reads the records of one package. The zero value knows no limits. It is safe for
+// concurrent use.
 //
-// Every method takes a pointer, or the result of AtMost. It panics if the type cannot be a record or a tag names no limit.
-// To be read into, the variable must be zero. What is read never aliases the input, and an empty list is read as nil.
+// Every method takes a pointer, or the result of AtMost. It panics if the type cannot be a record
+// or a tag names no limit. To be read into, the variable must be zero. What is read never aliases
+// the input, and an empty list is read as nil.
 type Codec struct {
 	Limits Limits
-	// SkipUnknown makes a reader skip the elements that follow the last field of a struct. A value then has many encodings, so this is
-	// not for records that are stored, replicated or hashed.
+	// SkipUnknown makes a reader skip the elements that follow the last field of a struct. A value
+	// then has many encodings, so this is not for records that are stored, replicated or hashed.
 	SkipUnknown bool
 
 	shapes sync.Map // reflect.Type -> *shape
@@ -66,7 +72,8 @@ type boundedList struct {
 	limit uint64
 }
 
-// Marshal returns the encoding of v. The numbers of head, such as a version and a kind, come before the fields in a struct's array.
+// Marshal returns the encoding of v. The numbers of head, such as a version and a kind, come before
+// the fields in a struct's array.
 func (c *Codec) Marshal(v any, head ...uint64) []byte { return c.Append(nil, v, head...) }
 
 // Append appends what Marshal returns.
@@ -82,7 +89,8 @@ func (c *Codec) Append(dst []byte, v any, head ...uint64) []byte {
 	return dst
 }
 
-// AppendFields appends all fields of the struct v, as elements of an array that the caller has begun.
+// AppendFields appends all fields of the struct v, as elements of an array that the caller
+// has begun.
 func (c *Codec) AppendFields(dst []byte, v any) []byte {
 	s, v := c.shapeOf(v)
 	e := encode(v)
@@ -94,7 +102,8 @@ func (c *Codec) AppendFields(dst []byte, v any) []byte {
 	return dst
 }
 
-// Unmarshal reads all of b into v. It refuses a struct whose array does not begin with head. Errors are *wire.DecodeError.
+// Unmarshal reads all of b into v. It refuses a struct whose array does not begin with head. Errors
+// are *wire.DecodeError.
 func (c *Codec) Unmarshal(b []byte, v any, head ...uint64) error {
 	r := wire.NewReader(b)
 	if len(head) == 0 {
@@ -120,7 +129,8 @@ func (c *Codec) Read(r *wire.Reader, v any) {
 	decode(r, checked, v)
 }
 
-// ReadFields is Read for the next n elements of an array that the caller has begun. They are the fields of the struct v.
+// ReadFields is Read for the next n elements of an array that the caller has begun. They are the
+// fields of the struct v.
 func (c *Codec) ReadFields(r *wire.Reader, v any, n int) {
 	s, v := c.shapeOf(v)
 	checked := buffers.Get().(*[]byte)
@@ -128,7 +138,8 @@ func (c *Codec) ReadFields(r *wire.Reader, v any, n int) {
 	decode(r, checked, v)
 }
 
-// buffers holds the *[]byte that pass between the library and the walks. A status of 10,000 groups needs half a megabyte.
+// buffers holds the *[]byte that pass between the library and the walks. A status of 10,000 groups
+// needs half a megabyte.
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // decode has the library fill v from checked, unless r has failed. It returns checked to the pool.
@@ -144,7 +155,8 @@ func decode(r *wire.Reader, checked *[]byte, v any) {
 	must(d.Decode(v))
 }
 
-// must panics on an error of the library. The library gets only its own bytes and checked ones, so no input can cause one.
+// must panics on an error of the library. The library gets only its own bytes and checked ones, so
+// no input can cause one.
 func must(err error) {
 	if err != nil {
 		panic(fmt.Errorf("record: the library and the walk disagree on a type: %w", err))

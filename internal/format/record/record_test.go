@@ -182,7 +182,8 @@ func TestWhatIsReadSharesNoMemory(t *testing.T) {
 	}
 }
 
-// No input makes the library fail after the walk has passed it, and what is read is written no longer and reads the same.
+// No input makes the library fail after the walk has passed it, and what is read is written no
+// longer and reads the same.
 func FuzzUnmarshal(f *testing.F) {
 	for stored := range someValues() {
 		f.Add([]byte(stored))

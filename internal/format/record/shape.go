@@ -27,8 +27,8 @@ const (
 	kindMembership
 )
 
-// shape describes the encoding of a Go type in one place of a record. Shapes are finite trees, since a record does not contain its
-// own type. That bounds the depth of what is read.
+// shape describes the encoding of a Go type in one place of a record. Shapes are finite trees,
+// since a record does not contain its own type. That bounds the depth of what is read.
 type shape struct {
 	kind kind
 	name string // of the type, for errors

@@ -10,8 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// encoded holds what the library has written for one record. Its methods consume that and append it as all versions read it. The
-// library writes nil for a nil list, signed numbers, every optional field, and texts and lists of any length, which readers refuse.
+// encoded holds what the library has written for one record. Its methods consume that and append it
+// as all versions read it. The library writes nil for a nil list, signed numbers, every optional
+// field, and texts and lists of any length, which readers refuse.
 type encoded struct {
 	bytes   bytes.Buffer
 	decoder msgpack.Decoder // reads bytes, and never ahead
@@ -67,7 +68,8 @@ func (e *encoded) write(dst []byte, s *shape) (_ []byte, zero bool) {
 	return e.writeStruct(dst, s, nil)
 }
 
-// writeStruct is write for a struct whose array begins with head. It leaves out the optional fields at the end that are zero.
+// writeStruct is write for a struct whose array begins with head. It leaves out the optional fields
+// at the end that are zero.
 func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, zero bool) {
 	start := len(dst)
 	dst = wire.AppendArray(dst, len(head)+e.arrayLen())

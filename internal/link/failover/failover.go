@@ -1,5 +1,6 @@
-// Package failover switches all keyspaces that a cluster keeps as the standby of one site. It runs at the client, and uses the
-// commands for a single keyspace. It keeps no state at the cluster, so a second run goes on with the keyspaces that have not switched.
+// Package failover switches all keyspaces that a cluster keeps as the standby of one site. It runs
+// at the client, and uses the commands for a single keyspace. It keeps no state at the cluster, so
+// a second run goes on with the keyspaces that have not switched.
 //
 //	site, err := failover.Find(ctx, cluster, failover.Choice{SourceLost: true})
 //	...
@@ -23,17 +24,21 @@ import (
 )
 
 const (
-	// maxSwitches bounds the planned switches under way. Each has a connection of its own, and is aborted if its pause grows long.
-	// The quiet periods overlap all the same, because each leader has been watching its source before it is asked.
+	// maxSwitches bounds the planned switches under way. Each has a connection of its own, and is
+	// aborted if its pause grows long. The quiet periods overlap all the same, because each leader
+	// has been watching its source before it is asked.
 	maxSwitches = 16
-	// maxPromotions bounds the promotions under way. A promotion mostly waits for its source, so they run side by side.
+	// maxPromotions bounds the promotions under way. A promotion mostly waits for its source, so
+	// they run side by side.
 	maxPromotions = 1024
-	// maxFinishes bounds the links that are ended at once. Each takes one of a node's 512 connections, and waits if the source is gone.
+	// maxFinishes bounds the links that are ended at once. Each takes one of a node's 512
+	// connections, and waits if the source is gone.
 	maxFinishes = 128
-	// rehearsalTimeout is how long the check of one keyspace may hold up the promotion of the others. It is twice the time for which
-	// a lost source is asked.
+	// rehearsalTimeout is how long the check of one keyspace may hold up the promotion of the
+	// others. It is twice the time for which a lost source is asked.
 	rehearsalTimeout = 12 * time.Second
-	// switchRounds is how often a planned switch is tried. Once the first keyspace has switched, the site is split until the last has.
+	// switchRounds is how often a planned switch is tried. Once the first keyspace has switched,
+	// the site is split until the last has.
 	switchRounds = 3
 )
 
@@ -45,18 +50,21 @@ var (
 
 // Options are the choices of Site.Switch.
 type Options struct {
-	// Request has the options of each switch, and no keyspace. With a QuietMS, clients that write to the source refuse the switch.
+	// Request has the options of each switch, and no keyspace. With a QuietMS, clients that write
+	// to the source refuse the switch.
 	Request ops.SwitchRequest
 	// DryRun runs the checks and no more.
 	DryRun bool
 	// Partial switches the keyspaces that pass their checks, whatever becomes of the others.
 	Partial bool
-	// Confirm, if set, is called between the checks and the first switch. Its error ends the failover.
+	// Confirm, if set, is called between the checks and the first switch. Its error ends the
+	// failover.
 	Confirm func(ready []*Tenant) error
 }
 
-// Switch runs the dry run of each pending keyspace, and then switches those that are ready. The results are in the site's Tenants, and
-// a keyspace that has failed is no error. The error is ErrNotLost, ErrNotReady, that of Confirm, or the end of ctx during the checks.
+// Switch runs the dry run of each pending keyspace, and then switches those that are ready. The
+// results are in the site's Tenants, and a keyspace that has failed is no error. The error is
+// ErrNotLost, ErrNotReady, that of Confirm, or the end of ctx during the checks.
 func (s *Site) Switch(ctx context.Context, o Options) error {
 	pending, q := s.Filter((*Tenant).Pending), o.Request
 	q.Failover = q.QuietMS == 0
@@ -102,9 +110,9 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 
 // decide returns the keyspaces to switch after their dry runs, or the reason to switch none.
 //
-// A planned failover can wait until all keyspaces are ready, which keeps the site together. After the loss of a site, every keyspace
-// that can be promoted is. But if the source still serves most keyspaces, the site is not lost, and promoting the few that it does
-// not serve would split it.
+// A planned failover can wait until all keyspaces are ready, which keeps the site together. After
+// the loss of a site, every keyspace that can be promoted is. But if the source still serves most
+// keyspaces, the site is not lost, and promoting the few that it does not serve would split it.
 func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 	lost, answered, served := o.Request.SourceLost, 0, 0
 	for _, t := range checked {
@@ -116,7 +124,8 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 		}) {
 			served++
 		}
-		// A promotion makes its own checks, so a keyspace that was too slow for the dry run gets another chance.
+		// A promotion makes its own checks, so a keyspace that was too slow for the dry run gets
+		// another chance.
 		if !t.Failed() || lost && t.Err != nil {
 			ready = append(ready, t)
 		}
@@ -158,7 +167,8 @@ func (s *Site) call(ctx context.Context, p step, q ops.SwitchRequest, tenants []
 	})
 }
 
-// Finish ends the links of the keyspaces that have switched, and leaves the notes or the error of each in its Tenant.
+// Finish ends the links of the keyspaces that have switched, and leaves the notes or the error of
+// each in its Tenant.
 func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
 	s.each(
 		ctx,

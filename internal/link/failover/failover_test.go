@@ -24,8 +24,9 @@ const (
 	lostWait = 6 * time.Second
 )
 
-// fakeCluster answers by the name of a keyspace. One that begins with "served" has a source that answers, "copying" has no data,
-// "hung" gets no answer, "flaky" aborts its first switch, "etcd" follows another source, and "twin" follows the keyspace a.
+// fakeCluster answers by the name of a keyspace. One that begins with "served" has a source that
+// answers, "copying" has no data, "hung" gets no answer, "flaky" aborts its first switch, "etcd"
+// follows another source, and "twin" follows the keyspace a.
 type fakeCluster struct {
 	names []string
 	// plan, if set, answers for a cluster with a declaration.
@@ -174,7 +175,8 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 	}
 }
 
-// A standby that copies its source again keeps the old copy for a day. The keyspaces of the fake cluster are all of group 0.
+// A standby that copies its source again keeps the old copy for a day. The keyspaces of the fake
+// cluster are all of group 0.
 func TestAnOldCopyIsNoPartOfTheSite(t *testing.T) {
 	site, err := Find(
 		t.Context(),

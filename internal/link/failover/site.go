@@ -30,15 +30,18 @@ var (
 )
 
 const (
-	// settleTimeout is how long a planned failover waits for the standby to catch up with the source's catalog, which takes it three
-	// seconds and the time for any new copy. It asks every settleInterval.
+	// settleTimeout is how long a planned failover waits for the standby to catch up with the
+	// source's catalog, which takes it three seconds and the time for any new copy. It asks every
+	// settleInterval.
 	settleTimeout  = 15 * time.Second
 	settleInterval = time.Second
-	// findTimeout allows for that, for a last read of a source that hangs, and for the list of keyspaces.
+	// findTimeout allows for that, for a last read of a source that hangs, and for the list of
+	// keyspaces.
 	findTimeout = settleTimeout + 2*protocol.MaxTimeout
 )
 
-// Cluster is the cluster that is to take over. A *client.Client is one. Its methods block, and are called concurrently.
+// Cluster is the cluster that is to take over. A *client.Client is one. Its methods block, and are
+// called concurrently.
 type Cluster interface {
 	ops.Sender
 	Keyspaces(context.Context) ([]protocol.KeyspaceStatus, error)
@@ -46,7 +49,8 @@ type Cluster interface {
 
 // Choice says which site Find looks for.
 type Choice struct {
-	// Following has URLs of the source, for links that were made by hand. Without it, the site is the declared one.
+	// Following has URLs of the source, for links that were made by hand. Without it, the site is
+	// the declared one.
 	Following []string
 	// SourceLost keeps Find from waiting for the source.
 	SourceLost bool
@@ -59,7 +63,8 @@ type Site struct {
 	Tenants []*Tenant
 	// Notes are sentences for the operator about the whole site.
 	Notes []string
-	// Progress, if set, is told that n of total keyspaces are done, which is a word such as "checked". Its calls do not overlap.
+	// Progress, if set, is told that n of total keyspaces are done, which is a word such as
+	// "checked". Its calls do not overlap.
 	Progress func(done string, n, total int)
 
 	cluster Cluster
@@ -86,7 +91,8 @@ func (t *Tenant) Pending() bool { return !t.Switched && t.Skipped == "" }
 // Failed reports whether the last command for t has ended with an error or a failed check.
 func (t *Tenant) Failed() bool { return t.Err != nil || t.Failure() != nil }
 
-// Find lists the keyspaces of a site. A keyspace that follows another source is never pending. Find bounds its own time.
+// Find lists the keyspaces of a site. A keyspace that follows another source is never pending. Find
+// bounds its own time.
 func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, findTimeout, protocol.NoAnswer(findTimeout))
 	defer cancel()
@@ -116,7 +122,8 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 			s.Tenants = append(s.Tenants, tenantOf(k))
 		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
 			t := tenantOf(k)
-			// A second follower of a keyspace must not take its place. If the URLs name no keyspace, only the plan can tell.
+			// A second follower of a keyspace must not take its place. If the URLs name no
+			// keyspace, only the plan can tell.
 			_, original := source.CutKeyspace(k.Link.Source)
 			if s.declared && !t.Switched && original != k.Name && (original != "" || len(copies) > 0) {
 				t.Skipped = "it does not follow the source's keyspace of its own name"
@@ -154,8 +161,9 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	return s, nil
 }
 
-// readPlan returns how far the cluster is from its declaration. Before a planned failover, it gives the cluster a moment to copy what
-// has just changed at the source, so that no new keyspace, CA or suspension is left behind.
+// readPlan returns how far the cluster is from its declaration. Before a planned failover, it gives
+// the cluster a moment to copy what has just changed at the source, so that no new keyspace, CA or
+// suspension is left behind.
 func readPlan(ctx context.Context, c Cluster, choice Choice) (ops.StandbyPlan, error) {
 	for end := time.Now().Add(settleTimeout); ; {
 		plan, err := ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{Cached: choice.SourceLost})
@@ -173,7 +181,8 @@ func readPlan(ctx context.Context, c Cluster, choice Choice) (ops.StandbyPlan, e
 	}
 }
 
-// applyPlan skips the keyspaces that a declared failover leaves out, and adds as failures those of the source that it cannot take over.
+// applyPlan skips the keyspaces that a declared failover leaves out, and adds as failures those of
+// the source that it cannot take over.
 func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 	byName := map[string]*Tenant{}
 	for _, t := range s.Tenants {
@@ -206,7 +215,8 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 	fail(plan.Update, "it lacks the latest quota, settings or access of its original: see `flotilla status`")
 }
 
-// addLatecomers adds as failures the keyspaces that the source has got since Find. They would stay behind unnoticed otherwise.
+// addLatecomers adds as failures the keyspaces that the source has got since Find. They would stay
+// behind unnoticed otherwise.
 func (s *Site) addLatecomers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, protocol.MaxTimeout)
 	defer cancel()
@@ -241,7 +251,8 @@ func tenantOf(k protocol.KeyspaceStatus) *Tenant {
 	return t
 }
 
-// shareAMember reports whether two lists of URLs have a host and port in common. A path only names the keyspace there.
+// shareAMember reports whether two lists of URLs have a host and port in common. A path only names
+// the keyspace there.
 func shareAMember(a, b []string) bool {
 	return slices.ContainsFunc(a, func(x string) bool {
 		return slices.ContainsFunc(b, func(y string) bool { return hostOf(x) == hostOf(y) })
@@ -260,7 +271,8 @@ func (s *Site) Filter(met func(*Tenant) bool) []*Tenant {
 	return slices.DeleteFunc(slices.Clone(s.Tenants), func(t *Tenant) bool { return !met(t) })
 }
 
-// each calls do for up to limit keyspaces at a time, and stores its error. Once ctx has ended, the others get that as their error.
+// each calls do for up to limit keyspaces at a time, and stores its error. Once ctx has ended, the
+// others get that as their error.
 func (s *Site) each(
 	ctx context.Context,
 	done string,

@@ -32,8 +32,8 @@ const (
 	Adopt
 )
 
-// Change is a transition of a link. It takes effect only in the state that it expects, so one that arrives late does no harm.
-// Repeating one that has just taken effect succeeds and changes nothing.
+// Change is a transition of a link. It takes effect only in the state that it expects, so one that
+// arrives late does no harm. Repeating one that has just taken effect succeeds and changes nothing.
 type Change struct {
 	Step               Step
 	Attempt, Successor uint64
@@ -100,7 +100,8 @@ func cut(text string, size int) string {
 	return strings.ToValidUTF8(text[:min(len(text), size)], "")
 }
 
-// After returns the link after c, for a keyspace at a revision. The error is mvccwire.ErrLinkChanged.
+// After returns the link after c, for a keyspace at a revision. The error is
+// mvccwire.ErrLinkChanged.
 func (l Link) After(c Change, revision int64) (Link, error) {
 	next, allowed := l, false
 	switch {
@@ -151,7 +152,8 @@ func (l *Link) abort(attempt uint64) bool {
 	return slices.Contains(l.Unlifted, attempt)
 }
 
-// endAttempt aborts the switch that is under way, if there is one. begin has left a slot for it in Unlifted.
+// endAttempt aborts the switch that is under way, if there is one. begin has left a slot for it in
+// Unlifted.
 func (l *Link) endAttempt() {
 	if l.State == Switching {
 		l.State, l.Attempt, l.Unlifted = Following, 0, append(slices.Clip(l.Unlifted), l.Attempt)

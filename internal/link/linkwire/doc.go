@@ -1,5 +1,6 @@
-// Package linkwire has the replicated record of a keyspace that follows a source, and the commands and queries that go with it.
-// Package mvcc applies them. Like those of package mvccwire they are protobuf messages, whose field numbers never change.
+// Package linkwire has the replicated record of a keyspace that follows a source, and the commands
+// and queries that go with it. Package mvcc applies them. Like those of package mvccwire they are
+// protobuf messages, whose field numbers never change.
 //
 // # Files
 //

@@ -3,7 +3,8 @@ package linkwire
 import "flotilla/mvcc/mvccwire"
 
 const (
-	// commandBytes is the size of a part, and that from which a command takes no further item. So no command has much more than twice as many.
+	// commandBytes is the size of a part, and that from which a command takes no further item. So
+	// no command has much more than twice as many.
 	commandBytes = 512 << 10
 	// entryBytes is about what a record or a lease takes in a file, besides keys and values.
 	entryBytes = 64
@@ -11,8 +12,9 @@ const (
 	keyCopies = 3
 )
 
-// Encoder turns the events of a watch on all keys into replay commands, which must be proposed in order. Small revisions share a
-// command. A large one is cut into parts, which the keyspace stages and applies together with the last. The zero value is ready.
+// Encoder turns the events of a watch on all keys into replay commands, which must be proposed in
+// order. Small revisions share a command. A large one is cut into parts, which the keyspace stages
+// and applies together with the last. The zero value is ready.
 type Encoder struct {
 	done    [][]byte
 	command []byte // the one that is being filled

@@ -2,7 +2,8 @@ package linkwire
 
 import "flotilla/mvcc/mvccwire"
 
-// identityField is the field of etcd's StatusResponse that holds an Identity. etcd has no field of that number.
+// identityField is the field of etcd's StatusResponse that holds an Identity. etcd has no field of
+// that number.
 const identityField = 1006
 
 // The fields of an Identity.
@@ -15,7 +16,8 @@ const (
 	identityRetired
 )
 
-// Identity is what a keyspace tells a link about itself. That of etcd, and of a keyspace of version 0.4, is zero.
+// Identity is what a keyspace tells a link about itself. That of etcd, and of a keyspace of version
+// 0.4, is zero.
 type Identity struct {
 	// Tenant is its tenant id, which a restore does not change.
 	Tenant uint64
@@ -25,7 +27,8 @@ type Identity struct {
 	Attempt      uint64
 	Final        int64
 	AuthRevision uint64
-	// Retired says that a restore has replaced it, and that the node which answers has not heard of that.
+	// Retired says that a restore has replaced it, and that the node which answers has not heard
+	// of that.
 	Retired bool
 }
 
@@ -41,7 +44,8 @@ func (i Identity) Append(b []byte) []byte {
 	return mvccwire.AppendBytes(b, identityField, mvccwire.AppendBool(fields, identityRetired, i.Retired))
 }
 
-// ReadIdentity returns the Identity among the fields of a StatusResponse. It is zero if there is none, or if it is malformed.
+// ReadIdentity returns the Identity among the fields of a StatusResponse. It is zero if there is
+// none, or if it is malformed.
 func ReadIdentity(fields []byte) Identity {
 	for f := (mvccwire.Fields{Rest: fields}); f.Next(); {
 		n := [identityRetired + 1]int64{}

@@ -7,7 +7,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A Link is stored in the header of the keyspace's file, which holds 4,000 bytes in all. These limits keep it below MaxLink.
+// A Link is stored in the header of the keyspace's file, which holds 4,000 bytes in all. These
+// limits keep it below MaxLink.
 const (
 	MaxLink     = 3200
 	MaxSource   = 2 << 10 // bytes of an encoded Source
@@ -16,7 +17,8 @@ const (
 	maxReason   = 400
 )
 
-// The causes of divergence that are found without asking the source. A link that follows may have CauseInherited too.
+// The causes of divergence that are found without asking the source. A link that follows may have
+// CauseInherited too.
 const (
 	CauseReplay    = "replay"    // an event of the source does not fit the copy
 	CauseInherited = "inherited" // the keyspace came with a restored cluster; see Link.Inherit
@@ -52,28 +54,34 @@ type Source struct {
 	Options     []byte // opaque to the keyspace
 }
 
-// Link ties a keyspace to its source. The zero Link stands for none. Its slices are replaced, never changed in place.
+// Link ties a keyspace to its source. The zero Link stands for none. Its slices are replaced, never
+// changed in place.
 type Link struct {
 	Source
 	State     State
 	ClusterID uint64
-	// AuthRevision is the source's Auth revision that the users and roles stem from. The keyspace's own may be higher.
+	// AuthRevision is the source's Auth revision that the users and roles stem from. The keyspace's
+	// own may be higher.
 	AuthRevision uint64
-	// Attempt is the member id of the alarm that fences the source, in Switching and Switched. If it is 0, there must be no fence.
+	// Attempt is the member id of the alarm that fences the source, in Switching and Switched. If
+	// it is 0, there must be no fence.
 	Attempt uint64
 	// Unlifted has the aborted attempts whose alarms may still stand, or arrive late.
 	Unlifted []uint64
 	// Final is the last revision that a switched keyspace has taken from the source.
 	Final int64
-	// Promoted says that the switch was made without the source, and Fenced that the alarm of Attempt has been seen there.
+	// Promoted says that the switch was made without the source, and Fenced that the alarm of
+	// Attempt has been seen there.
 	Promoted, Fenced bool
 	// Since is the time of the last change of State, in Unix milliseconds.
 	Since int64
 	// Cause is a code for what is wrong in Diverged or Switched, and Reason a sentence.
 	Cause, Reason string
-	// Compared and ComparedAt are the revision and time of the last comparison that found no difference.
+	// Compared and ComparedAt are the revision and time of the last comparison that found no
+	// difference.
 	Compared, ComparedAt int64
-	// Successor is the group of a newer copy that may take the keyspace's name at any moment. No switch can begin meanwhile.
+	// Successor is the group of a newer copy that may take the keyspace's name at any moment. No
+	// switch can begin meanwhile.
 	Successor uint64
 	Staged    Staged
 }
@@ -90,8 +98,9 @@ func (l Link) Follows() bool { return l.State != None && l.State != Switched }
 // Replays reports whether the keyspace takes the changes of its source.
 func (l Link) Replays() bool { return l.State == Following || l.State == Switching }
 
-// Inherit returns what becomes of l in a cluster that is restored from a snapshot. The original may still run, or may have switched
-// since. So the result has no attempt with which to fence or unfence the source, forwards nothing to it, and takes no writes unless l did.
+// Inherit returns what becomes of l in a cluster that is restored from a snapshot. The original may
+// still run, or may have switched since. So the result has no attempt with which to fence or
+// unfence the source, forwards nothing to it, and takes no writes unless l did.
 func (l Link) Inherit() Link {
 	if !l.Follows() {
 		return Link{}
@@ -113,15 +122,16 @@ func (l Link) Inherit() Link {
 	return next
 }
 
-// Recovered is InPlace for a group that takes the place of the lost one. Staged parts are sent again, and no other copy is about to
-// take the name.
+// Recovered is InPlace for a group that takes the place of the lost one. Staged parts are sent
+// again, and no other copy is about to take the name.
 func (l Link) Recovered() Link {
 	l.Successor, l.Staged = 0, Staged{}
 	return l.InPlace(l.Since)
 }
 
-// InPlace returns what becomes of l when its group goes on after the loss of its quorum, at a time. A switch may have been
-// completed by the lost replicas, which then took writes. So it is neither completed nor aborted, and the source stays fenced.
+// InPlace returns what becomes of l when its group goes on after the loss of its quorum, at a time.
+// A switch may have been completed by the lost replicas, which then took writes. So it is neither
+// completed nor aborted, and the source stays fenced.
 func (l Link) InPlace(millis int64) Link {
 	if l.State == Switching {
 		l.State = Diverged

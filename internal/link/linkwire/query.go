@@ -6,8 +6,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The fields that AfterBarrier and Inspect add. etcd's requests have none of these numbers. They grant no rights: a client that
-// writes one itself only gets an older answer.
+// The fields that AfterBarrier and Inspect add. etcd's requests have none of these numbers. They
+// grant no rights: a client that writes one itself only gets an older answer.
 const (
 	barrierField = 1004
 	inspectField = 1005
@@ -19,24 +19,28 @@ const MayWriteCommand = 1
 // InfoQuery returns the query that is answered with the keyspace's Link.
 func InfoQuery() []byte { return mvccwire.Request(mvccwire.OpLinkInfo, nil) }
 
-// MayWrite returns the query that checks the form of a client's command and the rights of its caller, and runs nothing. It also
-// takes the queries about leases. It is answered with the keyspace's Link.
+// MayWrite returns the query that checks the form of a client's command and the rights of its
+// caller, and runs nothing. It also takes the queries about leases. It is answered with the
+// keyspace's Link.
 func MayWrite(command []byte) []byte {
 	return mvccwire.AppendBytes([]byte{byte(mvccwire.OpMayWrite)}, MayWriteCommand, command)
 }
 
-// AfterBarrier returns a copy of a linearizable query that a following keyspace answers once it has a revision, and refuses with
-// mvccwire.ErrBehindSource until then. The source must have named the revision after the client's request arrived.
+// AfterBarrier returns a copy of a linearizable query that a following keyspace answers once it has
+// a revision, and refuses with mvccwire.ErrBehindSource until then. The source must have named the
+// revision after the client's request arrived.
 func AfterBarrier(query []byte, revision int64) []byte {
 	return mvccwire.AppendInt(slices.Clip(query), barrierField, max(revision, 1))
 }
 
-// Inspect returns a copy of a query that is answered from the keyspace as it is, whatever the state of its link.
+// Inspect returns a copy of a query that is answered from the keyspace as it is, whatever the state
+// of its link.
 func Inspect(query []byte) []byte {
 	return mvccwire.AppendBool(slices.Clip(query), inspectField, true)
 }
 
-// ReadBarrier returns the revision that AfterBarrier has added to a message, or 0, and whether Inspect has made it.
+// ReadBarrier returns the revision that AfterBarrier has added to a message, or 0, and whether
+// Inspect has made it.
 func ReadBarrier(message []byte) (revision int64, inspects bool) {
 	for f := (mvccwire.Fields{Rest: message}); f.Next(); {
 		if f.Number == barrierField {

@@ -8,10 +8,12 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants by itself, because a replayed put names it.
+// PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants by itself, because a
+// replayed put names it.
 const PlaceholderTTL = 61
 
-// The message of mvccwire.OpReplay is a list of these fields. They are applied in order, and all or none of them.
+// The message of mvccwire.OpReplay is a list of these fields. They are applied in order, and all or
+// none of them.
 const (
 	ItemTerm    = iota + 1 // see InTerm
 	ItemGrant              // a Lease
@@ -54,11 +56,13 @@ func ReadLease(item []byte) (Lease, error) {
 	return Lease{n[leaseID], n[leaseTTL]}, err
 }
 
-// Chunk carries the message of a revision or of the users, or a part of it. Parts may be cut anywhere, even inside a value.
+// Chunk carries the message of a revision or of the users, or a part of it. Parts may be cut
+// anywhere, even inside a value.
 type Chunk struct {
 	Revision int64 // 0 for the users
 	Body     []byte
-	// Growth is about the bytes that applying the chunk writes. It serves the admission before the log, and has no effect.
+	// Growth is about the bytes that applying the chunk writes. It serves the admission before the
+	// log, and has no effect.
 	Growth int64
 
 	// Only a part has these.
@@ -77,8 +81,8 @@ const (
 	chunkBody
 )
 
-// SumAfter returns the checksum of the message up to the end of p, given that of the part before. It keeps the parts of two
-// messages from being joined.
+// SumAfter returns the checksum of the message up to the end of p, given that of the part before.
+// It keeps the parts of two messages from being joined.
 func (p Chunk) SumAfter(previous uint64) uint64 {
 	if p.Index == 0 {
 		previous = uint64(p.Revision)
@@ -113,8 +117,9 @@ func ReadChunk(item []byte) (Chunk, error) {
 	}, err
 }
 
-// Leases returns the commands that drop and grant leases, without making a revision. Granting a known lease corrects its TTL.
-// A lease that has keys is not dropped, since the source's deletes are yet to come.
+// Leases returns the commands that drop and grant leases, without making a revision. Granting a
+// known lease corrects its TTL. A lease that has keys is not dropped, since the source's deletes
+// are yet to come.
 func Leases(grant []Lease, drop []int64) [][]byte {
 	var e Encoder
 	for _, id := range drop {
@@ -126,14 +131,16 @@ func Leases(grant []Lease, drop []int64) [][]byte {
 	return e.Flush()
 }
 
-// Compact returns the command that compacts at a revision, unless the keyspace is compacted that far.
+// Compact returns the command that compacts at a revision, unless the keyspace is compacted
+// that far.
 func Compact(revision int64) []byte {
 	// also 0, which shows in HashKV
 	return binary.AppendUvarint([]byte{byte(mvccwire.OpReplay), ItemCompact << 3}, uint64(revision))
 }
 
-// Users returns the commands that replace all users and roles at once. Those are encoded as etcd stores them. A user whose password
-// stays the same stays logged in. The commands do nothing if sourceRevision is not 0 and lies before Link.AuthRevision.
+// Users returns the commands that replace all users and roles at once. Those are encoded as etcd
+// stores them. A user whose password stays the same stays logged in. The commands do nothing if
+// sourceRevision is not 0 and lies before Link.AuthRevision.
 func Users(sourceRevision uint64, enabled bool, users, roles [][]byte) [][]byte {
 	var e Encoder
 	body := mvccwire.AppendBool(mvccwire.AppendInt(nil, UsersRevision, int64(sourceRevision)), UsersEnabled, enabled)
@@ -149,13 +156,15 @@ func Users(sourceRevision uint64, enabled bool, users, roles [][]byte) [][]byte 
 	return e.Flush()
 }
 
-// Amend returns a command that runs the message of a Txn whatever the state of the link. Salvage removes its placeholder keys with it.
+// Amend returns a command that runs the message of a Txn whatever the state of the link. Salvage
+// removes its placeholder keys with it.
 func Amend(txn []byte) []byte {
 	return mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, ItemAmend, txn)
 }
 
-// InTerm returns a command of this package that counts only in a log entry of that term, unless the term is 0. Otherwise
-// a deposed leader, whose proposals are forwarded, could bring back a lease or a password.
+// InTerm returns a command of this package that counts only in a log entry of that term, unless the
+// term is 0. Otherwise a deposed leader, whose proposals are forwarded, could bring back a lease or
+// a password.
 func InTerm(command []byte, term uint64) []byte {
 	return mvccwire.AppendInt(slices.Clip(command), ItemTerm, int64(term))
 }
@@ -194,7 +203,8 @@ func MayJumpRevision(command []byte) bool {
 		slices.Contains([]mvccwire.Op{mvccwire.OpReplay, mvccwire.OpLink, mvccwire.OpRecover}, mvccwire.Op(command[0]))
 }
 
-// MayBump reports whether a command may raise the revision without writing a key, as a promotion and a recovery do.
+// MayBump reports whether a command may raise the revision without writing a key, as a promotion
+// and a recovery do.
 func MayBump(command []byte) bool {
 	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpLink {
 		c, _ := ReadChange(command[1:])
@@ -203,7 +213,8 @@ func MayBump(command []byte) bool {
 	return len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover
 }
 
-// TruncateAfter returns a command without the revisions after last that it replays, and whether it had any.
+// TruncateAfter returns a command without the revisions after last that it replays, and whether it
+// had any.
 func TruncateAfter(command []byte, last int64) (_ []byte, shortened bool) {
 	f := items(command)
 	for rest := f.Rest; f.Next(); rest = f.Rest {

@@ -14,7 +14,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Alarms returns the alarms that are raised, linearizably. etcd answers through its log, at the cost of a write.
+// Alarms returns the alarms that are raised, linearizably. etcd answers through its log, at the
+// cost of a write.
 func (c *Client) Alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) ([]*pb.AlarmMember, error) {
 		var r pb.AlarmResponse
@@ -23,11 +24,13 @@ func (c *Client) Alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 	})
 }
 
-// Fence raises the alarm CORRUPT with attempt as its member id, after which the source refuses all writes. The request is not
-// repeated, so after a success no second copy of it can arrive late. After an error the alarm may stand, or be raised later.
+// Fence raises the alarm CORRUPT with attempt as its member id, after which the source refuses all
+// writes. The request is not repeated, so after a success no second copy of it can arrive late.
+// After an error the alarm may stand, or be raised later.
 func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 	return c.do(ctx, func(s *session) error {
-		// At flotilla, a restore can put another keyspace behind the same connection, and that one must not be fenced.
+		// At flotilla, a restore can put another keyspace behind the same connection, and that one
+		// must not be fenced.
 		if _, err := s.revision(ctx); err != nil {
 			return err
 		}
@@ -41,7 +44,8 @@ func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 	})
 }
 
-// Lift disarms the alarm of one attempt, and leaves all others. It succeeds if that alarm is not raised.
+// Lift disarms the alarm of one attempt, and leaves all others. It succeeds if that alarm is
+// not raised.
 func (c *Client) Lift(ctx context.Context, attempt uint64) error {
 	request := &pb.AlarmRequest{
 		Action:   pb.AlarmRequest_DEACTIVATE,
@@ -53,18 +57,20 @@ func (c *Client) Lift(ctx context.Context, attempt uint64) error {
 	})
 }
 
-// MayFence returns nil if the credentials allow Fence. It lifts an alarm that nobody has raised, which needs the same rights. The ids of attempts
-// are odd.
+// MayFence returns nil if the credentials allow Fence. It lifts an alarm that nobody has raised,
+// which needs the same rights. The ids of attempts are odd.
 func (c *Client) MayFence(ctx context.Context) error { return c.Lift(ctx, rand.Uint64()<<2|2) }
 
-// RefusesWrites tries the fence of an etcd at all its members, and reports whether it holds at each that answers. After the first
-// answer it waits no longer than grace for the others. It fails only if none answers.
+// RefusesWrites tries the fence of an etcd at all its members, and reports whether it holds at each
+// that answers. After the first answer it waits no longer than grace for the others. It fails only
+// if none answers.
 //
-// The list of alarms does not tell that. A member of etcd 3.4 or 3.5 obeys only the last change of an alarm, so raising or disarming NOSPACE
-// ends the fence while CORRUPT stays listed, until that member restarts.
+// The list of alarms does not tell that. A member of etcd 3.4 or 3.5 obeys only the last change of
+// an alarm, so raising or disarming NOSPACE ends the fence while CORRUPT stays listed, until that
+// member restarts.
 //
-// The request revokes the lease 0, which cannot exist. It passes the log, and each member answers from its own state. A put would
-// not do, because NOSPACE refuses that too.
+// The request revokes the lease 0, which cannot exist. It passes the log, and each member answers
+// from its own state. A put would not do, because NOSPACE refuses that too.
 func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -106,11 +112,13 @@ func (c *Client) revokeNothing(ctx context.Context) error {
 	})
 }
 
-// StopsRenewalsField is the field that a keyspace adds to a link's AlarmResponse if its fence also refuses keep-alives.
+// StopsRenewalsField is the field that a keyspace adds to a link's AlarmResponse if its fence also
+// refuses keep-alives.
 const StopsRenewalsField = 1000
 
-// FenceStopsRenewals reports whether a client that stays at the fenced source loses its locks there. It does not at etcd, nor at a flotilla
-// cluster whose upgrade to version 0.5 is not finalized.
+// FenceStopsRenewals reports whether a client that stays at the fenced source loses its locks
+// there. It does not at etcd, nor at a flotilla cluster whose upgrade to version 0.5 is not
+// finalized.
 func (c *Client) FenceStopsRenewals(ctx context.Context) (bool, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (bool, error) {
 		if !s.conn.isFlotilla {

@@ -15,12 +15,14 @@ import (
 // Auth is the state of the source's RBAC.
 type Auth struct {
 	Enabled bool
-	// Revision rises with each change of users or roles. Known is false if the source cannot safely be asked for it.
+	// Revision rises with each change of users or roles. Known is false if the source cannot safely
+	// be asked for it.
 	Revision uint64
 	Known    bool
 }
 
-// Auth returns the state of RBAC. It costs etcd a log entry, unless its log has not moved since the last call.
+// Auth returns the state of RBAC. It costs etcd a log entry, unless its log has not moved since the
+// last call.
 func (c *Client) Auth(ctx context.Context) (Auth, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (Auth, error) {
 		if s.conn.isFlotilla {
@@ -30,8 +32,9 @@ func (c *Client) Auth(ctx context.Context) (Auth, error) {
 	})
 }
 
-// auth sends AuthStatus only if no member of etcd 3.4 can come to apply it. That version panics at the log entry, and again at each
-// start. A cluster of 3.5 gives no notice before a member is rolled back to 3.4, but that procedure needs Auth to be off.
+// auth sends AuthStatus only if no member of etcd 3.4 can come to apply it. That version panics at
+// the log entry, and again at each start. A cluster of 3.5 gives no notice before a member is
+// rolled back to 3.4, but that procedure needs Auth to be off.
 func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	minor, err := r.clusterMinor(ctx, r.before)
 	if err != nil {
@@ -63,8 +66,9 @@ func authStatus(ctx context.Context, call func(context.Context, string, proto.Me
 	return Auth{Enabled: r.Enabled, Revision: r.AuthRevision, Known: true}, err
 }
 
-// isEnabled finds out whether Auth is on, with calls that etcd 3.4 knows. Auth needs the user root, and then refuses a read without
-// a token. If the certificate may read, only a login tells. That comes last, because etcd logs its failure and counts it for its alerts.
+// isEnabled finds out whether Auth is on, with calls that etcd 3.4 knows. Auth needs the user root,
+// and then refuses a read without a token. If the certificate may read, only a login tells. That
+// comes last, because etcd logs its failure and counts it for its alerts.
 func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	var users pb.AuthUserListResponse
 	if err := r.logged(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil ||
@@ -87,11 +91,13 @@ func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// Access has the roles of each user and the permissions of each role, as sorted texts. The API does not show passwords.
+// Access has the roles of each user and the permissions of each role, as sorted texts. The API does
+// not show passwords.
 type Access struct{ Users, Roles map[string][]string }
 
-// Access reads all users and roles. That takes a call for each, so the result may mix states from before and after a change. Each
-// call costs etcd a log entry, unless its log has not moved since the last time. The caller must not change the result.
+// Access reads all users and roles. That takes a call for each, so the result may mix states from
+// before and after a change. Each call costs etcd a log entry, unless its log has not moved since
+// the last time. The caller must not change the result.
 func (c *Client) Access(ctx context.Context) (Access, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (Access, error) {
 		if s.conn.isFlotilla {
@@ -112,7 +118,8 @@ func (r *authReader) access(ctx context.Context) (Access, error) {
 	})
 }
 
-// ReadAccess is Client.Access for anything that answers the calls of etcd's Auth service. call must be safe for concurrent use.
+// ReadAccess is Client.Access for anything that answers the calls of etcd's Auth service. call must
+// be safe for concurrent use.
 func ReadAccess(
 	ctx context.Context,
 	call func(ctx context.Context, method string, request, into proto.Message) error,
@@ -141,7 +148,8 @@ func ReadAccess(
 		roles.Roles,
 		func(ctx context.Context, name string) (permissions []string, err error) {
 			var role pb.AuthRoleGetResponse
-			if name != "root" { // it may do everything, and the versions of etcd list that differently
+			// it may do everything, and the versions of etcd list that differently
+			if name != "root" {
 				err = call(ctx, pb.Auth_RoleGet_FullMethodName, &pb.AuthRoleGetRequest{Role: name}, &role)
 			}
 			for _, p := range role.Perm {

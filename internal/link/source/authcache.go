@@ -9,12 +9,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// authCache has a connection's last answers about users and roles. etcd answers those reads through its log, so each costs every member
-// an fsync. The answers hold while the log gains no entries but these reads, so polling an idle etcd writes nothing.
+// authCache has a connection's last answers about users and roles. etcd answers those reads through
+// its log, so each costs every member an fsync. The answers hold while the log gains no entries but
+// these reads, so polling an idle etcd writes nothing.
 type authCache struct {
-	// mu guards the fields below. It is held during the reads, so that each entry is counted in the call that has made it.
+	// mu guards the fields below. It is held during the reads, so that each entry is counted in the
+	// call that has made it.
 	mu ctxMutex
-	// index is the commit index up to which auth and access are known to hold. Either is nil if it has not been read.
+	// index is the commit index up to which auth and access are known to hold. Either is nil if it
+	// has not been read.
 	index  uint64
 	auth   *Auth
 	access *Access
@@ -38,7 +41,8 @@ func (r *authReader) logged(ctx context.Context, method string, request proto.Me
 	return err
 }
 
-// cachedAuthRead returns the answer in slot, a field of the connection's authCache. If that is out of date, it calls read.
+// cachedAuthRead returns the answer in slot, a field of the connection's authCache. If that is out
+// of date, it calls read.
 func cachedAuthRead[T any](
 	ctx context.Context,
 	s *session,

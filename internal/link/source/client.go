@@ -26,7 +26,8 @@ type Config struct {
 	ClusterID uint64
 	// Tenant is the tenant id that a keyspace must have, if it tells one. With 0 any will do.
 	Tenant uint64
-	// Account pays for the events of watches, and bounds the size of all answers. If it is nil, nothing is counted.
+	// Account pays for the events of watches, and bounds the size of all answers. If it is nil,
+	// nothing is counted.
 	Account *budget.Account
 	// Dial opens a connection to HOST:PORT. The default is TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -88,8 +89,8 @@ func (c *Client) Close() {
 	}
 }
 
-// Members returns a view of each member, in the order of the endpoints. A view never fails over. It shares c's connection, so it
-// must not be closed.
+// Members returns a view of each member, in the order of the endpoints. A view never fails over. It
+// shares c's connection, so it must not be closed.
 func (c *Client) Members() []*Client {
 	views := make([]*Client, len(c.members))
 	for i, m := range c.members {
@@ -98,7 +99,8 @@ func (c *Client) Members() []*Client {
 	return views
 }
 
-// Pin returns the view of a member that has just answered a linearizable read, and the revision of that read.
+// Pin returns the view of a member that has just answered a linearizable read, and the revision of
+// that read.
 func (c *Client) Pin(ctx context.Context) (view *Client, revision int64, err error) {
 	err = c.do(ctx, func(s *session) (err error) {
 		revision, err = s.revision(ctx)
@@ -119,8 +121,8 @@ func (c *Client) String() string {
 	return strings.Join(urls, ",")
 }
 
-// do runs work at one member after the other, until it succeeds, or fails for a reason that is not the member's, or may have had
-// an effect.
+// do runs work at one member after the other, until it succeeds, or fails for a reason that is not
+// the member's, or may have had an effect.
 func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	var worst error
 	first := int(c.cluster.preferred.Load())
@@ -164,7 +166,8 @@ func doValue[T any](
 	return result, err
 }
 
-// ended reports whether ctx has ended. gRPC can see a deadline pass before the context's timer has fired.
+// ended reports whether ctx has ended. gRPC can see a deadline pass before the context's timer
+// has fired.
 func ended(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0

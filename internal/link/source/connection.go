@@ -22,8 +22,9 @@ import (
 
 // connection is one TCP connection to a member.
 //
-// Left to itself, gRPC would reconnect in the background, perhaps to another cluster at the same address, and would reduce TLS
-// errors to text. So it gets one socket whose handshake is done, and no second one. What was verified of a connection stays true.
+// Left to itself, gRPC would reconnect in the background, perhaps to another cluster at the same
+// address, and would reduce TLS errors to text. So it gets one socket whose handshake is done, and
+// no second one. What was verified of a connection stays true.
 type connection struct {
 	grpc    *grpc.ClientConn
 	tcp     net.Conn
@@ -136,7 +137,8 @@ func (m *member) handshakeError(err error, s *secrets) error {
 		err)
 }
 
-// socket keeps the error that ended reading. In TLS 1.3, a client learns only there that its certificate was refused.
+// socket keeps the error that ended reading. In TLS 1.3, a client learns only there that its
+// certificate was refused.
 type socket struct {
 	net.Conn
 	taken      atomic.Bool
@@ -167,8 +169,8 @@ func (s *socket) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// establishedTLS tells gRPC that its socket has TLS already. gRPC then sends the scheme https, without which etcd ignores the common
-// name of the client certificate.
+// establishedTLS tells gRPC that its socket has TLS already. gRPC then sends the scheme https,
+// without which etcd ignores the common name of the client certificate.
 type establishedTLS struct {
 	credentials.TransportCredentials
 }

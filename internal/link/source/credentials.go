@@ -22,8 +22,9 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// These are the names of the files, as flotilla, Kubernetes Secrets, kubeadm, k3s and cfssl write them. The first that exists counts.
-// Names that mention etcd precede ca.crt, which beside them is the CA of Kubernetes.
+// These are the names of the files, as flotilla, Kubernetes Secrets, kubeadm, k3s and cfssl write
+// them. The first that exists counts. Names that mention etcd precede ca.crt, which beside them is
+// the CA of Kubernetes.
 var (
 	caNames = []string{
 		"etcd/ca.crt", "etcd-client-ca.crt", "etcd-ca.crt", "etcd-ca.pem", "server-ca.crt", "ca.crt",
@@ -53,13 +54,15 @@ type secrets struct {
 	serverName     string
 }
 
-// CheckCredentials reads a directory of credentials, and reports whether it has a CA or a client certificate. dir may be empty.
+// CheckCredentials reads a directory of credentials, and reports whether it has a CA or a client
+// certificate. dir may be empty.
 func CheckCredentials(dir string) (withTLS bool, err error) {
 	s, err := (&credentialDir{path: dir}).current()
 	return err == nil && s.wantsTLS(), err
 }
 
-// Identity is the content of a directory of credentials, for a caller that makes its own connections.
+// Identity is the content of a directory of credentials, for a caller that makes its own
+// connections.
 type Identity struct {
 	TLS *tls.Config
 	// WantsTLS says that the directory has a CA or a client certificate.
@@ -87,7 +90,8 @@ func (s *secrets) tlsConfig(serverName string, protocols ...string) *tls.Config 
 	}
 }
 
-// credentialDir supplies the secrets in a directory. It checks the files when it is used, so an idle client does no I/O.
+// credentialDir supplies the secrets in a directory. It checks the files when it is used, so an
+// idle client does no I/O.
 type credentialDir struct {
 	path string
 
@@ -285,7 +289,8 @@ func (s *secrets) readLogin(f credentialFiles) (err error) {
 	return nil
 }
 
-// readLine returns the only line of a file. It keeps spaces and quotes, which a password may have. No error quotes the file.
+// readLine returns the only line of a file. It keeps spaces and quotes, which a password may have.
+// No error quotes the file.
 func readLine(path string) (string, error) {
 	if path == "" {
 		return "", nil

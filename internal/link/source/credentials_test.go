@@ -64,7 +64,8 @@ func TestSeveralSourcesShareADirectory(t *testing.T) {
 	wantError(t, errOf(source.CheckCredentials(dir+"/c")), source.Credentials, "/c.ca.crt")
 }
 
-// requireLogin makes f take writes only with token, which root gets for password. A write takes ten seconds.
+// requireLogin makes f take writes only with token, which root gets for password. A write takes ten
+// seconds.
 func (f *fake) requireLogin(password, token string) {
 	f.on("Authenticate", func(s grpc.ServerStream) error {
 		var r pb.AuthenticateRequest

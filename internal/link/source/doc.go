@@ -1,5 +1,5 @@
-// Package source is the client of the cluster that a keyspace follows: an etcd from version 3.4 on, or a keyspace of another flotilla
-// cluster at its etcd port.
+// Package source is the client of the cluster that a keyspace follows: an etcd from version 3.4 on,
+// or a keyspace of another flotilla cluster at its etcd port.
 //
 //	c, err := source.New(source.Config{Endpoints: urls, Credentials: dir, ClusterID: pinned})
 //	revision, err := c.Revision(ctx)
@@ -7,13 +7,19 @@
 //
 // It guarantees five things that etcd's own client does not:
 //
-//   - It dials only the endpoints that it was given, without a proxy, and never an address that the source advertises.
-//   - It checks the cluster id of every answer, and of every connection before it sends a request with an effect.
-//   - A forwarded request takes effect at most once, and its Result says whether it certainly had none.
-//   - It puts nothing into etcd's log that the oldest member cannot apply, also during an upgrade or a downgrade.
-//   - Every failure is an *Error of a named Kind. No error contains a user name, a password, a token or a key.
+//   - It dials only the endpoints that it was given, without a proxy, and never an address that the
+//     source advertises.
+//   - It checks the cluster id of every answer, and of every connection before it sends a request
+//     with an effect.
+//   - A forwarded request takes effect at most once, and its Result says whether it certainly
+//     had none.
+//   - It puts nothing into etcd's log that the oldest member cannot apply, also during an upgrade
+//     or a downgrade.
+//   - Every failure is an *Error of a named Kind. No error contains a user name, a password, a
+//     token or a key.
 //
-// A call tries each member once, beginning with the one that is in use. Waiting and trying again is left to the caller.
+// A call tries each member once, beginning with the one that is in use. Waiting and trying again is
+// left to the caller.
 //
 // # Files
 //

@@ -18,9 +18,9 @@ const defaultPort = "2379"
 
 var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
 
-// ParseEndpoints returns the URLs in typed as SCHEME://HOST:PORT, without duplicates. Commas, semicolons, spaces and quotes separate
-// them. The port defaults to 2379. A missing scheme is that of the other URLs, or else https if withTLS is set. A URL may end in
-// KeyspacePath and a name.
+// ParseEndpoints returns the URLs in typed as SCHEME://HOST:PORT, without duplicates. Commas,
+// semicolons, spaces and quotes separate them. The port defaults to 2379. A missing scheme is that
+// of the other URLs, or else https if withTLS is set. A URL may end in KeyspacePath and a name.
 func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
 	// before splitting, because a password may contain separators

@@ -48,7 +48,8 @@ var kindTexts = map[Kind]string{
 	Failed:         "a request to the source%s failed",
 }
 
-// memberFaults are the kinds after which another member is tried. If all fail, the kind that comes last here is reported.
+// memberFaults are the kinds after which another member is tried. If all fail, the kind that comes
+// last here is reported.
 var memberFaults = []Kind{Unreachable, NoLeader, Credentials, Suspended, Unsupported, Replaced}
 
 // Error is a failed call to a source.
@@ -91,13 +92,15 @@ type refusal struct{ status *status.Status }
 func (r refusal) Error() string { return fmt.Sprintf("%.*s", maxQuotedBytes, r.status.Message()) }
 func (r refusal) Unwrap() error { return r.status.Err() }
 
-// statusIn returns the status in err's chain. Without one it returns nil, which has the code OK and no message.
+// statusIn returns the status in err's chain. Without one it returns nil, which has the code OK and
+// no message.
 func statusIn(err error) *status.Status {
 	r, _ := errors.AsType[refusal](err)
 	return r.status
 }
 
-// etcd's API tells its errors apart only by their texts. Some calls of older versions leave those of the package auth untranslated.
+// etcd's API tells its errors apart only by their texts. Some calls of older versions leave those
+// of the package auth untranslated.
 var (
 	loginTexts = []string{
 		rpctypes.ErrInvalidAuthToken.Error(), rpctypes.ErrAuthOldRevision.Error(), rpctypes.ErrUserEmpty.Error(),
@@ -127,7 +130,8 @@ func classify(s *status.Status) (_ Kind, advice string) {
 	case code == codes.PermissionDenied &&
 		strings.HasPrefix(text, "flotilla: keyspace ") &&
 		strings.Contains(text, " is suspended"):
-		// Only the text tells this from wrong credentials, and a source of version 0.4 sends nothing else.
+		// Only the text tells this from wrong credentials, and a source of version 0.4 sends
+		// nothing else.
 		return Suspended, ""
 	case code == codes.Unauthenticated, code == codes.PermissionDenied:
 		return Credentials, ""

@@ -15,7 +15,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Outcome says what has become of a forwarded request. Only Fenced and NotSent allow sending it again.
+// Outcome says what has become of a forwarded request. Only Fenced and NotSent allow sending
+// it again.
 type Outcome uint8
 
 // The outcomes.
@@ -24,8 +25,8 @@ const (
 	Unknown Outcome = iota
 	// Done means that the source has carried it out.
 	Done
-	// Rejected means that the source has answered with an error, which is meant for the client. That does not rule out an effect:
-	// etcd can apply the write that exceeds its quota.
+	// Rejected means that the source has answered with an error, which is meant for the client.
+	// That does not rule out an effect: etcd can apply the write that exceeds its quota.
 	Rejected
 	// Fenced means that the alarm CORRUPT has refused it. It had no effect.
 	Fenced
@@ -36,15 +37,17 @@ const (
 // Result is the outcome of a forwarded request.
 type Result struct {
 	Outcome Outcome
-	// Response is encoded, with the source's header, and Revision is that of the header. Both are set for Done.
+	// Response is encoded, with the source's header, and Revision is that of the header. Both are
+	// set for Done.
 	Response []byte
 	Revision int64
-	// Err is the source's gRPC status for Rejected, nil for Done, and otherwise an error like that of any other call.
+	// Err is the source's gRPC status for Rejected, nil for Done, and otherwise an error like that
+	// of any other call.
 	Err error
 }
 
-// Forward sends an encoded request of a unary method, such as pb.KV_Txn_FullMethodName. It tries another member or another token only
-// if the request has certainly had no effect.
+// Forward sends an encoded request of a unary method, such as pb.KV_Txn_FullMethodName. It tries
+// another member or another token only if the request has certainly had no effect.
 func (c *Client) Forward(ctx context.Context, method string, request []byte) Result {
 	var r Result
 	sent := false
@@ -69,7 +72,8 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 	return r
 }
 
-// isRejection reports whether err is the source's answer to a request of this size, rather than a failure on the way.
+// isRejection reports whether err is the source's answer to a request of this size, rather than a
+// failure on the way.
 func (c *Client) isRejection(err error, size int) bool {
 	s := statusIn(err)
 	// gRPC has one text for a request that the server refuses and a response that we refuse
@@ -94,8 +98,9 @@ func (s *session) confirm(ctx context.Context) (err error) {
 	return err
 }
 
-// sendOnce sends a request with an effect, and sets s.sent unless the member has certainly not accepted it. It uses a stream,
-// because a unary call of gRPC does not tell whether it failed before or after sending.
+// sendOnce sends a request with an effect, and sets s.sent unless the member has certainly not
+// accepted it. It uses a stream, because a unary call of gRPC does not tell whether it failed
+// before or after sending.
 func (s *session) sendOnce(ctx context.Context, method string, request any) (encoded []byte, revision int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()

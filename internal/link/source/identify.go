@@ -34,8 +34,9 @@ func (i Info) String() string {
 	return "etcd " + i.Version
 }
 
-// Identify checks that the source can be followed with these credentials. Members may be down, as long as one answers. A fault of any
-// other kind is an error, because it would otherwise show only at a failover.
+// Identify checks that the source can be followed with these credentials. Members may be down, as
+// long as one answers. A fault of any other kind is an error, because it would otherwise show only
+// at a failover.
 func (c *Client) Identify(ctx context.Context) (Info, error) {
 	wasPinned := c.cluster.id.Load() != 0
 	info, err := doValue(ctx, c, (*session).describe)
@@ -98,8 +99,8 @@ func (s *session) status(ctx context.Context) (*pb.StatusResponse, error) {
 	return &status, s.call(ctx, pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}, &status)
 }
 
-// identifyServer tells the kinds of server apart by their member lists, since all report a version of etcd. The caller holds
-// connection.handshakeMu.
+// identifyServer tells the kinds of server apart by their member lists, since all report a version
+// of etcd. The caller holds connection.handshakeMu.
 func (s *session) identifyServer(ctx context.Context) error {
 	var list pb.MemberListResponse
 	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {

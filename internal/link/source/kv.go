@@ -33,13 +33,15 @@ func (s *session) readAt(ctx context.Context, revision int64) (int64, error) {
 	return r.Header.GetRevision(), nil
 }
 
-// CompactRevision returns the revision of the source's last compaction, or 0 if it has its whole history.
+// CompactRevision returns the revision of the source's last compaction, or 0 if it has its whole
+// history.
 func (c *Client) CompactRevision(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, (*session).compactRevision)
 }
 
-// compactRevision learns the revision from a watch that is refused. A read goes first, because a watch that is accepted would make
-// the member load its whole history. Even one that is refused takes etcd's write lock, so it is opened only after a new compaction.
+// compactRevision learns the revision from a watch that is refused. A read goes first, because a
+// watch that is accepted would make the member load its whole history. Even one that is refused
+// takes etcd's write lock, so it is opened only after a new compaction.
 func (s *session) compactRevision(ctx context.Context) (int64, error) {
 	known := s.conn.compacted.Load()
 	if _, err := s.readAt(ctx, max(known, 1)); KindOf(err) != Compacted {
@@ -81,15 +83,17 @@ func (c *Client) Range(ctx context.Context, request *pb.RangeRequest) (*pb.Range
 // Hash is a member's checksum of its history.
 type Hash struct {
 	Hash uint32
-	// Compacted is where that history begins, or 0. Only hashes with equal compaction can be compared.
+	// Compacted is where that history begins, or 0. Only hashes with equal compaction can be
+	// compared.
 	Compacted int64
 	// Member is the URL of the member, and Leader says whether it led its cluster.
 	Member string
 	Leader bool
 }
 
-// HashKV hashes the history up to revision. A member of etcd applies no writes meanwhile, so the leader is asked only if no follower
-// answers, and a hash that fails is not tried at another member.
+// HashKV hashes the history up to revision. A member of etcd applies no writes meanwhile, so the
+// leader is asked only if no follower answers, and a hash that fails is not tried at
+// another member.
 func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 	return doValue(ctx, c.idlestFollower(ctx), func(s *session, ctx context.Context) (Hash, error) {
 		leads, err := s.leads(ctx)
@@ -110,7 +114,8 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 	})
 }
 
-// idlestFollower returns a follower, if possible not the one that takes the forwarded writes. Without one it returns c.
+// idlestFollower returns a follower, if possible not the one that takes the forwarded writes.
+// Without one it returns c.
 func (c *Client) idlestFollower(ctx context.Context) *Client {
 	views := c.Members()
 	next := (int(c.cluster.preferred.Load()) + 1) % len(views)

@@ -10,16 +10,16 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// login is the outcome of one Authenticate. It belongs to a connection, because each member of etcd expires simple tokens by itself,
-// and forgets them when it restarts.
+// login is the outcome of one Authenticate. It belongs to a connection, because each member of etcd
+// expires simple tokens by itself, and forgets them when it restarts.
 type login struct {
 	token string // empty while Auth is off
 	err   error  // the refusal of the password
 	at    time.Time
 }
 
-// logIn gives s the connection's login. If s has that one already, it was refused, and is replaced. So calls that are refused
-// together log in only once. The caller holds connection.handshakeMu.
+// logIn gives s the connection's login. If s has that one already, it was refused, and is replaced.
+// So calls that are refused together log in only once. The caller holds connection.handshakeMu.
 func (s *session) logIn(ctx context.Context) error {
 	c := s.conn
 	if c.secrets.user == "" {
@@ -42,8 +42,9 @@ func (s *session) logIn(ctx context.Context) error {
 	return s.login.err
 }
 
-// needsNewLogin reports whether another token may help against err. A denial counts too, because when Auth is switched on, a call
-// without a token is taken for one of the certificate's common name.
+// needsNewLogin reports whether another token may help against err. A denial counts too, because
+// when Auth is switched on, a call without a token is taken for one of the certificate's
+// common name.
 func (s *session) needsNewLogin(err error) bool {
 	if s.login == nil || s.login.err != nil {
 		return false

@@ -10,8 +10,9 @@ import (
 
 // member is one endpoint of a source.
 //
-// Its connection is replaced when it breaks or the credentials change. Closing a connection would leave the writes on it with an
-// unknown outcome, so a replaced one stays open until its last user has released it. Being current counts as one user.
+// Its connection is replaced when it breaks or the credentials change. Closing a connection would
+// leave the writes on it with an unknown outcome, so a replaced one stays open until its last user
+// has released it. Being current counts as one user.
 type member struct {
 	cluster *cluster
 	index   int32

@@ -22,14 +22,18 @@ import (
 type Question struct {
 	// Timeout bounds the wait for the members.
 	Timeout time.Duration
-	// ConnectedWithin is how old the outcome of a connection to the same address may be, whichever link has made it.
+	// ConnectedWithin is how old the outcome of a connection to the same address may be, whichever
+	// link has made it.
 	ConnectedWithin time.Duration
-	// While a member takes connections and the credentials stay the same, a read that was served counts for ServedWithin. One that
-	// failed counts for as long as it has been failing, up to FailedWithin.
+	// While a member takes connections and the credentials stay the same, a read that was served
+	// counts for ServedWithin. One that failed counts for as long as it has been failing, up to
+	// FailedWithin.
 	ServedWithin, FailedWithin time.Duration
-	// UntilServed ends the probe as soon as one member serves the read. The answers of the others then mean nothing.
+	// UntilServed ends the probe as soon as one member serves the read. The answers of the others
+	// then mean nothing.
 	UntilServed bool
-	// Insist asks again and again until Timeout. A node that cannot read the credentials then connects without any.
+	// Insist asks again and again until Timeout. A node that cannot read the credentials then
+	// connects without any.
 	Insist bool
 }
 
@@ -52,16 +56,19 @@ type Answer struct {
 	Member uint64
 }
 
-// Member is a voting member of a source. URL is the first that it advertises, which is shown to operators and never dialled.
+// Member is a voting member of a source. URL is the first that it advertises, which is shown to
+// operators and never dialled.
 type Member struct {
 	ID  uint64
 	URL string
 }
 
-// Prober finds out what one node sees of sources. A thousand links may have their sources at the same addresses, so they share
-// the attempts to connect: an address that is down is dialled once for all. The zero value is usable, and safe for concurrent use.
+// Prober finds out what one node sees of sources. A thousand links may have their sources at the
+// same addresses, so they share the attempts to connect: an address that is down is dialled once
+// for all. The zero value is usable, and safe for concurrent use.
 type Prober struct {
-	// reading has one read of each directory at most, so that a hung disk does not pile up goroutines.
+	// reading has one read of each directory at most, so that a hung disk does not pile up
+	// goroutines.
 	reading singleflight.Group
 
 	mu        sync.Mutex
@@ -83,7 +90,8 @@ type probedSource struct {
 	members []Member
 }
 
-// probedRead is the last read at an endpoint, made at a time with some secrets. Reads have had this Kind since a time.
+// probedRead is the last read at an endpoint, made at a time with some secrets. Reads have had this
+// Kind since a time.
 type probedRead struct {
 	Answer
 	secrets   *secrets
@@ -102,8 +110,8 @@ type probedAddress struct {
 	at   time.Time
 	// failure is nil if a server has answered, even with a refusal of the certificate.
 	failure error
-	// onlyFor is set while a connection was closed for one source alone. That may be due to a limit of its tenant, so it says nothing
-	// about others.
+	// onlyFor is set while a connection was closed for one source alone. That may be due to a limit
+	// of its tenant, so it says nothing about others.
 	onlyFor *probedSource
 }
 
@@ -285,7 +293,8 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	return answer
 }
 
-// connect returns an error if no server answers at m's address. It dials only if no link has lately, and never beside another.
+// connect returns an error if no server answers at m's address. It dials only if no link has
+// lately, and never beside another.
 func (p probe) connect(ctx context.Context, m *member) error {
 	a := p.address(addressKey{m.url.Scheme, m.url.Host, p.secrets.serverName})
 	oldest := time.Now().Add(-p.ConnectedWithin)

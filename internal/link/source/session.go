@@ -15,11 +15,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// LinkHeader marks each request as that of a link. A keyspace that forwards refuses such reads, and so cannot become a source: a fence
-// there would leave its own source taking writes.
+// LinkHeader marks each request as that of a link. A keyspace that forwards refuses such reads, and
+// so cannot become a source: a fence there would leave its own source taking writes.
 const LinkHeader = "flotilla-link"
 
-// session is one attempt of a call, at one member and on one connection. The errors of its methods are of type *Error.
+// session is one attempt of a call, at one member and on one connection. The errors of its methods
+// are of type *Error.
 type session struct {
 	member  *member
 	conn    *connection
@@ -88,7 +89,8 @@ func (s *session) anonymous() *session {
 	return &session{member: s.member, conn: s.conn, timeout: s.timeout}
 }
 
-// outgoing adds the token, and asks a member without a leader to refuse at once. It replaces any metadata of the caller.
+// outgoing adds the token, and asks a member without a leader to refuse at once. It replaces any
+// metadata of the caller.
 func (s *session) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, LinkHeader, "true")
 	if s.login != nil && s.login.token != "" {
@@ -111,7 +113,8 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 	return s.checkCluster(into.GetHeader().GetClusterId())
 }
 
-// checkCluster compares an answer's cluster id with the pinned one. Snapshots and the alarms of etcd 3.4 have none.
+// checkCluster compares an answer's cluster id with the pinned one. Snapshots and the alarms of
+// etcd 3.4 have none.
 func (s *session) checkCluster(id uint64) error {
 	pinned := &s.member.cluster.id
 	if id != 0 && !pinned.CompareAndSwap(0, id) && pinned.Load() != id {
@@ -137,7 +140,8 @@ func (s *session) wrapError(ctx context.Context, err error) error {
 	}
 }
 
-// stream is a gRPC stream. It keeps its connection open, so it may outlive the attempt that has opened it.
+// stream is a gRPC stream. It keeps its connection open, so it may outlive the attempt that has
+// opened it.
 type stream struct {
 	session *session
 	grpc    grpc.ClientStream

@@ -23,32 +23,39 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// No call of etcd's API returns its flags. This file finds out those that decide what a client may do. Its requests are malformed on
-// purpose, so a member refuses them before it reads any key, and none enters the log.
+// No call of etcd's API returns its flags. This file finds out those that decide what a client may
+// do. Its requests are malformed on purpose, so a member refuses them before it reads any key, and
+// none enters the log.
 
 const (
-	// MaxRequestBytes and MaxTxnOps are the highest limits that RequestBytes and TxnOps report. No keyspace can allow more.
+	// MaxRequestBytes and MaxTxnOps are the highest limits that RequestBytes and TxnOps report. No
+	// keyspace can allow more.
 	MaxRequestBytes = 4 << 20
 	MaxTxnOps       = 1 << 16
 	// NoQuota is the quota of an etcd that has switched it off.
 	NoQuota = math.MaxInt64
 
-	// messageOverhead is by how much the largest message of gRPC exceeds the largest request, in etcd and in flotilla.
+	// messageOverhead is by how much the largest message of gRPC exceeds the largest request, in
+	// etcd and in flotilla.
 	messageOverhead = 512 << 10
-	// maxPageBytes bounds what is read of a page of HTTP. The metrics of etcd take about a tenth of it.
+	// maxPageBytes bounds what is read of a page of HTTP. The metrics of etcd take about a tenth
+	// of it.
 	maxPageBytes = 2 << 20
 	// quotaMetric begins the line of those metrics that has the quota.
 	quotaMetric = "etcd_server_quota_backend_bytes "
 )
 
-// oversizedRange is a RangeRequest without a key, and larger than any message that a keyspace takes. All links share it.
+// oversizedRange is a RangeRequest without a key, and larger than any message that a keyspace
+// takes. All links share it.
 var oversizedRange = sync.OnceValue(func() []byte {
 	return mvccwire.AppendBytes(nil, etcdfield.RangeRequestRangeEnd, make([]byte, MaxRequestBytes+messageOverhead))
 })
 
-// RequestBytes returns the size of the largest request that a member takes, or MaxRequestBytes+1 for any above that.
+// RequestBytes returns the size of the largest request that a member takes, or MaxRequestBytes+1
+// for any above that.
 //
-// gRPC refuses a message by its header, and names the limit. So usually only the beginning of the request is sent.
+// gRPC refuses a message by its header, and names the limit. So usually only the beginning of the
+// request is sent.
 func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
 		ctx, cancel := context.WithTimeout(s.outgoing(ctx), lastTimeout)
@@ -78,11 +85,12 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 	})
 }
 
-// TxnOps returns how many operations a member allows in a transaction, but at least floor, and MaxTxnOps+1 for any number above that.
-// If the member allows no more than floor, that takes one request.
+// TxnOps returns how many operations a member allows in a transaction, but at least floor, and
+// MaxTxnOps+1 for any number above that. If the member allows no more than floor, that takes one
+// request.
 //
-// Old versions of etcd answer any transaction with the alarm NOSPACE if their database has outgrown its quota, so the caller
-// must rule that out.
+// Old versions of etcd answer any transaction with the alarm NOSPACE if their database has outgrown
+// its quota, so the caller must rule that out.
 func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
 		allowed := min(floor, MaxTxnOps)
@@ -106,7 +114,8 @@ func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 // Space is the size of a member's database and its quota, in bytes. Quota is 0 if it is not known.
 type Space struct{ Size, Quota int64 }
 
-// Space asks a member for its status. etcd before 3.6 shows its quota only in its metrics, which it may serve at another port.
+// Space asks a member for its status. etcd before 3.6 shows its quota only in its metrics, which it
+// may serve at another port.
 func (c *Client) Space(ctx context.Context) (Space, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (Space, error) {
 		status, err := s.status(ctx)
@@ -163,8 +172,8 @@ func (c *Client) V2(ctx context.Context) (V2, error) {
 	})
 }
 
-// get fetches a page from the member's client port, on a connection of its own, and follows no redirect. A failure is not held against
-// the member, because etcd can serve HTTP at another port.
+// get fetches a page from the member's client port, on a connection of its own, and follows no
+// redirect. A failure is not held against the member, because etcd can serve HTTP at another port.
 func (s *session) get(ctx context.Context, path string) (code int, page []byte, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()

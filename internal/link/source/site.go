@@ -12,12 +12,14 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// KeyspacePath and a name, after the port of a URL, choose a keyspace of a flotilla cluster. So one certificate and one list of
-// addresses serve all its keyspaces. The path goes before the name of each gRPC method, and not into a header: a server that does not know
-// it then refuses the call, and cannot answer for another keyspace.
+// KeyspacePath and a name, after the port of a URL, choose a keyspace of a flotilla cluster. So one
+// certificate and one list of addresses serve all its keyspaces. The path goes before the name of
+// each gRPC method, and not into a header: a server that does not know it then refuses the call,
+// and cannot answer for another keyspace.
 const KeyspacePath = "/keyspace/"
 
-// OfKeyspace returns the URLs of a keyspace at the etcd ports of a cluster, which ParseEndpoints has returned.
+// OfKeyspace returns the URLs of a keyspace at the etcd ports of a cluster, which ParseEndpoints
+// has returned.
 func OfKeyspace(ports []string, keyspace string) []string {
 	urls := make([]string, len(ports))
 	for i, port := range ports {
@@ -35,7 +37,8 @@ func CutKeyspace(urls []string) (ports []string, keyspace string) {
 	return ports, keyspace
 }
 
-// pathOf returns the path of a URL without a final slash, and whether it is empty or names a keyspace.
+// pathOf returns the path of a URL without a final slash, and whether it is empty or names a
+// keyspace.
 func pathOf(u *url.URL) (path string, valid bool) {
 	path = strings.TrimRight(u.Path, "/")
 	keyspace, named := strings.CutPrefix(path, KeyspacePath)
@@ -65,8 +68,9 @@ func (m *member) prefixStream(
 	return open(ctx, d, c, m.url.Path+method, o...)
 }
 
-// Site reads the description of a flotilla cluster at the first member that gives it. The client's URLs must name no keyspace.
-// If the description still has the digest known, the result has nothing else.
+// Site reads the description of a flotilla cluster at the first member that gives it. The client's
+// URLs must name no keyspace. If the description still has the digest known, the result has
+// nothing else.
 func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst error) {
 	first := int(c.cluster.preferred.Load())
 	for i := range c.members {

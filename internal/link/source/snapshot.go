@@ -8,8 +8,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Snapshot returns a member's database as `etcdctl snapshot save` writes it, with the checksum at its end. It has every write that
-// was acknowledged before the call. Reading ends with ctx, and fails if the member stops sending.
+// Snapshot returns a member's database as `etcdctl snapshot save` writes it, with the checksum at
+// its end. It has every write that was acknowledged before the call. Reading ends with ctx, and
+// fails if the member stops sending.
 func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (io.ReadCloser, error) {
 		if _, err := s.revision(ctx); err != nil {
@@ -39,7 +40,8 @@ func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
 	})
 }
 
-// DatabaseSize returns the bytes of a member's database, which a snapshot sends in full, and how many of them are in use.
+// DatabaseSize returns the bytes of a member's database, which a snapshot sends in full, and how
+// many of them are in use.
 func (c *Client) DatabaseSize(ctx context.Context) (total, inUse int64, _ error) {
 	status, err := doValue(ctx, c, (*session).status)
 	return status.GetDbSize(), status.GetDbSizeInUse(), err

@@ -19,7 +19,8 @@ type Standing struct {
 	Fences []uint64
 }
 
-// Standing asks one member, which answers without its log. So the alarms may be out of date if that member is.
+// Standing asks one member, which answers without its log. So the alarms may be out of date if that
+// member is.
 func (c *Client) Standing(ctx context.Context) (Standing, error) {
 	return doValue(ctx, c, (*session).standing)
 }
@@ -36,7 +37,8 @@ func identityIn(status *pb.StatusResponse) linkwire.Identity {
 	return linkwire.ReadIdentity(status.ProtoReflect().GetUnknown())
 }
 
-// fencesIn reads the alarms in a status. Their texts are like "memberID:7 alarm:CORRUPT", with spaces that differ between versions.
+// fencesIn reads the alarms in a status. Their texts are like "memberID:7 alarm:CORRUPT", with
+// spaces that differ between versions.
 func fencesIn(status *pb.StatusResponse) (members []uint64) {
 	for _, text := range status.Errors {
 		if words := strings.Fields(text); slices.Contains(words, "alarm:CORRUPT") {
@@ -60,8 +62,9 @@ func (c *Client) Accept(clusterID, tenant uint64) {
 	c.cluster.id.Store(clusterID)
 }
 
-// checkTenant refuses a keyspace that has the expected cluster id only because its cluster was bootstrapped again with the same flags.
-// One check for each connection is enough, since any other keyspace that comes to serve on it has another cluster id.
+// checkTenant refuses a keyspace that has the expected cluster id only because its cluster was
+// bootstrapped again with the same flags. One check for each connection is enough, since any other
+// keyspace that comes to serve on it has another cluster id.
 func (s *session) checkTenant(ctx context.Context) error {
 	want := s.member.cluster.tenant.Load()
 	if want == 0 {

@@ -12,8 +12,9 @@ import (
 // oldestMinor stands for etcd 3.4, the oldest version that can be followed.
 const oldestMinor = 4
 
-// ClusterMinor returns the minor version that every member of an etcd has at least, such as 5 for 3.5. That includes the members that
-// are down or that no endpoint names, and the version that a downgrade is going to. If in doubt, it returns a lower one.
+// ClusterMinor returns the minor version that every member of an etcd has at least, such as 5 for
+// 3.5. That includes the members that are down or that no endpoint names, and the version that a
+// downgrade is going to. If in doubt, it returns a lower one.
 func (c *Client) ClusterMinor(ctx context.Context) (int, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int, error) {
 		status, err := s.status(ctx)
@@ -24,10 +25,12 @@ func (c *Client) ClusterMinor(ctx context.Context) (int, error) {
 	})
 }
 
-// clusterMinor finds etcd's cluster version, which etcd raises only after it has seen every member run the new version.
+// clusterMinor finds etcd's cluster version, which etcd raises only after it has seen every member
+// run the new version.
 //
-// The only gRPC call that shows it is the validation of a downgrade. That is a linearizable read which changes nothing, and it accepts
-// only the version just below the cluster's. GET /version would be plainer, but the client port need not serve HTTP.
+// The only gRPC call that shows it is the validation of a downgrade. That is a linearizable read
+// which changes nothing, and it accepts only the version just below the cluster's. GET /version
+// would be plainer, but the client port need not serve HTTP.
 func (s *session) clusterMinor(ctx context.Context, status *pb.StatusResponse) (int, error) {
 	var minor int
 	_, _ = fmt.Sscanf(status.Version, "3.%d", &minor) // any other text counts as the oldest version

@@ -21,7 +21,8 @@ type etcdVersions struct {
 	downgrading, authOn bool
 }
 
-// fakeEtcd starts a member that answers about versions and users as etcd does. It returns the commit index too.
+// fakeEtcd starts a member that answers about versions and users as etcd does. It returns the
+// commit index too.
 func fakeEtcd(t *testing.T, v etcdVersions) (*fake, *source.Client, *atomic.Uint64) {
 	fakes, c := fakeSource(t, 1, source.Config{
 		Credentials: writeFiles(t, t.TempDir(), "user", "root", "password", secret),

@@ -16,21 +16,25 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Watch is the stream of all changes at one member. One goroutine calls Next, and any may call Close.
+// Watch is the stream of all changes at one member. One goroutine calls Next, and any may
+// call Close.
 type Watch struct {
 	stream      *stream
 	reservation *budget.Reservation
 	err         error
 }
 
-// Watch watches all keys from a revision on, including that one, until ctx ends. The watch does not resume after an error.
+// Watch watches all keys from a revision on, including that one, until ctx ends. The watch does not
+// resume after an error.
 func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (*Watch, error) {
-		// A member that is cut off would accept the watch and stay silent. The read also renews an expired token.
+		// A member that is cut off would accept the watch and stay silent. The read also renews an
+		// expired token.
 		if _, err := s.revision(ctx); err != nil {
 			return nil, err
 		}
-		// etcd needs quadratic time to cut a response into fragments, so only flotilla is asked for them.
+		// etcd needs quadratic time to cut a response into fragments, so only flotilla is asked
+		// for them.
 		st, err := s.openWatch(ctx, &pb.WatchCreateRequest{
 			Key:           []byte(firstKey),
 			RangeEnd:      []byte(firstKey),
@@ -89,7 +93,8 @@ func (st *stream) cancellation(r *pb.WatchResponse) error {
 	return st.session.wrapError(st.ctx, status.Error(codes.Unknown, reason))
 }
 
-// Next waits for the events of one or more whole revisions. They count in the account until the next call, or Close.
+// Next waits for the events of one or more whole revisions. They count in the account until the
+// next call, or Close.
 func (w *Watch) Next() ([]*mvccpb.Event, error) {
 	if w.err != nil {
 		return nil, w.err
@@ -102,8 +107,9 @@ func (w *Watch) Next() ([]*mvccpb.Event, error) {
 	return events, w.err
 }
 
-// gather joins fragments. gRPC tells the size of a response only when it is in memory, so a response is counted even if the account
-// is full. The watch then waits before it reads the next one, and flow control holds back the source.
+// gather joins fragments. gRPC tells the size of a response only when it is in memory, so a
+// response is counted even if the account is full. The watch then waits before it reads the next
+// one, and flow control holds back the source.
 func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 	w.reservation.Shrink(0)
 	if err := w.reservation.TakeOrOverdraw(w.stream.ctx, nextResponseBytes); err != nil {

@@ -14,7 +14,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// warnings says what the source's clients would notice at this cluster. It compares the ports of one node of each.
+// warnings says what the source's clients would notice at this cluster. It compares the ports of
+// one node of each.
 func (c *comparison) warnings() (list []string) {
 	here, there := c.here.Port, c.there.Port
 	switch {
@@ -98,7 +99,8 @@ func (c *comparison) serverCertificates() (list []string) {
 	return list
 }
 
-// verifiedAlike reports whether a client that verifies the source's server certificate can verify that of this cluster.
+// verifiedAlike reports whether a client that verifies the source's server certificate can verify
+// that of this cluster.
 func (c *comparison) verifiedAlike() bool {
 	ours := chainOf(c.here.Port)
 	theirs := chainOf(c.there.Port)

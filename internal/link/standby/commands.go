@@ -54,7 +54,8 @@ func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (
 const noLastPlan = "the leader of group 0 has no list of the source's keyspaces, so one that had no copy yet is not named; " +
 	"compare `flotilla keyspace list` with your tenants"
 
-// lastPlan returns only the declaration, the stored orphans and noLastPlan if the leader has no plan for it, or does not answer.
+// lastPlan returns only the declaration, the stored orphans and noLastPlan if the leader has no
+// plan for it, or does not answer.
 func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	asking, cancel := context.WithTimeout(ctx, lastPlanTimeout)
 	defer cancel()
@@ -121,7 +122,8 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 	return d, nil
 }
 
-// optionsOf returns those of a keyspace's link. It needs no advice, because the quota is copied, and warnings compares the limits for all.
+// optionsOf returns those of a keyspace's link. It needs no advice, because the quota is copied,
+// and warnings compares the limits for all.
 func optionsOf(d catalog.Standby, name string) link.Options {
 	return link.Options{
 		Endpoints:   source.OfKeyspace(d.Of, name),
@@ -130,7 +132,8 @@ func optionsOf(d catalog.Standby, name string) link.Options {
 	}
 }
 
-// adviceOn names the likely mistakes in a new declaration whose source cannot be reached. The stored one has worked before.
+// adviceOn names the likely mistakes in a new declaration whose source cannot be reached. The
+// stored one has worked before.
 func adviceOn(err error, d, stored catalog.Standby) (advice string) {
 	if source.KindOf(err) != source.Unreachable ||
 		slices.Equal(d.Of, stored.Of) && d.Credentials == stored.Credentials {

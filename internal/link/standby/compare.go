@@ -36,8 +36,9 @@ func sidesOf(s *ops.Site) map[string]*side {
 	return sides
 }
 
-// deletedNames includes those whose certificates the cluster has revoked, because a revocation takes a name off the list of deleted ones.
-// A revocation that it has only copied proves nothing: a rebuilt cluster gets those from its own standby.
+// deletedNames includes those whose certificates the cluster has revoked, because a revocation
+// takes a name off the list of deleted ones. A revocation that it has only copied proves nothing: a
+// rebuilt cluster gets those from its own standby.
 func deletedNames(s *ops.Site) map[string]bool {
 	deleted := map[string]bool{}
 	for _, name := range s.Former {
@@ -69,17 +70,20 @@ type comparison struct {
 	// deleted has the names of the keyspaces that the source remembers to have deleted.
 	deleted map[string]bool
 
-	// follow has those that need a link, or other addresses in it. incomplete has those that have no complete copy, and can get one.
+	// follow has those that need a link, or other addresses in it. incomplete has those that have
+	// no complete copy, and can get one.
 	follow, incomplete []string
-	// copies follow their original, and get its terms. outdated follow this source too, but not the keyspace that has their name there.
+	// copies follow their original, and get its terms. outdated follow this source too, but not the
+	// keyspace that has their name there.
 	copies, outdated []pair
 	// primary has those that take their writes here.
 	primary  []string
 	problems problems
 }
 
-// compare is a pure function. there must have been read before here: a switch changes the standby first, and the other order could
-// show an old source that follows already beside a standby that has not switched yet. hadName reports whether a keyspace here ever had a name.
+// compare is a pure function. there must have been read before here: a switch changes the standby
+// first, and the other order could show an old source that follows already beside a standby that
+// has not switched yet. hadName reports whether a keyspace here ever had a name.
 func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool) *comparison {
 	c := &comparison{
 		declared: d,
@@ -114,8 +118,9 @@ func (c *comparison) needsCopy(name string) {
 	c.incomplete = append(c.incomplete, name)
 }
 
-// compareUnanswered reports a keyspace that has no answering replica at one of the two clusters. If it is known to be a copy, it still
-// gets the terms of its original. Access is stored in the catalog, so a suspension or a distrust can be copied without those replicas.
+// compareUnanswered reports a keyspace that has no answering replica at one of the two clusters. If
+// it is known to be a copy, it still gets the terms of its original. Access is stored in the
+// catalog, so a suspension or a distrust can be copied without those replicas.
 func (c *comparison) compareUnanswered(p pair) {
 	c.problems.add(unanswered, p.name)
 	if p.here != nil && p.here.link.Follows() && p.here.isLinkedTo(p.there) {
@@ -149,7 +154,8 @@ func (c *comparison) compareFollower(p pair) {
 		if l.State == linkwire.Copying {
 			c.incomplete = append(c.incomplete, p.name)
 		}
-		// A link that forwards has credentials that can write, which those of the declaration need not.
+		// A link that forwards has credentials that can write, which those of the declaration
+		// need not.
 		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
 			l.Credentials == c.declared.Credentials
 		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
@@ -172,7 +178,8 @@ func (c *comparison) compareFollower(p pair) {
 	}
 }
 
-// namesSource reports whether the link of the keyspace here leads to its name at the declared source.
+// namesSource reports whether the link of the keyspace here leads to its name at the
+// declared source.
 func (c *comparison) namesSource(p pair) bool {
 	ports, keyspace := source.CutKeyspace(p.here.link.Endpoints)
 	return keyspace == p.name &&

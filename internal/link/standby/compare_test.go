@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// compareWith compares a source with a standby whose only keyspace, prod, follows the source's group 5.
+// compareWith compares a source with a standby whose only keyspace, prod, follows the source's
+// group 5.
 func compareWith(there *ops.Site) *comparison {
 	d := catalog.Standby{Of: []string{"https://a:2379"}}
 	l := linkwire.Link{

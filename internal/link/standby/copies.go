@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// copyQueue makes links in the background, so that a large first copy delays no revocation. It is safe for concurrent use.
+// copyQueue makes links in the background, so that a large first copy delays no revocation. It is
+// safe for concurrent use.
 type copyQueue struct {
 	// follow makes one link, and returns when its copy is complete.
 	follow  func(ctx context.Context, name string) error
@@ -33,7 +34,8 @@ func newCopyQueue(follow func(context.Context, string) error) *copyQueue {
 	return &copyQueue{follow: follow, running: map[string]bool{}, failures: map[string]failure{}}
 }
 
-// want replaces the keyspaces that wait for a link. Those under way go on until ctx ends. names must be sorted.
+// want replaces the keyspaces that wait for a link. Those under way go on until ctx ends. names
+// must be sorted.
 func (q *copyQueue) want(ctx context.Context, names []string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -1,12 +1,15 @@
-// Package standby keeps a cluster the standby of another, its source, as catalog.Standby declares (ADR 0048).
+// Package standby keeps a cluster the standby of another, its source, as catalog.Standby declares
+// (ADR 0048).
 //
-// The leader of group 0 reads a description of both clusters every few seconds, and compares them. It has package link follow the
-// keyspaces that lack a copy, and gives each copy the quota, settings and access of its original. It stores nothing about its progress,
-// so the next leader goes on from the state of the two clusters.
+// The leader of group 0 reads a description of both clusters every few seconds, and compares them.
+// It has package link follow the keyspaces that lack a copy, and gives each copy the quota,
+// settings and access of its original. It stores nothing about its progress, so the next leader
+// goes on from the state of the two clusters.
 //
-// The descriptions may be a moment old, so they only say what to try. Package link verifies that a source is no follower, and that a
-// keyspace with data of its own is replaced only if that very source has fenced it. That is why both clusters can hold a declaration.
-// Nothing here deletes a keyspace, takes over from a source, or changes a keyspace that takes its own writes.
+// The descriptions may be a moment old, so they only say what to try. Package link verifies that a
+// source is no follower, and that a keyspace with data of its own is replaced only if that very
+// source has fenced it. That is why both clusters can hold a declaration. Nothing here deletes a
+// keyspace, takes over from a source, or changes a keyspace that takes its own writes.
 //
 // # Files
 //

@@ -100,7 +100,8 @@ func (s *site) apply(format string, args ...any) *declared.Plan {
 	return p
 }
 
-// declaration returns the file that makes another cluster the standby of s. more has further fields.
+// declaration returns the file that makes another cluster the standby of s. more has
+// further fields.
 func (s *site) declaration(more string) string {
 	var urls []string
 	for id := range flotilla.NodeID(s.nodes) {
@@ -200,7 +201,8 @@ func (s *site) certificate(rights pki.Rights) tls.Certificate {
 
 func ofKeyspace(name string) pki.Rights { return pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name} }
 
-// as makes one call on a new connection, which shows cert and dials the host name of a keyspace. An empty name dials the cluster's.
+// as makes one call on a new connection, which shows cert and dials the host name of a keyspace. An
+// empty name dials the cluster's.
 func (s *site) as(cert tls.Certificate, keyspace string, call func(context.Context, pb.KVClient) error) error {
 	conf := s.AnonymousTLS()
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }

@@ -55,7 +55,8 @@ type report struct {
 	findings []protocol.Finding
 }
 
-// Start keeps the cluster's declaration true whenever this node leads group 0. Without a declaration, it has no timer.
+// Start keeps the cluster's declaration true whenever this node leads group 0. Without a
+// declaration, it has no timer.
 func Start(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, host: cfg.Keyspaces.Host()}
 	k.local = localCluster{k.host.Admin(), cfg.Keyspaces}

@@ -13,10 +13,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Only the leader of group 0 reads the source. So a leader that lacks the credentials, or is behind a firewall, hands over to a voter
-// that can read it, as the leader of a link does. That voter keeps the leadership from moving back.
+// Only the leader of group 0 reads the source. So a leader that lacks the credentials, or is behind
+// a firewall, hands over to a voter that can read it, as the leader of a link does. That voter
+// keeps the leadership from moving back.
 
-// readableRequest has the digest that the leader knows, which usually spares the source a whole description.
+// readableRequest has the digest that the leader knows, which usually spares the source a whole
+// description.
 type readableRequest struct{ Known []byte }
 
 // readableService succeeds at a node that can read the declared source.

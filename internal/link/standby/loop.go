@@ -18,7 +18,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// loop is the work for one declaration during one leadership. Its fields belong to the goroutine of Keeper.keep.
+// loop is the work for one declaration during one leadership. Its fields belong to the goroutine of
+// Keeper.keep.
 type loop struct {
 	*reader
 	declared catalog.Standby
@@ -60,8 +61,9 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	}
 }
 
-// follow makes the link of a keyspace as declared. One that came with a restored cluster would fence nothing, because that may be a
-// drill. A drill has no declaration, so this one is the real standby.
+// follow makes the link of a keyspace as declared. One that came with a restored cluster would
+// fence nothing, because that may be a drill. A drill has no declaration, so this one is the real
+// standby.
 func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) error {
 	made, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
 	if err != nil {
@@ -76,7 +78,8 @@ func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) err
 	return err
 }
 
-// pass reads both clusters, and does what they need. It reports whether it has begun or changed something.
+// pass reads both clusters, and does what they need. It reports whether it has begun or changed
+// something.
 func (l *loop) pass(ctx context.Context) (busy bool) {
 	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
 		// both are read again, with the sizes
@@ -131,8 +134,9 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	return err == nil && len(changed) > 0 || l.queue.busy()
 }
 
-// withoutSource is the pass while the source cannot be read. A copy that was made just before still gets its terms, because a failover
-// may be next. All others stay as they are, also if an operator changes them meanwhile.
+// withoutSource is the pass while the source cannot be read. A copy that was made just before still
+// gets its terms, because a failover may be next. All others stay as they are, also if an operator
+// changes them meanwhile.
 func (l *loop) withoutSource(ctx context.Context, cause error) {
 	l.settled = time.Time{}
 	l.queue.want(ctx, nil)
@@ -164,7 +168,8 @@ func (l *loop) forgetFresh(c *comparison) {
 	}
 }
 
-// copyTerms copies the revocations, and then gives some copies their terms. It returns those whose terms differed.
+// copyTerms copies the revocations, and then gives some copies their terms. It returns those whose
+// terms differed.
 func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, termsTimeout)
 	defer cancel()
@@ -179,7 +184,8 @@ func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (cha
 	}
 
 	mirrored := l.local.Mirror(ctx, c.mirror(copies))
-	// a new trust could let in a certificate whose revocation is missing, but a suspension must not wait
+	// a new trust could let in a certificate whose revocation is missing, but a suspension must
+	// not wait
 	if mirrored != nil {
 		copies = slices.DeleteFunc(slices.Clone(copies), func(p pair) bool {
 			return !p.there.Suspended

@@ -26,8 +26,8 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 	return cas
 }
 
-// mirror returns the revocations of the source, and what makes the clients of some pairs' CAs land here where they land there. It adds
-// a problem where this cluster's own keyspaces prevent that.
+// mirror returns the revocations of the source, and what makes the clients of some pairs' CAs land
+// here where they land there. It adds a problem where this cluster's own keyspaces prevent that.
 func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	m := certauth.Mirror{
 		Source:      c.there.Life,
@@ -72,8 +72,8 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	return m
 }
 
-// isBoundToOwn reports whether a CA is bound here to a keyspace that is no copy. Its clients must stay there. That is a problem if the
-// source has bound the CA to one of pairs.
+// isBoundToOwn reports whether a CA is bound here to a keyspace that is no copy. Its clients must
+// stay there. That is a problem if the source has bound the CA to one of pairs.
 func (c *comparison) isBoundToOwn(theirs certauth.Bound, pairs []pair) bool {
 	i, found := slices.BinarySearchFunc(c.here.Bindings, theirs, certauth.Bound.Compare)
 	if !found || c.here.Bindings[i] == theirs {

@@ -10,10 +10,11 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// A failover must leave out the copy of a tenant that was deleted at the source. By then the source is lost, and group 0 may have
-// another leader. So the deletion is stored in the copy's link.
+// A failover must leave out the copy of a tenant that was deleted at the source. By then the source
+// is lost, and group 0 may have another leader. So the deletion is stored in the copy's link.
 
-// storeOrphans records the deletions that c has found, and takes one back once the source has a keyspace of that name again.
+// storeOrphans records the deletions that c has found, and takes one back once the source has a
+// keyspace of that name again.
 func (k *Keeper) storeOrphans(ctx context.Context, c *comparison) error {
 	// a copy without a quorum must not delay the next pass for long
 	ctx, cancel := context.WithTimeout(ctx, pollInterval)

@@ -10,7 +10,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// cause is one reason why the declaration is not true for some keyspaces. Its text follows their names, and NAME in next stands for one.
+// cause is one reason why the declaration is not true for some keyspaces. Its text follows their
+// names, and NAME in next stands for one.
 type cause struct {
 	// kind is nil if the keyspace's link has a finding for it already.
 	kind       *findings.Kind
@@ -87,7 +88,8 @@ func failed(work string, err error) cause {
 	return cause{findings.StandbyIncomplete, work + ": " + err.Error(), "remove the cause; the cluster keeps trying"}
 }
 
-// problems has the keyspaces of each cause, so that a thousand of them make one finding. The zero value is ready.
+// problems has the keyspaces of each cause, so that a thousand of them make one finding. The zero
+// value is ready.
 type problems struct {
 	causes []cause
 	names  map[cause][]string

@@ -11,7 +11,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// There are several times as many tenants as links are made at a time. They share a CA, whose clients must land in the last one.
+// There are several times as many tenants as links are made at a time. They share a CA, whose
+// clients must land in the last one.
 func TestManyTenants(t *testing.T) {
 	twoSites(t, 1, 3, func(t *testing.T, a, b *site) {
 		ca := etcdtest.NewAuthority(t, "shared")

@@ -26,7 +26,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// Both sites hold their declarations from the start, so two failovers are all the commands that follow.
+// Both sites hold their declarations from the start, so two failovers are all the commands
+// that follow.
 func TestThereAndBack(t *testing.T) {
 	twoSites(t, 3, 1, func(t *testing.T, a, b *site) {
 		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "default"))
@@ -357,7 +358,8 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 	})
 }
 
-// A source that was restored has an earlier life in the standby's declaration, and the access rules of its backup.
+// A source that was restored has an earlier life in the standby's declaration, and the access rules
+// of its backup.
 func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 		a.apply("keyspaces: [{name: default, suspended: true}]")
@@ -434,7 +436,8 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 	})
 }
 
-// The restored cluster may be a drill, so it follows no new keyspace and fences nothing, until it is declared the standby again.
+// The restored cluster may be a drill, so it follows no new keyspace and fences nothing, until it
+// is declared the standby again.
 func TestARestoredStandbyWaitsForItsDeclaration(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 		file := a.declaration("")

@@ -23,8 +23,9 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// The terms of a keyspace are its quota, its settings and its access. Those of the source are written as a file for package declared,
-// which plans and makes the changes as it does for `flotilla apply`.
+// The terms of a keyspace are its quota, its settings and its access. Those of the source are
+// written as a file for package declared, which plans and makes the changes as it does for
+// `flotilla apply`.
 
 // localCluster lets package declared work on this node's cluster, without a connection.
 type localCluster struct {
@@ -53,7 +54,8 @@ type termsPlan struct {
 	plan *declared.Plan
 	// issuers has the new lists of the keyspaces in which they differ.
 	issuers map[string][]catalog.Issuer
-	// untrusted has the keyspaces with a CA that this cluster refuses, and refusal the reason for one of them.
+	// untrusted has the keyspaces with a CA that this cluster refuses, and refusal the reason for
+	// one of them.
 	untrusted []string
 	refusal   error
 }
@@ -104,7 +106,8 @@ func sameTrust(p pair) bool {
 	})
 }
 
-// canTrust reports whether the copy can have a CA of its original. One that has expired has no clients, and is not reported.
+// canTrust reports whether the copy can have a CA of its original. One that has expired has no
+// clients, and is not reported.
 func (t *termsPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) bool {
 	if p.here != nil &&
 		slices.ContainsFunc(p.here.Trust, func(has ops.TrustedCA) bool { return bytes.Equal(has.DER, ca.Raw) }) {
@@ -118,15 +121,16 @@ func (t *termsPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) b
 	return err == nil
 }
 
-// takesQuota reports whether the copy can have the quota of its original. A quota below the size would stop the link, and the size is not
-// known before the first copy is complete.
+// takesQuota reports whether the copy can have the quota of its original. A quota below the size
+// would stop the link, and the size is not known before the first copy is complete.
 func takesQuota(p pair) bool {
 	return p.there.Quota > p.here.Quota ||
 		p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
 }
 
-// keepPlacement takes those settings out of wanted whose values here the source could not have. It then lacks them only because they
-// did not fit it, so a tenant that fails over to a smaller site and comes back still has its five replicas and its zones.
+// keepPlacement takes those settings out of wanted whose values here the source could not have. It
+// then lacks them only because they did not fit it, so a tenant that fails over to a smaller site
+// and comes back still has its five replicas and its zones.
 func (c *comparison) keepPlacement(wanted map[string]string, current []ops.Setting) {
 	var replicas uint64
 	for _, s := range current {
@@ -163,7 +167,8 @@ func settingOf(settings []ops.Setting, name string) string {
 	return ""
 }
 
-// issuersOf returns the issuers that a copy needs, so that every certificate for its name works that works at its original.
+// issuersOf returns the issuers that a copy needs, so that every certificate for its name works
+// that works at its original.
 func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	for _, issuer := range slices.Concat(c.there.Issuers, original.Issuers) {
 		if !slices.Contains(c.here.Issuers, issuer) &&
@@ -175,8 +180,9 @@ func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	return list
 }
 
-// heldBack returns the copies that keep a source with another life from being accepted without an operator. A source that was restored
-// has the access rules of its backup, and lacks a distrust or a suspension that came later. The copy may be the only one to know of it.
+// heldBack returns the copies that keep a source with another life from being accepted without an
+// operator. A source that was restored has the access rules of its backup, and lacks a distrust or
+// a suspension that came later. The copy may be the only one to know of it.
 func (c *comparison) heldBack() (names []string) {
 	if c.there.Life == c.declared.Life {
 		return nil
@@ -197,7 +203,8 @@ func (c *comparison) heldBack() (names []string) {
 	return names
 }
 
-// seesAllOriginals reports whether heldBack could judge every copy. It cannot while a rebuilt source has yet to restore a keyspace.
+// seesAllOriginals reports whether heldBack could judge every copy. It cannot while a rebuilt
+// source has yet to restore a keyspace.
 func (c *comparison) seesAllOriginals() bool {
 	mayBeCopy := func(name string) bool {
 		k := c.local[name]
@@ -218,8 +225,9 @@ func (t *termsPlan) changed() []string {
 
 var errSwitched = errors.New("the keyspace no longer follows the source")
 
-// apply makes the changes. Each keyspace is asked just before whether it still follows, since one that has switched keeps its terms.
-// The issuers come last, so that a copy is suspended before it accepts the certificates of a suspended tenant.
+// apply makes the changes. Each keyspace is asked just before whether it still follows, since one
+// that has switched keeps its terms. The issuers come last, so that a copy is suspended before it
+// accepts the certificates of a suspended tenant.
 func (t *termsPlan) apply(ctx context.Context, local localCluster) error {
 	stillFollows := func(ctx context.Context, name string) error {
 		id, _ := local.node.Host().View().Keyspace(name)

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// These are the only commands that a node itself writes to a keyspace's log. They are not methods of Keyspaces, because they must
-// work whatever a program has put into Config.EtcdFiles.
+// These are the only commands that a node itself writes to a keyspace's log. They are not methods
+// of Keyspaces, because they must work whatever a program has put into Config.EtcdFiles.
 
 // Group is the flotilla.Group of a keyspace.
 type Group interface {
@@ -18,7 +18,8 @@ type Group interface {
 	Propose(ctx context.Context, command []byte) (multiraft.Result, error)
 }
 
-// SetQuota sets a keyspace's quota, in bytes. If the keyspace refuses, the error has CodeBadRequest.
+// SetQuota sets a keyspace's quota, in bytes. If the keyspace refuses, the error has
+// CodeBadRequest.
 func SetQuota(ctx context.Context, g Group, bytes int64) error {
 	result, err := g.Propose(ctx, mvccwire.SetQuota(bytes))
 	if err != nil {

@@ -1,9 +1,11 @@
-// Package hooks is the boundary between a node and its keyspaces. Package server/keyspaces is built on package flotilla, so the node
-// cannot import it. It gets a value in Config.EtcdFiles instead, and [Keyspaces] declares all that it calls on that value.
+// Package hooks is the boundary between a node and its keyspaces. Package server/keyspaces is built
+// on package flotilla, so the node cannot import it. It gets a value in Config.EtcdFiles instead,
+// and [Keyspaces] declares all that it calls on that value.
 //
-// A program may set Config.EtcdFiles to a value of its own that has only some of these methods. That is why the interface is made of
-// parts, each of which [Resolve] takes or leaves as a whole. Give a new method a new part: a value that was written for an earlier
-// release would silently stop matching a part that grew.
+// A program may set Config.EtcdFiles to a value of its own that has only some of these methods.
+// That is why the interface is made of parts, each of which [Resolve] takes or leaves as a whole.
+// Give a new method a new part: a value that was written for an earlier release would silently stop
+// matching a part that grew.
 package hooks
 
 import (
@@ -18,17 +20,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Keyspaces is what package server/keyspaces does for a node. That package asserts it at compile time.
+// Keyspaces is what package server/keyspaces does for a node. That package asserts it at
+// compile time.
 type Keyspaces interface {
 	steward.EtcdFiles
 	steward.Restorer
-	// Retired is a part of its own. Without it, the steward lets no keyspace expire that a restore has replaced.
+	// Retired is a part of its own. Without it, the steward lets no keyspace expire that a restore
+	// has replaced.
 	Retired(context.Context, wire.GroupID) bool
 	Storage
 	Guarded
 }
 
-// Storage is what the node calls itself; the rest of Keyspaces is for its steward. Any goroutine may call the methods.
+// Storage is what the node calls itself; the rest of Keyspaces is for its steward. Any goroutine
+// may call the methods.
 type Storage interface {
 	Files
 	Admission
@@ -40,7 +45,8 @@ type Storage interface {
 	Deletion
 }
 
-// Files is the store of the keyspaces' files. It is public as flotilla.KeyspaceFiles, which describes the methods.
+// Files is the store of the keyspaces' files. It is public as flotilla.KeyspaceFiles, which
+// describes the methods.
 type Files interface {
 	Identify(cluster wire.ClusterID)
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
@@ -50,19 +56,23 @@ type Files interface {
 type Admission interface {
 	// AdmitKeyspace fails if too few nodes have disk space for another keyspace. It may ask them.
 	AdmitKeyspace(ctx context.Context) error
-	// AdmitReplica fails unless this node can store a snapshot of size bytes, and the file that is built from it.
+	// AdmitReplica fails unless this node can store a snapshot of size bytes, and the file that is
+	// built from it.
 	AdmitReplica(size int64) error
-	// ShortOfRoom reports low disk space. It returns the sizes of the keyspaces here if their growth may soon be refused, and otherwise nil.
+	// ShortOfRoom reports low disk space. It returns the sizes of the keyspaces here if their
+	// growth may soon be refused, and otherwise nil.
 	ShortOfRoom() (sizes map[wire.GroupID]int64)
 }
 
 // IncomingAdmission keeps out the snapshots and entries that a disk has no space for.
 type IncomingAdmission interface {
-	// AdmitSnapshot is AdmitReplica with regard to what the keyspace holds, and to the snapshots that were admitted before.
+	// AdmitSnapshot is AdmitReplica with regard to what the keyspace holds, and to the snapshots
+	// that were admitted before.
 	AdmitSnapshot(g wire.GroupID, at wire.Index, size int64) error
 	// AdmitEntry fails if the logs of a keyspace's voters have no space for a command.
 	AdmitEntry(ctx context.Context, g wire.GroupID) error
-	// Advance adds an entry without effect to the log of a keyspace, so that a reference can replace its newest snapshot.
+	// Advance adds an entry without effect to the log of a keyspace, so that a reference can
+	// replace its newest snapshot.
 	Advance(ctx context.Context, g wire.GroupID) error
 }
 
@@ -79,13 +89,15 @@ func (admissionOnly) Advance(context.Context, wire.GroupID) error {
 
 // PeerDisks knows the disks of the other nodes.
 type PeerDisks interface {
-	// FullNodes returns the nodes that had no space for a new replica when they were last asked, sorted. It does not block.
+	// FullNodes returns the nodes that had no space for a new replica when they were last asked,
+	// sorted. It does not block.
 	FullNodes() []wire.NodeID
 }
 
 // DiskGauge measures this node's disk for the placement of replicas.
 type DiskGauge interface {
-	// Room returns the free space, that is by how many bytes the keyspaces here may grow, and their sizes in a map that the caller may add to.
+	// Room returns the free space, that is by how many bytes the keyspaces here may grow, and their
+	// sizes in a map that the caller may add to.
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 }
 
@@ -97,7 +109,8 @@ type Backup interface {
 
 // Deletion lets the continuous backup take what it lacks of a keyspace before that is gone.
 type Deletion interface {
-	// BeforeDelete is called before a group is closed for its deletion. An error refuses the deletion.
+	// BeforeDelete is called before a group is closed for its deletion. An error refuses the
+	// deletion.
 	BeforeDelete(context.Context, wire.GroupID) error
 }
 
@@ -107,8 +120,8 @@ type Repair interface {
 	Mender() repairapi.FileRepairer
 }
 
-// Resolve returns the parts of Storage that files has, and defaults for the others. files may be nil. The defaults admit everything
-// and keep nothing, and the default DiskGauge asks freeBytes.
+// Resolve returns the parts of Storage that files has, and defaults for the others. files may be
+// nil. The defaults admit everything and keep nothing, and the default DiskGauge asks freeBytes.
 func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 	d := defaults{freeBytes}
 	admission := part[Admission](files, d)

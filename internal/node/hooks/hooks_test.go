@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// released has the methods that version 0.3 looks for in Config.EtcdFiles, and counts their calls. Never add one.
+// released has the methods that version 0.3 looks for in Config.EtcdFiles, and counts their calls.
+// Never add one.
 type released struct {
 	steward.EtcdFiles
 	calls int

@@ -9,13 +9,15 @@ import (
 	"flotilla/internal/tenant/retention"
 )
 
-// CatalogChanged logs what an operator needs to know of the difference between two states of the catalog. Every node does.
+// CatalogChanged logs what an operator needs to know of the difference between two states of the
+// catalog. Every node does.
 func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 	logSettingsAndZones(log, before, now)
 	logTenants(log, before, now)
 }
 
-// logSettingsAndZones logs the changes of the cluster's settings and of zones, which explain the moves that follow.
+// logSettingsAndZones logs the changes of the cluster's settings and of zones, which explain the
+// moves that follow.
 func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
 	if w := now.Wishes(); !w.Equal(before.Wishes()) { // Wishes are the settings
 		compaction := "unset"

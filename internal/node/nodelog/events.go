@@ -1,5 +1,5 @@
-// Package nodelog decides what a node logs of the events of lower packages and of changes to the catalog, and at which level.
-// Package eventlog formats the lines.
+// Package nodelog decides what a node logs of the events of lower packages and of changes to the
+// catalog, and at which level. Package eventlog formats the lines.
 package nodelog
 
 import (
@@ -14,7 +14,8 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// Level returns the level of an event of the log store, the engine, the courier, the steward or the scrub.
+// Level returns the level of an event of the log store, the engine, the courier, the steward or
+// the scrub.
 func Level(e any) slog.Level {
 	switch e := e.(type) {
 	case multiraft.GroupRefused:
@@ -41,7 +42,8 @@ func Level(e any) slog.Level {
 	return slog.LevelInfo
 }
 
-// BurstGroup returns the group of an event that thousands of healthy groups may have at once, and 0 for other events.
+// BurstGroup returns the group of an event that thousands of healthy groups may have at once, and 0
+// for other events.
 func BurstGroup(e multiraft.Event) wire.GroupID {
 	switch e := e.(type) {
 	case multiraft.LeaderChanged:

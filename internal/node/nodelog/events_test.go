@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A new group's replicas are made one after the other, so a peer that lacks its replica is no cause for a warning.
+// A new group's replicas are made one after the other, so a peer that lacks its replica is no cause
+// for a warning.
 func TestLevelOfRefusals(t *testing.T) {
 	for why, want := range map[wire.RefuseCode]slog.Level{
 		wire.RefuseUnknownGroup: slog.LevelInfo,

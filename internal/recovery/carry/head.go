@@ -1,5 +1,5 @@
-// Package carry applies the table of package property to the head of a keyspace's state and to the catalog, and writes the notes
-// that a recovery, a restore or a copy prints.
+// Package carry applies the table of package property to the head of a keyspace's state and to the
+// catalog, and writes the notes that a recovery, a restore or a copy prints.
 //
 //	head.go     what a path does to a head
 //	values.go   the properties of a tenant and of a cluster as texts, and the notes on those that a path drops
@@ -28,7 +28,8 @@ type Outcome struct {
 	Follows bool
 }
 
-// Peek returns the head of the state in r, and a reader of all of r. That reader is valid after an error too.
+// Peek returns the head of the state in r, and a reader of all of r. That reader is valid after an
+// error too.
 func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 	var seen bytes.Buffer
 	saved, err := state.NewReader(io.TeeReader(r, &seen))
@@ -39,8 +40,9 @@ func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 	return saved.Head(), whole, nil
 }
 
-// Head turns a saved head into the one that a path gives the keyspace. live is the head of the keyspace that is replaced, or nil if
-// that is not known. raise sets the revision. It is not called for a keyspace that follows a source, whose revisions are the source's.
+// Head turns a saved head into the one that a path gives the keyspace. live is the head of the
+// keyspace that is replaced, or nil if that is not known. raise sets the revision. It is not called
+// for a keyspace that follows a source, whose revisions are the source's.
 func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error) (o Outcome, _ error) {
 	saved := *h
 	was, err := linkwire.Read([]byte(saved.Link))
@@ -91,7 +93,8 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	return o, raise(h)
 }
 
-// withFences returns the saved alarms with the fences among the live ones. If there are too many, the live ones win.
+// withFences returns the saved alarms with the fences among the live ones. If there are too many,
+// the live ones win.
 func withFences(saved, live []state.Alarm) (all []state.Alarm) {
 	for _, a := range live {
 		if a.IsFence() && !slices.Contains(saved, a) {

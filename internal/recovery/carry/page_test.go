@@ -63,7 +63,8 @@ func TestReferenceOfProperties(t *testing.T) {
 			section("The cluster", property.Cluster)+code.Replace(pageStandbys)+remedies())
 }
 
-// section lists the properties that an operator has chosen, with one row for all that have the same rules, and then their remarks.
+// section lists the properties that an operator has chosen, with one row for all that have the same
+// rules, and then their remarks.
 func section(title string, table property.Table) string {
 	words := map[property.Rule]string{
 		property.Live:     "kept",
@@ -113,7 +114,8 @@ func remedies() string {
 	return text.String()
 }
 
-// quoteCommand marks the command in some advice as code. The command ends with the advice, or before " with `", which quotes a line of a file.
+// quoteCommand marks the command in some advice as code. The command ends with the advice, or
+// before " with `", which quotes a line of a file.
 func quoteCommand(advice string) string {
 	advice = strings.Replace(advice, "flotilla ", "`flotilla ", 1)
 	if command, line, found := strings.Cut(advice, " with `"); found {

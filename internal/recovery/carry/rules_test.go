@@ -62,7 +62,8 @@ func TestEveryFieldHasARule(t *testing.T) {
 	}
 }
 
-// filled returns a struct in which every field of the table is set. The values depend on n, and only an odd n sets booleans.
+// filled returns a struct in which every field of the table is set. The values depend on n, and
+// only an odd n sets booleans.
 func filled[T any](table property.Table, n int) *T {
 	s := new(T)
 	for _, p := range table {
@@ -99,7 +100,8 @@ func fill(v reflect.Value, n int) {
 	}
 }
 
-// wantRules compares the result of a path with the table. Each argument lists the structs of one side.
+// wantRules compares the result of a path with the table. Each argument lists the structs of
+// one side.
 func wantRules(t *testing.T, table property.Table, path property.Path, got, saved, live []any) {
 	t.Helper()
 	for _, p := range table {

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TenantValues returns the properties that are set for a keyspace, by name, without the bookkeeping. The texts are for comparing.
+// TenantValues returns the properties that are set for a keyspace, by name, without the
+// bookkeeping. The texts are for comparing.
 func TenantValues(g catalog.Group, h state.Head) map[string]string {
 	return values(property.Tenant, func(p *property.Property) string {
 		if p.Name != property.Trust {

@@ -83,7 +83,8 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	return s.addLaterHistory(ctx, source, laterLives(lives, s.life))
 }
 
-// ownLife returns the life that the sources so far were backed up in, or "" if their catalog names no backup.
+// ownLife returns the life that the sources so far were backed up in, or "" if their catalog names
+// no backup.
 func (s *sources) ownLife() string {
 	if len(s.all) == 0 {
 		return ""
@@ -95,7 +96,8 @@ func (s *sources) ownLife() string {
 	return ""
 }
 
-// laterLives returns those that may continue the life own: they began after it, under the same name. lives is sorted by age.
+// laterLives returns those that may continue the life own: they began after it, under the same
+// name. lives is sorted by age.
 func laterLives(lives []backup.Life, own string) []backup.Life {
 	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == own })
 	if i < 0 {

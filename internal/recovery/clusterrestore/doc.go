@@ -1,13 +1,15 @@
-// Package clusterrestore makes a new cluster from whatever is left of a lost one: its backup, an archive, data directories of its
-// stopped nodes, or several of these. It writes the data directory of one node, and the other nodes join that one.
+// Package clusterrestore makes a new cluster from whatever is left of a lost one: its backup, an
+// archive, data directories of its stopped nodes, or several of these. It writes the data directory
+// of one node, and the other nodes join that one.
 //
 //	result, err := clusterrestore.Run(ctx, clusterrestore.Request{
 //		From: []string{"/mnt/backups", "old-1"},
 //		Node: restore.Config{Dir: "data", NodeID: 1, Nodes: map[wire.NodeID]string{1: "a:7400"}},
 //	})
 //
-// Each group comes from the source that has its newest intact state, and goes straight into the new directory. A known loss is refused
-// until the caller accepts it. The sources are only read. docs/internals/adr/0047-restoring-a-cluster.md gives the reasons.
+// Each group comes from the source that has its newest intact state, and goes straight into the new
+// directory. A known loss is refused until the caller accepts it. The sources are only read.
+// docs/internals/adr/0047-restoring-a-cluster.md gives the reasons.
 //
 // # Files
 //

@@ -15,7 +15,8 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// archiveFile is an archive as a source. It is read once to check it and find its groups, and once more for the states that are used.
+// archiveFile is an archive as a source. It is read once to check it and find its groups, and once
+// more for the states that are used.
 type archiveFile struct {
 	file   *os.File
 	second *archive.Reader

@@ -8,7 +8,8 @@ import (
 	"flotilla/internal/format/property"
 )
 
-// The restored cluster has no upgrade left to finalize, so nothing else would take its past tenants out of the list of revocations.
+// The restored cluster has no upgrade left to finalize, so nothing else would take its past tenants
+// out of the list of revocations.
 func TestRaisingTheLevelMovesPastTenants(t *testing.T) {
 	past := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past", At: 1}
 	leaked := catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}

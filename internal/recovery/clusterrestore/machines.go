@@ -18,7 +18,8 @@ import (
 // ErrKind says that data directories have a group that only another program can rebuild.
 var ErrKind = errors.New("this program has no state machine")
 
-// Machines makes the machines that package salvage rebuilds groups in, one at a time. That of a keyspace needs a scratch directory.
+// Machines makes the machines that package salvage rebuilds groups in, one at a time. That of a
+// keyspace needs a scratch directory.
 type Machines struct {
 	// Parent is where the scratch directory is made.
 	Parent string
@@ -57,8 +58,8 @@ func (m *Machines) Discard() {
 	m.dir, m.store = "", nil
 }
 
-// KeyspaceFiles lists the files of keyspaces in a data directory. Those set aside count too: their damage may lie in a part that
-// the state does not need.
+// KeyspaceFiles lists the files of keyspaces in a data directory. Those set aside count too: their
+// damage may lie in a part that the state does not need.
 func KeyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {

@@ -30,7 +30,8 @@ type plan struct {
 type choice struct {
 	group  catalog.Group
 	offers []*saved.Group
-	// remark is added to what the group lacks. replaces says that the keyspace has lost its properties, which is a loss.
+	// remark is added to what the group lacks. replaces says that the keyspace has lost its
+	// properties, which is a loss.
 	remark   string
 	replaces bool
 }
@@ -57,8 +58,9 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 	return p, cmp.Or(p.dropLeftOut(), context.Cause(ctx))
 }
 
-// adoptNewKeyspaces adds the keyspaces that were shipped, but that no saved catalog has under their name. They get no trust or settings: an
-// earlier keyspace of that name may have been another tenant's.
+// adoptNewKeyspaces adds the keyspaces that were shipped, but that no saved catalog has under their
+// name. They get no trust or settings: an earlier keyspace of that name may have been another
+// tenant's.
 func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 	adopted := map[wire.GroupID]*choice{}
 	holders := map[string]wire.GroupID{}
@@ -110,7 +112,8 @@ func (p *plan) put(g catalog.Group) {
 	}
 }
 
-// dropLeftOut deletes the groups that do not come back from the catalog. It then encodes and decodes that, which checks it.
+// dropLeftOut deletes the groups that do not come back from the catalog. It then encodes and
+// decodes that, which checks it.
 func (p *plan) dropLeftOut() (err error) {
 	var missing []catalog.Missing
 	for _, c := range p.choices {
@@ -142,8 +145,9 @@ func (p *plan) dropLeftOut() (err error) {
 	return nil
 }
 
-// recordMissing has status report what does not come back. That needs upgrade level 5, also for the backup, which package restore records.
-// No node of an earlier version runs in the new cluster, so raising the level takes none away.
+// recordMissing has status report what does not come back. That needs upgrade level 5, also for the
+// backup, which package restore records. No node of an earlier version runs in the new cluster, so
+// raising the level takes none away.
 func (p *plan) recordMissing(missing []catalog.Missing) {
 	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
 		return
@@ -161,7 +165,8 @@ func (p *plan) recordMissing(missing []catalog.Missing) {
 	p.put(meta)
 }
 
-// position returns where the catalog ends. A log has no index 0 or term 0, and only terms after EpochTerm raise the epoch.
+// position returns where the catalog ends. A log has no index 0 or term 0, and only terms after
+// EpochTerm raise the epoch.
 func (p *plan) position() saved.Position {
 	at := p.base.Groups[wire.MetadataGroup]
 	return saved.Position{Index: max(at.Index, 1), Term: max(at.Term, p.base.Catalog.EpochTerm, 1)}
@@ -189,11 +194,13 @@ func (c *choice) best() (best *saved.Group) {
 	return best
 }
 
-// leftOut reports whether the new cluster lacks the group. One of kv stays, empty, because keys are routed to it.
+// leftOut reports whether the new cluster lacks the group. One of kv stays, empty, because keys are
+// routed to it.
 func (c *choice) leftOut() bool { return c.best() == nil && c.group.Kind != "" }
 
-// describe says what the group comes back from. A group is not listed if it is left out and nothing says that it is missed: a restore
-// had set it aside, or it did not exist yet at the moment that is restored.
+// describe says what the group comes back from. A group is not listed if it is left out and nothing
+// says that it is missed: a restore had set it aside, or it did not exist yet at the moment that is
+// restored.
 func (c *choice) describe() (_ Group, listed bool) {
 	g, best := Group{ID: c.group.ID, Keyspace: c.group.Name}, c.best()
 	if best == nil {

@@ -21,7 +21,8 @@ import (
 var (
 	// ErrLoss asks for more sources or Request.AcceptLoss. The Result says what is lost.
 	ErrLoss = errors.New("some data cannot be restored")
-	// ErrBackup asks for access to the backup that a source's catalog names, or for Request.WithoutBackup. It wraps the cause too.
+	// ErrBackup asks for access to the backup that a source's catalog names, or for
+	// Request.WithoutBackup. It wraps the cause too.
 	ErrBackup = errors.New("the cluster's backup may have later writes, but cannot be read")
 	// ErrLives asks for the life of the backup.
 	ErrLives = errors.New("the backup has a later history of this cluster")
@@ -31,16 +32,20 @@ var (
 
 // Request describes one restore.
 type Request struct {
-	// From has the sources: data directories of stopped nodes, archives, and at most one directory or S3 URL of a backup. Without the
-	// latter, the backup that the others' catalog names is read too.
+	// From has the sources: data directories of stopped nodes, archives, and at most one directory
+	// or S3 URL of a backup. Without the latter, the backup that the others' catalog names is
+	// read too.
 	From []string
 	// Backup has the life, the private keys and the access to S3. Its URL is ignored.
 	Backup backup.Source
-	// At, if not zero, is the moment to go back to. Only a backup has earlier moments, so it must be the only source.
+	// At, if not zero, is the moment to go back to. Only a backup has earlier moments, so it must
+	// be the only source.
 	At time.Time
-	// Node is the node to make. Its Nodes must have only itself. Archive and the bumps are ignored, and a dry run uses only Dir.
+	// Node is the node to make. Its Nodes must have only itself. Archive and the bumps are ignored,
+	// and a dry run uses only Dir.
 	Node restore.Config
-	// DryRun returns the plan and writes nothing. It reads no keyspace from a backup, so it finds missing objects, but not damaged ones.
+	// DryRun returns the plan and writes nothing. It reads no keyspace from a backup, so it finds
+	// missing objects, but not damaged ones.
 	DryRun bool
 	// AcceptLoss restores what is left although something is known to be lost.
 	AcceptLoss bool
@@ -54,7 +59,8 @@ type Request struct {
 type Group struct {
 	ID       wire.GroupID `json:"id"`
 	Keyspace string       `json:"keyspace,omitzero"`
-	// From names the source. It is empty if there is none: a keyspace is then left out, and a group of kv is empty.
+	// From names the source. It is empty if there is none: a keyspace is then left out, and a group
+	// of kv is empty.
 	From string `json:"from"`
 	// Lacks says in words which writes may be missing. It is empty if none is.
 	Lacks string `json:"lacks"`
@@ -69,13 +75,15 @@ type Result struct {
 	Nodes   []catalog.Node
 	// Backup and Life say which backup was read. They are empty if none was.
 	Backup, Life string
-	// BackupFlags are those with which "flotilla backup configure" starts the backup again. They are empty if the cluster had none.
+	// BackupFlags are those with which "flotilla backup configure" starts the backup again. They
+	// are empty if the cluster had none.
 	BackupFlags string
 	// BackupSettings are that backup's settings.
 	BackupSettings catalog.Backup
 	// Groups is sorted by id, and begins with group 0, the catalog.
 	Groups []Group
-	// Losses are the known ones that belong to no single group. Notes are what else an operator should know.
+	// Losses are the known ones that belong to no single group. Notes are what else an operator
+	// should know.
 	Losses, Notes []string
 	// Restored describes the new directory. It is zero if none was made.
 	Restored restore.Restored
@@ -91,8 +99,9 @@ func (r *Result) HasLoss() bool {
 	return len(r.Losses) > 0
 }
 
-// Run makes the data directory of the first node of a new cluster, whole or not at all. After a crash it can be run again. Each run makes a
-// cluster with an id of its own. Errors are the refusals, *birth.ConfigError, and those of packages backup, salvage and restore.
+// Run makes the data directory of the first node of a new cluster, whole or not at all. After a
+// crash it can be run again. Each run makes a cluster with an id of its own. Errors are the
+// refusals, *birth.ConfigError, and those of packages backup, salvage and restore.
 func Run(ctx context.Context, q Request) (Result, error) {
 	q.Node.Archive = strings.Join(q.From, ", ")
 	if err := q.check(); err != nil {

@@ -145,7 +145,8 @@ func groupOf(r clusterrestore.Result, keyspace string) clusterrestore.Group {
 	return clusterrestore.Group{}
 }
 
-// The directory is that of a leader which was cut off. Its log of "default" is the longest, but the others have gone on without it.
+// The directory is that of a leader which was cut off. Its log of "default" is the longest, but the
+// others have gone on without it.
 func TestEachKeyspaceComesFromItsNewestSource(t *testing.T) {
 	simulate(t, func(t *testing.T, c *lostCluster) {
 		cutOff := c.Leader("default")
@@ -327,7 +328,8 @@ func TestKeyspaceThatNoCatalogHasComesBack(t *testing.T) {
 	})
 }
 
-// The directory is that of a lost node. It has more entries than the recovered keyspace, but those were given up.
+// The directory is that of a lost node. It has more entries than the recovered keyspace, but those
+// were given up.
 func TestRecoveryIsNotUndoneByALostNodesDirectory(t *testing.T) {
 	simulate(t, func(t *testing.T, c *lostCluster) {
 		c.Kill(1)

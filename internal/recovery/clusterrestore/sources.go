@@ -17,9 +17,11 @@ import (
 
 // sources are the open sources of one restore.
 type sources struct {
-	// all has the directories, then the archives, then the backup. Of two states that are equally new, the earlier one is used.
+	// all has the directories, then the archives, then the backup. Of two states that are equally
+	// new, the earlier one is used.
 	all []*saved.Cluster
-	// backup and life say which backup is among them, and history has its revisions by the keyspaces' names.
+	// backup and life say which backup is among them, and history has its revisions by the
+	// keyspaces' names.
 	backup, life string
 	history      map[string][]revisions.Seen
 	notes        []string
@@ -150,8 +152,9 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	return nil
 }
 
-// shareDisk reports whether two catalogs know the same data directory. A cluster that is founded again has the id of the lost one, and
-// its groups have the same numbers, so only this shows that they are of one history.
+// shareDisk reports whether two catalogs know the same data directory. A cluster that is founded
+// again has the id of the lost one, and its groups have the same numbers, so only this shows that
+// they are of one history.
 func shareDisk(a, b *catalog.View) bool {
 	return slices.ContainsFunc(a.Topology.Nodes, func(n catalog.Node) bool {
 		other, _ := b.Topology.Find(n.ID)
@@ -159,8 +162,9 @@ func shareDisk(a, b *catalog.View) bool {
 	})
 }
 
-// newest returns the source with the newest catalog. That of an archive has the groups as deleted that were left out of it. So it is not
-// used if another is as new, or if the archive is known to be partial.
+// newest returns the source with the newest catalog. That of an archive has the groups as deleted
+// that were left out of it. So it is not used if another is as new, or if the archive is known to
+// be partial.
 func (s *sources) newest() *saved.Cluster {
 	best := s.all[0]
 	for _, c := range s.all[1:] {

@@ -47,13 +47,15 @@ func (s *stream) Epoch() (highest epoch.Epoch) {
 // Catalog implements saved.Stream.
 func (s *stream) Catalog() (*catalog.View, saved.Position) { return s.view, s.position() }
 
-// Sum implements saved.Stream. It is random, so the nodes of two restores never take each other for members.
+// Sum implements saved.Stream. It is random, so the nodes of two restores never take each other for
+// members.
 func (s *stream) Sum() [32]byte { return s.sum }
 
 // Bytes implements saved.Stream.
 func (s *stream) Bytes() uint64 { return s.bytes }
 
-// Each implements saved.Stream. After a loss that was not accepted it goes on reading, so that one run finds all of them.
+// Each implements saved.Stream. After a loss that was not accepted it goes on reading, so that one
+// run finds all of them.
 func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 	defer s.close()
 	for _, source := range s.all {
@@ -86,7 +88,8 @@ func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 	return s.dropLeftOut()
 }
 
-// open returns the best state of a group. If a source turns out to have less than it has listed, the choice is made again.
+// open returns the best state of a group. If a source turns out to have less than it has listed,
+// the choice is made again.
 func (s *stream) open(c *choice) (saved.State, error) {
 	for best := c.best(); best != nil; best = c.best() {
 		state, err := best.Open(s.ctx)

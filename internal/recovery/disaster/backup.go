@@ -20,14 +20,16 @@ import (
 
 // BackupOptions say how the command reads the cluster's backup.
 type BackupOptions struct {
-	// Source has the private keys. Where it lacks the location, that is taken from the cluster's settings. Its life is ignored.
+	// Source has the private keys. Where it lacks the location, that is taken from the cluster's
+	// settings. Its life is ignored.
 	Source backup.Source
 	// Timeout and WithoutBackup are those of the Request.
 	Timeout       time.Duration
 	WithoutBackup bool
 }
 
-// Bucket is the Backup of a cluster, as the machine of the command reaches it. It serves one recovery, and must be closed.
+// Bucket is the Backup of a cluster, as the machine of the command reaches it. It serves one
+// recovery, and must be closed.
 type Bucket struct {
 	cluster *client.Client
 	options BackupOptions
@@ -39,7 +41,8 @@ type Bucket struct {
 	unsettled bool
 }
 
-// NewBackup returns the backup of a cluster. It is read only if a node says that it has more than the survivors.
+// NewBackup returns the backup of a cluster. It is read only if a node says that it has more than
+// the survivors.
 func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 	o.Timeout = cmp.Or(o.Timeout, time.Minute)
 	return &Bucket{
@@ -165,7 +168,8 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (notes 
 	return notes, ctx.Err()
 }
 
-// markDeleted leaves out the keyspaces that the lost nodes have created and deleted again. Only the saved catalog shows that.
+// markDeleted leaves out the keyspaces that the lost nodes have created and deleted again. Only the
+// saved catalog shows that.
 func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*ops.GroupRecovery) {
 	var ids []wire.GroupID
 	for _, g := range groups {
@@ -224,7 +228,8 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	return notes
 }
 
-// restoreGroup has a node restore a group of kv. If the command cannot read the backup, the node still can unless it is encrypted.
+// restoreGroup has a node restore a group of kv. If the command cannot read the backup, the node
+// still can unless it is encrypted.
 func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 	q := ops.SavedGroup{Group: g.Group}
 	r, unread := b.reader(ctx, g.Backup.Life)
@@ -241,7 +246,8 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 	}
 }
 
-// restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old group, of which s has all that was committed.
+// restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old
+// group, of which s has all that was committed.
 func (b *Bucket) restoreKeyspace(
 	ctx context.Context,
 	g *ops.GroupRecovery,
@@ -272,7 +278,8 @@ func (b *Bucket) restoreKeyspace(
 			Options: client.RestoreOptions{State: true, Replace: true, Recover: true},
 			Timeout: b.options.Timeout,
 			Source:  keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
-			// The operator has confirmed the plan, and the saved trust is later than all that the cluster knows.
+			// The operator has confirmed the plan, and the saved trust is later than all that the
+			// cluster knows.
 			Confirm:       func(bool) error { return nil },
 			ConfirmAccess: func(backup.Terms) error { return nil },
 			Data:          func() io.Reader { return data },
@@ -284,15 +291,18 @@ func (b *Bucket) restoreKeyspace(
 	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }
 
-// unsurveyed saves each restore a survey of all keyspaces. That would only find the survivor's revision, and the backup has a later one.
+// unsurveyed saves each restore a survey of all keyspaces. That would only find the survivor's
+// revision, and the backup has a later one.
 type unsurveyed struct{ *client.Client }
 
 func (unsurveyed) Survey(context.Context) (client.Status, error) { return client.Status{}, nil }
 
-// savedTerms reads the terms of keyspaces one at a time. It has a reader of its own, because the other one is restoring.
+// savedTerms reads the terms of keyspaces one at a time. It has a reader of its own, because the
+// other one is restoring.
 type savedTerms struct {
 	open func() (*backup.Reader, error)
-	// turn is held during a read. That may wait for the network, so it is a channel, at which a caller can give up.
+	// turn is held during a read. That may wait for the network, so it is a channel, at which a
+	// caller can give up.
 	turn   chan struct{}
 	reader *backup.Reader
 }

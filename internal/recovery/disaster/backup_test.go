@@ -42,7 +42,8 @@ type lagging struct {
 	revisions map[string]int64
 }
 
-// simulateLagging calls test once node 1 is cut off. The keyspaces default and shop then have one key.
+// simulateLagging calls test once node 1 is cut off. The keyspaces default and shop then have
+// one key.
 func simulateLagging(t *testing.T, settings catalog.Backup, before func(*lagging), test func(*testing.T, *lagging)) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := &lagging{

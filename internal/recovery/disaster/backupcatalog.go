@@ -15,10 +15,12 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// The backup may have a later catalog than the survivors. Whatever keeps clients out there is repeated before any keyspace serves again.
-// All other changes are only named: nothing is deleted and nobody is let in on the word of a catalog that the cluster has not committed.
+// The backup may have a later catalog than the survivors. Whatever keeps clients out there is
+// repeated before any keyspace serves again. All other changes are only named: nothing is deleted
+// and nobody is let in on the word of a catalog that the cluster has not committed.
 
-// lostChange is a difference between that catalog and the cluster's. repeat is nil unless it keeps clients out.
+// lostChange is a difference between that catalog and the cluster's. repeat is nil unless it keeps
+// clients out.
 type lostChange struct {
 	what   string
 	repeat func(context.Context) error
@@ -230,7 +232,8 @@ func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	return notes, failures
 }
 
-// Finish implements Backup. It names the keyspaces that are still only in the backup, and then ends the warning about them.
+// Finish implements Backup. It names the keyspaces that are still only in the backup, and then ends
+// the warning about them.
 func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 	if !b.unsettled {
 		return nil, nil

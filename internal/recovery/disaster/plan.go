@@ -107,7 +107,8 @@ func (r *run) planGroups(ctx context.Context) error {
 	return r.planUndrain(ctx)
 }
 
-// planUndrain ends the drains of the survivors if groups have to be made anew, and no survivor takes replicas.
+// planUndrain ends the drains of the survivors if groups have to be made anew, and no survivor
+// takes replicas.
 func (r *run) planUndrain(ctx context.Context) error {
 	r.drained = nil
 	if len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {

@@ -29,10 +29,12 @@ type run struct {
 	drained []wire.NodeID
 }
 
-// Recover brings back group 0 and every other group that has no quorum without the nodes q.Gone, or with q.DryRun only plans that.
+// Recover brings back group 0 and every other group that has no quorum without the nodes q.Gone, or
+// with q.DryRun only plans that.
 //
-// An *IncompleteError comes with a valid Result. A *BegunError says that a step has failed after the first change. Any other error is
-// a refusal or that of q.Confirm, and nothing has changed. In every case the call may be repeated.
+// An *IncompleteError comes with a valid Result. A *BegunError says that a step has failed after
+// the first change. Any other error is a refusal or that of q.Confirm, and nothing has changed. In
+// every case the call may be repeated.
 func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
 	r := &run{
@@ -60,8 +62,8 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	return r.Result, err
 }
 
-// changesSomething reports whether the plan needs the operator's consent. A repeated restriction does, because it may undo what the
-// operator has allowed since the last run.
+// changesSomething reports whether the plan needs the operator's consent. A repeated restriction
+// does, because it may undo what the operator has allowed since the last run.
 func (r *run) changesSomething() bool {
 	return !r.Done || r.needsLevel ||
 		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" }) ||
@@ -74,7 +76,8 @@ func (r *run) bounded(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithTimeoutCause(ctx, r.request.Timeout, protocol.NoAnswer(r.request.Timeout))
 }
 
-// note adds the notes that the result does not have yet. The second plan repeats those of the first.
+// note adds the notes that the result does not have yet. The second plan repeats those of
+// the first.
 func (r *run) note(notes ...string) {
 	for _, n := range notes {
 		if !slices.Contains(r.Notes, n) {
@@ -120,8 +123,9 @@ func (r *run) carryOut(ctx context.Context) error {
 	return err
 }
 
-// recoverCatalog shuts the lost nodes out and removes them. It then plans the groups again: group 0 has now applied the end of its
-// log, and the lost nodes can ship nothing that the survivors still hear of.
+// recoverCatalog shuts the lost nodes out and removes them. It then plans the groups again: group 0
+// has now applied the end of its log, and the lost nodes can ship nothing that the survivors still
+// hear of.
 func (r *run) recoverCatalog(ctx context.Context) error {
 	done, err := call(ctx, r, ops.Recover, r.lost)
 	if err != nil {
@@ -141,7 +145,8 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 	return r.checkReadable()
 }
 
-// finalize raises the upgrade level. Only then can a group 0 that has kept its quorum list the lost nodes for those that join later.
+// finalize raises the upgrade level. Only then can a group 0 that has kept its quorum list the lost
+// nodes for those that join later.
 func (r *run) finalize(ctx context.Context) error {
 	_, err := call(ctx, r, ops.FinalizeUpgrade, ops.None{})
 	if err == nil && r.KeptQuorum && len(r.lost.Nodes) > 0 {
@@ -150,7 +155,8 @@ func (r *run) finalize(ctx context.Context) error {
 	return err
 }
 
-// undrain ends the drains that the plan has named. If that fails, so do the groups that need it, and the others go on.
+// undrain ends the drains that the plan has named. If that fails, so do the groups that need it,
+// and the others go on.
 func (r *run) undrain(ctx context.Context) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -205,7 +211,8 @@ func (r *run) recoverGroups(ctx context.Context) {
 	}
 }
 
-// rescue has the survivors recover groups in place. It asks again for as long as some group has come back within the timeout.
+// rescue has the survivors recover groups in place. It asks again for as long as some group has
+// come back within the timeout.
 func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 	waiting := map[wire.GroupID]*ops.GroupRecovery{}
 	for _, g := range groups {

@@ -152,7 +152,8 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		_, err = admin.Put(s.ctx, []byte("kept"), nil)
 		testenv.Must(t, err)
 		before := s.put(2, "default", "kept")
-		// a replica that falls asleep stores its commit index, without which it serves no read after a crash
+		// a replica that falls asleep stores its commit index, without which it serves no read
+		// after a crash
 		time.Sleep(5 * time.Second)
 		q := s.lose(1, 2, 3)
 		s.Restart(1)
@@ -228,7 +229,8 @@ func (s *site) groupOf(keyspace string) flotilla.GroupID {
 	return id
 }
 
-// The survivor has missed writes that a client has seen. That client watches there before the recovery, and another one after it.
+// The survivor has missed writes that a client has seen. That client watches there before the
+// recovery, and another one after it.
 func TestWatchersOfALostFutureAreTold(t *testing.T) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
 		s.put(1, "default", "kept")

@@ -14,7 +14,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// In Kubernetes, pods come back on empty volumes by themselves. While group 0 has its quorum they rejoin, and so no node is gone.
+// In Kubernetes, pods come back on empty volumes by themselves. While group 0 has its quorum they
+// rejoin, and so no node is gone.
 func TestAKeyspaceIsRecoveredAfterItsNodesHaveRejoinedEmpty(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s, join := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}, []string(nil)

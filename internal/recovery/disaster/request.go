@@ -20,29 +20,36 @@ type Cluster interface {
 
 // Request says which nodes are lost, and which losses the operator accepts.
 type Request struct {
-	// Gone may be empty if the nodes that lost their disks have rejoined. The caller must know that the old disks run nowhere.
+	// Gone may be empty if the nodes that lost their disks have rejoined. The caller must know that
+	// the old disks run nowhere.
 	Gone   []wire.NodeID
 	DryRun bool
-	// AcceptEmpty replaces a group of kv that has no replica left, and that the backup cannot bring back, by an empty one.
+	// AcceptEmpty replaces a group of kv that has no replica left, and that the backup cannot bring
+	// back, by an empty one.
 	AcceptEmpty bool
 	// WithoutBackup takes the survivors' state even if the backup has more, or cannot be read.
 	WithoutBackup bool
 	// Timeout bounds each request to the cluster. Zero means a minute.
 	Timeout time.Duration
-	// Confirm gets the plan before any change, unless there is nothing to do. Its error ends the recovery. Nil agrees.
+	// Confirm gets the plan before any change, unless there is nothing to do. Its error ends the
+	// recovery. Nil agrees.
 	Confirm func(*Result) error
-	// Backup brings back the groups of which the backup has the newest state. If it is nil, they do not come back.
+	// Backup brings back the groups of which the backup has the newest state. If it is nil, they do
+	// not come back.
 	Backup Backup
 }
 
 // Backup is the part of a recovery that reads the backup. The notes are for the operator.
 type Backup interface {
-	// Check is part of each plan, and changes nothing. groups are those that come ops.FromBackup, and may be none. An error refuses the
-	// whole recovery. A group that cannot come back gets a Problem, and one that needs nothing gets Done.
+	// Check is part of each plan, and changes nothing. groups are those that come ops.FromBackup,
+	// and may be none. An error refuses the whole recovery. A group that cannot come back gets a
+	// Problem, and one that needs nothing gets Done.
 	Check(ctx context.Context, groups []*ops.GroupRecovery) (notes []string, _ error)
-	// Restrict runs once group 0 is back, before any other group. Its error stops nothing, and is returned at the end.
+	// Restrict runs once group 0 is back, before any other group. Its error stops nothing, and is
+	// returned at the end.
 	Restrict(ctx context.Context) (notes []string, _ error)
-	// Restore runs beside the recoveries in place, if there are groups without a Problem. It sets Done or Problem of each.
+	// Restore runs beside the recoveries in place, if there are groups without a Problem. It sets
+	// Done or Problem of each.
 	Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string)
 	// Finish runs last, if all groups are back.
 	Finish(ctx context.Context) (notes []string, _ error)
@@ -70,7 +77,8 @@ func (e *BegunError) Error() string { return e.Err.Error() }
 // Unwrap returns the step's error.
 func (e *BegunError) Unwrap() error { return e.Err }
 
-// IncompleteError says that a recovery has run, and that some groups are not back. Each has its Problem.
+// IncompleteError says that a recovery has run, and that some groups are not back. Each has its
+// Problem.
 type IncompleteError struct{ Groups []ops.GroupRecovery }
 
 // Error names the first group.

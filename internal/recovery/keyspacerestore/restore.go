@@ -1,11 +1,15 @@
-// Package keyspacerestore restores one keyspace from a backup or an archive, under the rules that a node cannot apply, because it sees
-// only the saved data:
+// Package keyspacerestore restores one keyspace from a backup or an archive, under the rules that a
+// node cannot apply, because it sees only the saved data:
 //
-//   - The revision rises above the last one that the backup has of the name, so no client sees a revision twice.
-//   - A keyspace that replaces a live one keeps the trust and the settings of that one, which are newer.
-//   - A keyspace whose name is free gets its saved ones. Revocations are applied before the data arrives, then whatever restricts
-//     access, and last whatever widens it. Nothing widens it unless the caller has confirmed that.
-//   - What it should get and does not is recorded in the catalog, so that status reports it. Package property has the rules.
+//   - The revision rises above the last one that the backup has of the name, so no client sees a
+//     revision twice.
+//   - A keyspace that replaces a live one keeps the trust and the settings of that one, which
+//     are newer.
+//   - A keyspace whose name is free gets its saved ones. Revocations are applied before the data
+//     arrives, then whatever restricts access, and last whatever widens it. Nothing widens it
+//     unless the caller has confirmed that.
+//   - What it should get and does not is recorded in the catalog, so that status reports it.
+//     Package property has the rules.
 package keyspacerestore
 
 import (
@@ -49,10 +53,12 @@ type Request struct {
 	// Timeout bounds each request to the cluster, except the transfer of the data.
 	Timeout time.Duration
 
-	// Confirm is called before anything is changed, and its error ends the restore. replaces says that a live keyspace has the name.
+	// Confirm is called before anything is changed, and its error ends the restore. replaces says
+	// that a live keyspace has the name.
 	Confirm func(replaces bool) error
-	// ConfirmAccess is called if the saved terms let anybody in, because that may have been withdrawn since they were saved. If it
-	// returns an error, the restore goes on without that access, and gives the error as the reason.
+	// ConfirmAccess is called if the saved terms let anybody in, because that may have been
+	// withdrawn since they were saved. If it returns an error, the restore goes on without that
+	// access, and gives the error as the reason.
 	ConfirmAccess func(backup.Terms) error
 	// Data returns what is restored. It is called after the confirmations.
 	Data func() io.Reader
@@ -61,13 +67,15 @@ type Request struct {
 // Result says what a restore has done.
 type Result struct {
 	Imported client.Imported
-	// Applied and Withheld are the saved trust, settings and revocations that the restore has applied, and has not, with the reason.
+	// Applied and Withheld are the saved trust, settings and revocations that the restore has
+	// applied, and has not, with the reason.
 	Applied, Withheld []string
 	// Notes has both as sentences, and what the trust does to the clients of other keyspaces.
 	Notes []string
 }
 
-// Keyspace restores a keyspace. The result is valid after an error too, because revocations may have been applied by then.
+// Keyspace restores a keyspace. The result is valid after an error too, because revocations may
+// have been applied by then.
 func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 	a := &applier{cluster: c, name: q.Name, timeout: q.Timeout}
 	if q.Options.Replace && !q.Options.Renumber && q.Source.bump != nil {
@@ -92,7 +100,8 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 	return r, err
 }
 
-// liveRevision returns the revision of the keyspace that has the name now. It is 0 if there is none or the cluster does not say.
+// liveRevision returns the revision of the keyspace that has the name now. It is 0 if there is none
+// or the cluster does not say.
 func (a *applier) liveRevision(ctx context.Context) int64 {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
@@ -105,8 +114,8 @@ func (a *applier) liveRevision(ctx context.Context) int64 {
 	return 0
 }
 
-// prepare gets the confirmations. If the restore brings back a keyspace whose name is free, it also loads the saved terms and applies
-// their revocations.
+// prepare gets the confirmations. If the restore brings back a keyspace whose name is free, it also
+// loads the saved terms and applies their revocations.
 func (a *applier) prepare(ctx context.Context, q *Request) error {
 	if !q.Options.Replace {
 		return a.prepareCopy(ctx, q)
@@ -143,7 +152,8 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	return a.revoke(ctx)
 }
 
-// prepareCopy is prepare for a keyspace that gets none of the saved terms. It reads them only to say what is left out.
+// prepareCopy is prepare for a keyspace that gets none of the saved terms. It reads them only to
+// say what is left out.
 func (a *applier) prepareCopy(ctx context.Context, q *Request) error {
 	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
 		return err

@@ -21,7 +21,8 @@ import (
 	"flotilla/server/backup"
 )
 
-// fake is a cluster that records the changes which it is asked for, and a backup of its keyspace "a".
+// fake is a cluster that records the changes which it is asked for, and a backup of its
+// keyspace "a".
 type fake struct {
 	// live is the revision of the keyspace, or 0 if its name is free.
 	live    int64

@@ -13,13 +13,15 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Source is what is known of a saved keyspace besides its data. The zero value knows nothing, as for a snapshot of etcd.
+// Source is what is known of a saved keyspace besides its data. The zero value knows nothing, as
+// for a snapshot of etcd.
 type Source struct {
 	terms func(context.Context) (backup.Terms, error)
 	bump  func(ctx context.Context, live int64) (int64, error)
 }
 
-// Locate gives source the location in a cluster's settings. The credentials are those of the nodes, if this machine has that file too.
+// Locate gives source the location in a cluster's settings. The credentials are those of the nodes,
+// if this machine has that file too.
 func Locate(source backup.Source, b catalog.Backup) backup.Source {
 	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(
 		source.Endpoint, b.Endpoint,
@@ -36,8 +38,9 @@ type Backup interface {
 	RevisionBump(ctx context.Context, name string, saved, live int64) (int64, error)
 }
 
-// FromBackup returns the source of a state of the keyspace name in a continuous backup. own says that the cluster ships to that
-// backup. The cluster's revocations are then newer than the saved ones, so one that was taken back does not return.
+// FromBackup returns the source of a state of the keyspace name in a continuous backup. own says
+// that the cluster ships to that backup. The cluster's revocations are then newer than the saved
+// ones, so one that was taken back does not return.
 func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 	return Source{
 		terms: func(ctx context.Context) (backup.Terms, error) {
@@ -53,7 +56,8 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 	}
 }
 
-// FromArchive returns the source of the group id in an archive. An archive has one moment, so it knows of no later revisions.
+// FromArchive returns the source of the group id in an archive. An archive has one moment, so it
+// knows of no later revisions.
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	return Source{terms: func(context.Context) (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)

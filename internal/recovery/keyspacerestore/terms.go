@@ -35,7 +35,8 @@ func (e *RevokeError) Unwrap() error { return e.Err }
 
 var errRevokedSince = errors.New("the keyspace's certificates were revoked since")
 
-// applier gives a restored keyspace its saved terms (trust, settings and revocations), with the same requests as an operator would make.
+// applier gives a restored keyspace its saved terms (trust, settings and revocations), with the
+// same requests as an operator would make.
 type applier struct {
 	cluster Cluster
 	name    string
@@ -44,13 +45,15 @@ type applier struct {
 	terms backup.Terms
 	// applied and withheld say what was done, and what was not and why.
 	applied, withheld []string
-	// warnings are further notes, such as what the restored trust does to the clients of other keyspaces.
+	// warnings are further notes, such as what the restored trust does to the clients of other
+	// keyspaces.
 	warnings []string
 	// denied is the reason why access must not be widened, or nil.
 	denied error
 	// unreadable says that the keyspace should get its saved terms, and that they cannot be read.
 	unreadable bool
-	// announced is what was recorded as missing before the data arrived, unless unrecorded says why it was not.
+	// announced is what was recorded as missing before the data arrived, unless unrecorded says why
+	// it was not.
 	announced  []catalog.Missing
 	unrecorded error
 }
@@ -71,8 +74,8 @@ func (a *applier) apply(ctx context.Context, what string, request func(context.C
 	return err
 }
 
-// revoke repeats the saved revocations that can concern the keyspace and that the cluster lacks. It comes before the restore, so that
-// no revoked certificate reaches the data in between.
+// revoke repeats the saved revocations that can concern the keyspace and that the cluster lacks. It
+// comes before the restore, so that no revoked certificate reaches the data in between.
 func (a *applier) revoke(ctx context.Context) error {
 	var present []catalog.Revocation
 	list := func(ctx context.Context) (err error) {
@@ -136,7 +139,8 @@ func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
 	return err
 }
 
-// concerns reports whether a revoked certificate might open the keyspace. A serial does not say whose it is.
+// concerns reports whether a revoked certificate might open the keyspace. A serial does not say
+// whose it is.
 func (a *applier) concerns(r catalog.Revocation) bool {
 	switch r.Kind {
 	case catalog.RevokedKeyspace:
@@ -232,8 +236,9 @@ func groupOf(t backup.Terms) catalog.Group {
 	return catalog.Group{Access: t.Access, Wishes: t.Wishes}
 }
 
-// controllersFirst puts the newest CA of a Keyspace resource first. The trust in one CA ends the record that trust is missing, and
-// from then on the controller takes the lack of its CA for a distrust.
+// controllersFirst puts the newest CA of a Keyspace resource first. The trust in one CA ends the
+// record that trust is missing, and from then on the controller takes the lack of its CA for a
+// distrust.
 func controllersFirst(all []catalog.Authority) []catalog.Authority {
 	made := func(der catalog.Authority) int64 {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && certauth.MadeByController(ca) {
@@ -262,14 +267,16 @@ func (a *applier) trustItem(der catalog.Authority) item {
 	return it
 }
 
-// announce records all that is to be given back as missing, before the data arrives. So status reports it if the restore is interrupted.
+// announce records all that is to be given back as missing, before the data arrives. So status
+// reports it if the restore is interrupted.
 func (a *applier) announce(ctx context.Context) {
 	var missing []catalog.Missing
 	if a.unreadable {
 		missing = append(missing, catalog.Missing{Name: property.Terms})
 	}
 	for _, it := range a.items() {
-		// Without the record, the controller would take an unconfirmed trust for a distrust, and end the resource's certificates for good.
+		// Without the record, the controller would take an unconfirmed trust for a distrust, and
+		// end the resource's certificates for good.
 		if !it.widens || a.denied == nil || it.ofResource && a.denied != errRevokedSince {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
@@ -299,7 +306,8 @@ func (a *applier) withdraw(ctx context.Context) {
 	}
 }
 
-// finish gives the properties back once the keyspace is there. Setting one ends its record, so only failures stay missing.
+// finish gives the properties back once the keyspace is there. Setting one ends its record, so only
+// failures stay missing.
 func (a *applier) finish(ctx context.Context) {
 	a.restoreTenantID(ctx)
 	failed := map[string]bool{property.Terms: a.unreadable}
@@ -328,8 +336,8 @@ func (a *applier) finish(ctx context.Context) {
 	}
 }
 
-// restoreTenantID lets the links of other clusters know the keyspace again. If it fails, as it does below upgrade level 5, they take
-// the keyspace for a stranger and report that.
+// restoreTenantID lets the links of other clusters know the keyspace again. If it fails, as it does
+// below upgrade level 5, they take the keyspace for a stranger and report that.
 func (a *applier) restoreTenantID(ctx context.Context) {
 	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.terms.Tenant}); q.Tenant != 0 {
 		_ = a.call(ctx, func(ctx context.Context) error {
@@ -339,8 +347,9 @@ func (a *applier) restoreTenantID(ctx context.Context) {
 	}
 }
 
-// trustAgain restores the trust in a CA. A cluster that does not know a shared CA does not know its other keyspaces either, and their
-// clients would land in whichever is restored first. So that cluster gets the CA's saved routes before it.
+// trustAgain restores the trust in a CA. A cluster that does not know a shared CA does not know its
+// other keyspaces either, and their clients would land in whichever is restored first. So that
+// cluster gets the CA's saved routes before it.
 func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 	plan, err := ops.PlanTrust.Call(ctx, a.cluster, ops.TrustRequest{Keyspace: a.name, Authority: ca.Raw})
 	switch der := catalog.Authority(ca.Raw); {

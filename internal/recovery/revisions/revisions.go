@@ -1,4 +1,5 @@
-// Package revisions chooses the revision at which a restored keyspace goes on. ADR 0035 has the reasons.
+// Package revisions chooses the revision at which a restored keyspace goes on. ADR 0035 has the
+// reasons.
 package revisions
 
 import (
@@ -11,9 +12,11 @@ const Warning = "revisions have more than 14 digits, so clients in Lua, such as 
 	"`flotilla keyspace restore --renumber` shortens them, see docs/reference/recovery.md#revisions-after-a-restore"
 
 const (
-	// tick is the time that one revision stands for. Counted from origin, revisions stay short until 2056.
+	// tick is the time that one revision stands for. Counted from origin, revisions stay short
+	// until 2056.
 	tick = 10 * time.Microsecond
-	// safetyMargin allows for the writes that a keyspace has taken since its revision was read, if that is ahead of the clock.
+	// safetyMargin allows for the writes that a keyspace has taken since its revision was read, if
+	// that is ahead of the clock.
 	safetyMargin = 1_000_000_000
 )
 
@@ -22,10 +25,12 @@ var origin = time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
 // Long reports whether a revision has more than the 14 digits with which Lua prints a number.
 func Long(revision int64) bool { return revision >= 1e14 }
 
-// Fresh returns a revision above all that a keyspace's name has had. known is the highest that the caller knows of.
+// Fresh returns a revision above all that a keyspace's name has had. known is the highest that the
+// caller knows of.
 //
-// Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock stands in for them. That is right unless a
-// keyspace has made more than one revision a tick, on average since its last restore.
+// Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock stands in for
+// them. That is right unless a keyspace has made more than one revision a tick, on average since
+// its last restore.
 func Fresh(known int64, now time.Time) int64 {
 	// the milliseconds keep a clock rising that is set to before origin
 	clock := max(int64(now.Sub(origin)/tick), now.UnixMilli())
@@ -38,18 +43,21 @@ func Fresh(known int64, now time.Time) int64 {
 	return clock
 }
 
-// FromClock reports whether a revision is short, and yet too high for writes alone to have led to it.
+// FromClock reports whether a revision is short, and yet too high for writes alone to have led
+// to it.
 func FromClock(revision int64) bool { return revision >= 1e11 && !Long(revision) }
 
-// Bumped reports whether a keyspace can have gone from one revision to another by a bump in place. That leads to the clock, or
-// adds safetyMargin to a revision that is ahead of it. A restore by version 0.3 leads to a long revision at any distance.
+// Bumped reports whether a keyspace can have gone from one revision to another by a bump in place.
+// That leads to the clock, or adds safetyMargin to a revision that is ahead of it. A restore by
+// version 0.3 leads to a long revision at any distance.
 func Bumped(from, to int64) bool {
 	const writesBetween = safetyMargin / 100
 	return FromClock(to) || Long(from) && (to-from)%safetyMargin < writesBetween
 }
 
-// Floor returns the lowest revision for the successor of a keyspace that was last seen with a revision at a time. It is 0 if
-// the keyspace was behind the clock, because Fresh is then above it anyway.
+// Floor returns the lowest revision for the successor of a keyspace that was last seen with a
+// revision at a time. It is 0 if the keyspace was behind the clock, because Fresh is then above
+// it anyway.
 func Floor(revision int64, seen time.Time) int64 {
 	if revision < Fresh(0, seen) {
 		return 0
@@ -63,8 +71,8 @@ type Seen struct {
 	At       time.Time
 }
 
-// BumpAbove returns by how much a state with the revision saved must be raised, so that it goes on above all that its name has had.
-// history is what a backup knows of the name, oldest first.
+// BumpAbove returns by how much a state with the revision saved must be raised, so that it goes on
+// above all that its name has had. history is what a backup knows of the name, oldest first.
 func BumpAbove(history []Seen, saved int64) (bump int64) {
 	for _, s := range slices.Backward(history) {
 		bump = max(bump, Floor(s.Revision, s.At)-saved)
@@ -75,8 +83,9 @@ func BumpAbove(history []Seen, saved int64) (bump int64) {
 	return bump
 }
 
-// Above returns the revision at which a state with the revision saved goes on: above the clock, and above all that its name has had, even if
-// this machine's clock is behind. history is as for BumpAbove.
+// Above returns the revision at which a state with the revision saved goes on: above the clock, and
+// above all that its name has had, even if this machine's clock is behind. history is as for
+// BumpAbove.
 func Above(history []Seen, saved int64, now time.Time) int64 {
 	highest := saved
 	for _, s := range slices.Backward(history) {

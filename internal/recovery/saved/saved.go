@@ -1,5 +1,6 @@
-// Package saved describes what is left of a lost cluster in the same terms, whether that is a backup, an archive or data directories.
-// So a restore can take each group from the source that has the most of it, and write it without a copy in between.
+// Package saved describes what is left of a lost cluster in the same terms, whether that is a
+// backup, an archive or data directories. So a restore can take each group from the source that has
+// the most of it, and write it without a copy in between.
 package saved
 
 import (
@@ -17,7 +18,8 @@ import (
 // PartialSuffix ends the program's version in the manifest of an archive that lacks groups.
 const PartialSuffix = "+partial"
 
-// ErrUnusable is the cause of an error of Group.Open if the source has no intact state of the group after all. Another source may have one.
+// ErrUnusable is the cause of an error of Group.Open if the source has no intact state of the group
+// after all. Another source may have one.
 var ErrUnusable = errors.New("it cannot be used")
 
 // Position says how much of a group's log a state includes.
@@ -25,13 +27,14 @@ type Position struct {
 	Index wire.Index
 	// Term is that of the state's last command or of a later entry, or 0 if it is not known.
 	Term wire.Term
-	// Committed is the last entry that the source knows to be committed. It is above Index if the source has lost entries, and below if the
-	// state includes the end of a log.
+	// Committed is the last entry that the source knows to be committed. It is above Index if the
+	// source has lost entries, and below if the state includes the end of a log.
 	Committed wire.Index
 }
 
-// Newer reports whether p is certain to have more of the group's history than o. This is Raft's rule for an election. It prefers a later
-// term to a longer log, which may be that of a leader that was cut off. Without the terms, only committed entries count.
+// Newer reports whether p is certain to have more of the group's history than o. This is Raft's
+// rule for an election. It prefers a later term to a longer log, which may be that of a leader that
+// was cut off. Without the terms, only committed entries count.
 func (p Position) Newer(o Position) bool {
 	switch {
 	case p.Term == 0 || o.Term == 0:
@@ -45,19 +48,23 @@ func (p Position) Newer(o Position) bool {
 // Group is what one source has of a group.
 type Group struct {
 	Position
-	// FindTerm, if not nil, returns the Term, or 0. That takes a request, so it is left until two sources are compared.
+	// FindTerm, if not nil, returns the Term, or 0. That takes a request, so it is left until two
+	// sources are compared.
 	FindTerm func(context.Context) wire.Term
 	// From names the directory, file or bucket.
 	From string
-	// Lacks says in words which writes may be missing. It is empty if the state has all that were acknowledged.
+	// Lacks says in words which writes may be missing. It is empty if the state has all that were
+	// acknowledged.
 	Lacks string
 	// Fault says what is known to be lost, or why Open is nil.
 	Fault string
 	// Damaged says that the state lacks keys from before its Index.
 	Damaged bool
-	// NewName is the name of a keyspace that may be missing from the catalog that is restored, because it is newer.
+	// NewName is the name of a keyspace that may be missing from the catalog that is restored,
+	// because it is newer.
 	NewName string
-	// Open makes the state ready to be written, and is nil if the source has none. Groups are opened one at a time, by rising ids.
+	// Open makes the state ready to be written, and is nil if the source has none. Groups are
+	// opened one at a time, by rising ids.
 	Open func(context.Context) (State, error)
 }
 
@@ -83,9 +90,11 @@ type Cluster struct {
 	Groups  map[wire.GroupID]*Group
 	// Epoch is the highest that the source has seen.
 	Epoch epoch.Epoch
-	// Archive says that the source is one, and Partial that groups without a leader were left out of it.
+	// Archive says that the source is one, and Partial that groups without a leader were left out
+	// of it.
 	Archive, Partial bool
-	// Faults are known losses that belong to no single group. Notes are what else an operator should know.
+	// Faults are known losses that belong to no single group. Notes are what else an operator
+	// should know.
 	Faults, Notes []string
 	// Begin, if not nil, is called before the first group is opened. scratch is an empty directory.
 	Begin func(scratch string)
@@ -109,9 +118,11 @@ type Stream interface {
 	Manifest() archive.Manifest
 	// Epoch is the highest that group 0's state has seen.
 	Epoch() epoch.Epoch
-	// Catalog returns group 0's state, and the entry at which it ends. After Each, it has the groups as deleted that Each has left out.
+	// Catalog returns group 0's state, and the entry at which it ends. After Each, it has the
+	// groups as deleted that Each has left out.
 	Catalog() (*catalog.View, Position)
-	// Each passes the snapshot of each data group to write. scratch is an empty directory on the node's disk.
+	// Each passes the snapshot of each data group to write. scratch is an empty directory on the
+	// node's disk.
 	Each(scratch string, write func(Snapshot) error) error
 	// Sum tells streams apart, and Bytes is how much was read. Both are valid after Each.
 	Sum() [32]byte

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Fault is the error of work that has panicked. It may reach a tenant, so its text has no stack. It does not wrap the panic's value,
-// so nobody mistakes a bug for damage or for a full disk.
+// Fault is the error of work that has panicked. It may reach a tenant, so its text has no stack. It
+// does not wrap the panic's value, so nobody mistakes a bug for damage or for a full disk.
 type Fault struct {
 	Group wire.GroupID
 	// Keyspace and Work are set when a Guard reports it.
@@ -31,7 +31,8 @@ func (f *Fault) Error() string {
 // Unwrap returns the *Abort, which has the stack.
 func (f *Fault) Unwrap() error { return f.abort }
 
-// faultOf must be called while the goroutine panics. If the value is a Fault, an inner guard has passed its panic on.
+// faultOf must be called while the goroutine panics. If the value is a Fault, an inner guard has
+// passed its panic on.
 func faultOf(value any) *Fault {
 	if f, ok := value.(*Fault); ok {
 		return f
@@ -39,8 +40,8 @@ func faultOf(value any) *Fault {
 	return &Fault{abort: &Abort{How: fmt.Sprint("panicked: ", value), Stack: debug.Stack()}}
 }
 
-// Catch returns the error of f, or a *Fault if f panics. It is for a helper goroutine that hands its error to guarded work, whose
-// Guard then reports it.
+// Catch returns the error of f, or a *Fault if f panics. It is for a helper goroutine that hands
+// its error to guarded work, whose Guard then reports it.
 func Catch(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

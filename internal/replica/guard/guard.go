@@ -1,14 +1,17 @@
 // Package guard keeps a bug that one group meets from ending the node.
 //
-// [Call] and [Run] call code of the embedding program, and turn a panic or a runtime.Goexit in it into an error.
+// [Call] and [Run] call code of the embedding program, and turn a panic or a runtime.Goexit in it
+// into an error.
 //
-// A node's [Guard] does that for panics in flotilla's own work for keyspaces, and reports them in log, status and metrics. The rules:
+// A node's [Guard] does that for panics in flotilla's own work for keyspaces, and reports them in
+// log, status and metrics. The rules:
 //
-//   - Each goroutine and timer that works for a keyspace begins with [Guard.Recover] or [Guard.Do], or hands the result of [Catch]
-//     to one that does.
+//   - Each goroutine and timer that works for a keyspace begins with [Guard.Recover] or [Guard.Do],
+//     or hands the result of [Catch] to one that does.
 //   - A loop over all keyspaces guards each of them alone, so that the others get their turn.
 //   - Locks, memory, slots and waiters are released by deferred calls.
-//   - State that the work may have left half changed is not used again: a replica goes out of service, and a watch feed is replaced.
+//   - State that the work may have left half changed is not used again: a replica goes out of
+//     service, and a watch feed is replaced.
 package guard
 
 import (
@@ -34,7 +37,8 @@ func Aborted(err error) bool {
 	return ok
 }
 
-// Call waits for f and returns its error, or an *Abort. Nothing can stop a Goexit, so f runs in a goroutine of its own.
+// Call waits for f and returns its error, or an *Abort. Nothing can stop a Goexit, so f runs in a
+// goroutine of its own.
 func Call(f func() error) error {
 	var c struct {
 		ended sync.WaitGroup
@@ -47,7 +51,8 @@ func Call(f func() error) error {
 	return c.err
 }
 
-// Run is Call in the caller's goroutine, which a Goexit ends. The result is stored in err, where deferred functions can still read it.
+// Run is Call in the caller's goroutine, which a Goexit ends. The result is stored in err, where
+// deferred functions can still read it.
 func Run(f func() error, err *error) {
 	returned := false
 	defer func() {

@@ -16,10 +16,12 @@ import (
 )
 
 const (
-	// After a panic, Persist backs off for minBackoff. That doubles with each further panic, up to maxBackoff.
+	// After a panic, Persist backs off for minBackoff. That doubles with each further panic, up to
+	// maxBackoff.
 	minBackoff = time.Second
 	maxBackoff = time.Minute
-	// logInterval is how often the same work of a group is logged, because clients decide how often a request panics.
+	// logInterval is how often the same work of a group is logged, because clients decide how often
+	// a request panics.
 	logInterval = time.Minute
 	// recordTTL is how long a record outlasts its last panic.
 	recordTTL = 24 * time.Hour
@@ -31,10 +33,11 @@ const NoGroup wire.GroupID = 0
 // ErrLeftClosed is why a replica is out of service if the operator has asked for that.
 var ErrLeftClosed = errors.New("the keyspace is left closed at this node (--leave-closed)")
 
-// Guard catches the panics in one node's work for its keyspaces, and keeps their record. Its methods are safe for concurrent use.
-// A nil Guard catches them too, and reports nothing.
+// Guard catches the panics in one node's work for its keyspaces, and keeps their record. Its
+// methods are safe for concurrent use. A nil Guard catches them too, and reports nothing.
 type Guard struct {
-	// Log is required. Name returns the name of a keyspace, and IsSuspended whether it is suspended. Those two may be nil.
+	// Log is required. Name returns the name of a keyspace, and IsSuspended whether it is
+	// suspended. Those two may be nil.
 	Log         *slog.Logger
 	Name        func(wire.GroupID) string
 	IsSuspended func(wire.GroupID) bool
@@ -64,8 +67,9 @@ type Record struct {
 	failing bool
 }
 
-// Recover must be deferred. It stops a panic, reports it, and stores a *Fault in err unless that is nil. It also reports a Fault that
-// Catch has made, if the function returns one. work is a noun for messages, such as "the flush".
+// Recover must be deferred. It stops a panic, reports it, and stores a *Fault in err unless that is
+// nil. It also reports a Fault that Catch has made, if the function returns one. work is a noun for
+// messages, such as "the flush".
 func (g *Guard) Recover(id wire.GroupID, work string, err *error) {
 	if r := recover(); r != nil {
 		f := g.report(id, work, faultOf(r))
@@ -91,8 +95,8 @@ func (g *Guard) Try(id wire.GroupID, work string, f func()) {
 	f()
 }
 
-// Persist is Do for work that the node repeats by itself. While the work backs off after a panic, Persist returns that panic's
-// Fault and does not call f.
+// Persist is Do for work that the node repeats by itself. While the work backs off after a panic,
+// Persist returns that panic's Fault and does not call f.
 func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	t := task{id, work}
 	before := g.recordOf(t)
@@ -111,7 +115,8 @@ func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	return err
 }
 
-// Attempt is Persist, but the backoff does not end while the keyspace is suspended. Work that brings replicas back must use Persist.
+// Attempt is Persist, but the backoff does not end while the keyspace is suspended. Work that
+// brings replicas back must use Persist.
 func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
 		return r.Fault
@@ -119,8 +124,8 @@ func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 	return g.Persist(id, work, f)
 }
 
-// Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces depend on such a loop, so the
-// backoff does not grow.
+// Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces
+// depend on such a loop, so the backoff does not grow.
 func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
 	for g.Do(NoGroup, work, func() error {
 		loop()
@@ -129,7 +134,8 @@ func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
 	}
 }
 
-// RecordCaught records a panic that the caller has caught with Call or Run, and has logged. It ignores any other error.
+// RecordCaught records a panic that the caller has caught with Call or Run, and has logged. It
+// ignores any other error.
 func (g *Guard) RecordCaught(id wire.GroupID, work string, err error) {
 	if abort, ok := errors.AsType[*Abort](err); ok && g != nil && !errors.As(err, new(*Fault)) {
 		g.record(&Fault{Group: id, Work: work, abort: abort})

@@ -15,8 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkLogFile has the CRC-32 of the rest, then the array [format, generation, checks]. The generation keeps a directory that was
-// emptied from using earlier entries.
+// checkLogFile has the CRC-32 of the rest, then the array [format, generation, checks]. The
+// generation keeps a directory that was emptied from using earlier entries.
 const (
 	checkLogFile   = "checks"
 	checkLogFormat = 1
@@ -36,8 +36,9 @@ type checkLogRecord struct {
 	Checks     []lastCheck // by rising groups
 }
 
-// checkLog has the last check of each replica. It saves a node from checking all its groups again after a restart. An entry that is lost
-// costs one check, so they are written late. Any goroutine may call the methods, but only one may call save.
+// checkLog has the last check of each replica. It saves a node from checking all its groups again
+// after a restart. An entry that is lost costs one check, so they are written late. Any goroutine
+// may call the methods, but only one may call save.
 type checkLog struct {
 	path       string
 	generation wire.Generation
@@ -88,7 +89,8 @@ func (n *checkLog) set(entry lastCheck) {
 	n.byGroup[entry.Group], n.dirty = entry, true
 }
 
-// recordAttempt records a check at index that has had no result. What an earlier one has found stays.
+// recordAttempt records a check at index that has had no result. What an earlier one has
+// found stays.
 func (n *checkLog) recordAttempt(g wire.GroupID, index wire.Index) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -19,8 +19,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EvidenceDir is the directory below the data directory that has up to three files for each group whose replica has diverged.
-// Only an operator removes a report or a state, and nothing replaces them.
+// EvidenceDir is the directory below the data directory that has up to three files for each group
+// whose replica has diverged. Only an operator removes a report or a state, and nothing
+// replaces them.
 const EvidenceDir = "diverged"
 
 // The name of each file is the group's id and one of these.
@@ -29,19 +30,24 @@ const (
 	reportSuffix = ".txt"
 	// stateSuffix marks the bytes whose hash was outvoted.
 	stateSuffix = ".state"
-	// markerSuffix names a marker: a file which says that a replica has diverged. Without it, a restart would put that replica back into
-	// service, from its own file or snapshot. It has the replica's Since, the index at which it was added, in decimal, because a version
-	// without checks can make the next replica and leave the marker. An empty one is an operator's, and means whichever replica is there.
+	// markerSuffix names a marker: a file which says that a replica has diverged. Without it, a
+	// restart would put that replica back into service, from its own file or snapshot. It has the
+	// replica's Since, the index at which it was added, in decimal, because a version without
+	// checks can make the next replica and leave the marker. An empty one is an operator's, and
+	// means whichever replica is there.
 	markerSuffix = ".out"
 )
 
 const (
-	// maxStates bounds the states that a node keeps. One fault may hit thousands of groups, and a few of them show it.
+	// maxStates bounds the states that a node keeps. One fault may hit thousands of groups, and a
+	// few of them show it.
 	maxStates = 8
-	// A state is kept only if that leaves minFreeBytes free, and freeCopies times its size for the snapshot and file of the new replica.
+	// A state is kept only if that leaves minFreeBytes free, and freeCopies times its size for the
+	// snapshot and file of the new replica.
 	minFreeBytes = 1 << 30
 	freeCopies   = 2
-	// syncBytes is how much of a state is written between two syncs, because one large sync would delay those of the log.
+	// syncBytes is how much of a state is written between two syncs, because one large sync would
+	// delay those of the log.
 	syncBytes = 4 << 20
 )
 
@@ -49,12 +55,14 @@ const (
 type evidence struct {
 	dir  string
 	free func(dir string) (int64, error) // fileutil.FreeSpace, but for tests
-	// listed is what the directory had when it was last listed. It is replaced under mu, and read without waiting for the disk.
+	// listed is what the directory had when it was last listed. It is replaced under mu, and read
+	// without waiting for the disk.
 	listed atomic.Pointer[listing]
-	// mu is held while the directory changes. So a marker is either set before its replica ends, and then removed before the next
-	// one is made, or not set at all.
+	// mu is held while the directory changes. So a marker is either set before its replica ends,
+	// and then removed before the next one is made, or not set at all.
 	mu sync.Mutex
-	// marking is set while listed may lack a marker. Otherwise unmark can tell from listed that it has nothing to do.
+	// marking is set while listed may lack a marker. Otherwise unmark can tell from listed that it
+	// has nothing to do.
 	marking atomic.Bool
 }
 
@@ -66,8 +74,9 @@ type listing struct {
 	unfinished []string                // the names of the files that were never finished
 }
 
-// isMarked reports whether a marker concerns the replica of g with that Since. Once a replica is due for deletion, the catalog
-// has forgotten its Since. Any marker of its group then counts as its own.
+// isMarked reports whether a marker concerns the replica of g with that Since. Once a replica is
+// due for deletion, the catalog has forgotten its Since. Any marker of its group then counts as
+// its own.
 func (l *listing) isMarked(g wire.GroupID, since wire.Index) bool {
 	text, marked := l.markers[g]
 	return marked && (text == "" || text == markerText(since) || since == wire.MaxNumber)
@@ -121,8 +130,9 @@ func list(dir string) (*listing, error) {
 	return l, nil
 }
 
-// MarkedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been rebuilt,
-// sorted. Their logs are intact, but their snapshots and machines' files are not. since is Node.Since for that directory.
+// MarkedIn returns the groups whose replica in the data directory of a stopped node was found to
+// differ, and has not been rebuilt, sorted. Their logs are intact, but their snapshots and
+// machines' files are not. since is Node.Since for that directory.
 func MarkedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
 	l, err := list(filepath.Join(dataDir, EvidenceDir))
 	if err != nil {
@@ -175,7 +185,8 @@ func (e *evidence) removeMarker(g wire.GroupID) error {
 	return nil
 }
 
-// keep stores the state, the report and the marker of the sampled replica, in that order and up to the first failure.
+// keep stores the state, the report and the marker of the sampled replica, in that order and up to
+// the first failure.
 func (e *evidence) keep(
 	g wire.GroupID,
 	since wire.Index,
@@ -256,8 +267,8 @@ func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 // unfinishedSuffix follows stateSuffix while the state is written.
 const unfinishedSuffix = ".new"
 
-// stateCopy is a state that is written to a file while it is hashed. If that fails, the hashing goes on. One goroutine at a time may
-// call its methods, which a nil stateCopy has too.
+// stateCopy is a state that is written to a file while it is hashed. If that fails, the hashing
+// goes on. One goroutine at a time may call its methods, which a nil stateCopy has too.
 type stateCopy struct {
 	evidence        *evidence
 	path            string

@@ -59,7 +59,8 @@ func TestOutvotedReplicasDoNotCountOnEachOther(t *testing.T) {
 	})
 }
 
-// besideLaggard is a node of a world in which node 1 leads all groups, and node 3 never reaches a barrier.
+// besideLaggard is a node of a world in which node 1 leads all groups, and node 3 never reaches a
+// barrier.
 type besideLaggard struct {
 	*fakeNode
 	barriers *atomic.Int64

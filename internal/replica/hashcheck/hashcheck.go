@@ -1,16 +1,19 @@
-// Package hashcheck has the replicas of a group compare a hash of their state at one index, so that one which differs is found.
-// docs/internals/adr/0021-replicas-check-each-other.md gives the reasons.
+// Package hashcheck has the replicas of a group compare a hash of their state at one index, so that
+// one which differs is found. docs/internals/adr/0021-replicas-check-each-other.md gives the
+// reasons.
 //
 // The leader of a group runs a round, by calls to all members and to itself:
 //
-//  1. ask: can you take part, and has anything changed since your last check? If nothing has, the round ends and the group sleeps on.
-//  2. begin: hash your state at the next entry without commands. The leader then appends such an entry.
+//  1. ask: can you take part, and has anything changed since your last check? If nothing has, the
+//     round ends and the group sleeps on.
+//  2. begin: hash your state at the next entry without commands. The leader then appends such
+//     an entry.
 //  3. poll, until each member has its hash or has stopped making progress, and then once more.
 //  4. end: here are all hashes.
 //
-// The leader only carries hashes. Each member checks its own replica, and acts only if two rounds in a row give the same result.
-// The leader repeats a round at once if the hashes differ. A member that cannot safely discard its outvoted replica keeps it in
-// service, and only reports it.
+// The leader only carries hashes. Each member checks its own replica, and acts only if two rounds
+// in a row give the same result. The leader repeats a round at once if the hashes differ. A member
+// that cannot safely discard its outvoted replica keeps it in service, and only reports it.
 //
 // # Files
 //
@@ -43,18 +46,23 @@ import (
 )
 
 const (
-	// bytesPerSecond is the rate of hashing on a node that is not busy. It is the default rate of snapshots.
+	// bytesPerSecond is the rate of hashing on a node that is not busy. It is the default rate of
+	// snapshots.
 	bytesPerSecond = 32 << 20
-	// firstPass bounds the delay before the first pass, so that a node which restarts often still makes one.
+	// firstPass bounds the delay before the first pass, so that a node which restarts often still
+	// makes one.
 	firstPass = 5 * time.Minute
-	// A group is skipped for idleFactor times as long as its hashing took, so that a large one takes a bounded share of a node's time.
+	// A group is skipped for idleFactor times as long as its hashing took, so that a large one
+	// takes a bounded share of a node's time.
 	idleFactor = 10
 	// A call may wait one election timeout at the member, and is given up after callElections.
 	callElections = 3
-	// timeoutElections is after how many election timeouts a leader gives up on a member that hashes nothing more, and a member on
-	// a leader that does not poll. It leaves time to call nine members in turn.
+	// timeoutElections is after how many election timeouts a leader gives up on a member that
+	// hashes nothing more, and a member on a leader that does not poll. It leaves time to call nine
+	// members in turn.
 	timeoutElections = 30
-	// cleanUpInterval is how often the checkLog is written if it has changed, and kept evidence is listed again.
+	// cleanUpInterval is how often the checkLog is written if it has changed, and kept evidence is
+	// listed again.
 	cleanUpInterval = 10 * time.Second
 )
 
@@ -81,7 +89,8 @@ type Sample interface {
 	Quarantine(cause error)
 }
 
-// Node is the node as a Checker sees it. Any goroutine may call it. Only the methods with a context may block.
+// Node is the node as a Checker sees it. Any goroutine may call it. Only the methods with a context
+// may block.
 type Node interface {
 	peerrpc.Server
 	peerrpc.Caller
@@ -97,9 +106,11 @@ type Node interface {
 	Barrier(context.Context, wire.GroupID) error
 	// Alarm notifies a group's machine that its replicas differ and that no majority is possible.
 	Alarm(context.Context, wire.GroupID) error
-	// Since returns catalog.Group.ReplicaSince for this node. It distinguishes a replica from those that take its place.
+	// Since returns catalog.Group.ReplicaSince for this node. It distinguishes a replica from those
+	// that take its place.
 	Since(wire.GroupID) wire.Index
-	// DecidesWithout reports whether a group keeps its majority without this node's replica, if only the given nodes count.
+	// DecidesWithout reports whether a group keeps its majority without this node's replica, if
+	// only the given nodes count.
 	DecidesWithout(g wire.GroupID, others []wire.NodeID) bool
 	// QuarantineDiverged takes the sampled replica out of service, to be rebuilt.
 	QuarantineDiverged(s Sample, why error)
@@ -113,7 +124,8 @@ type Config struct {
 	Generation wire.Generation
 	// Dir is the data directory.
 	Dir string
-	// Interval is the time between two passes over the groups that are led here. Unless it is positive, the node takes no part.
+	// Interval is the time between two passes over the groups that are led here. Unless it is
+	// positive, the node takes no part.
 	Interval        time.Duration
 	ElectionTimeout time.Duration
 	Node            Node
@@ -123,7 +135,8 @@ type Config struct {
 
 // Stats are the counters of a Checker since its start, and what it has found.
 type Stats struct {
-	// Agreed, Outvoted, Disputed and Inconclusive count the rounds that have ended here, by their result for this node's replica.
+	// Agreed, Outvoted, Disputed and Inconclusive count the rounds that have ended here, by their
+	// result for this node's replica.
 	Agreed, Outvoted, Disputed, Inconclusive uint64
 	// Bytes is how much state was hashed.
 	Bytes uint64
@@ -138,20 +151,24 @@ type Checker struct {
 	results  [results]atomic.Uint64
 	bytes    atomic.Uint64
 
-	// slot has an element while a session uses this node's disk and processor. So there is one at a time.
+	// slot has an element while a session uses this node's disk and processor. So there is one at
+	// a time.
 	slot chan struct{}
 	// begun hands a session that has the slot to Run, which carries it out.
 	begun   chan *session
 	current atomic.Pointer[session] // the latest session
 
-	// skipUntil says until when a group that is led here is left alone. Owner: the goroutine of the passes.
+	// skipUntil says until when a group that is led here is left alone. Owner: the goroutine of
+	// the passes.
 	skipUntil map[wire.GroupID]time.Time
-	// laggards has the nodes that have made no progress in a round of this pass. They are left out until the next pass, or each
-	// group would wait for them in turn. Owner: the goroutine of the passes.
+	// laggards has the nodes that have made no progress in a round of this pass. They are left out
+	// until the next pass, or each group would wait for them in turn. Owner: the goroutine of
+	// the passes.
 	laggards map[wire.NodeID]bool
 
 	mu sync.Mutex
-	// unconfirmed has the replicas whose last round has found a difference, which the next round must confirm.
+	// unconfirmed has the replicas whose last round has found a difference, which the next round
+	// must confirm.
 	unconfirmed map[wire.GroupID]suspicion
 }
 
@@ -269,17 +286,19 @@ func (c *Checker) Stats() Stats {
 	}
 }
 
-// Diverged returns the groups whose replica here has diverged and whose evidence is still kept, sorted. It reads no file.
+// Diverged returns the groups whose replica here has diverged and whose evidence is still kept,
+// sorted. It reads no file.
 func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
 
-// KeptInService returns the groups whose replica on this node is outvoted but still in service, sorted. A group leaves the list for the same
-// reasons as that of Disputed.
+// KeptInService returns the groups whose replica on this node is outvoted but still in service,
+// sorted. A group leaves the list for the same reasons as that of Disputed.
 func (c *Checker) KeptInService() []wire.GroupID {
 	return c.groupsWhere(func(n lastCheck) bool { return n.KeptInService })
 }
 
-// Disputed returns the groups whose replicas differ without a majority, as far as those on this node know, sorted. A dispute ends with
-// a check that agrees, or when the replica here is the only one left. A node that takes no part in checks knows of none.
+// Disputed returns the groups whose replicas differ without a majority, as far as those on this
+// node know, sorted. A dispute ends with a check that agrees, or when the replica here is the only
+// one left. A node that takes no part in checks knows of none.
 func (c *Checker) Disputed() []wire.GroupID {
 	return c.groupsWhere(func(n lastCheck) bool { return n.Disputed })
 }
@@ -291,13 +310,14 @@ func (c *Checker) groupsWhere(has func(lastCheck) bool) []wire.GroupID {
 	})
 }
 
-// IsMarked reports whether the replica of g in the data directory was found to differ. It must then stay out of service.
-// since is as Node.Since returns it.
+// IsMarked reports whether the replica of g in the data directory was found to differ. It must then
+// stay out of service. since is as Node.Since returns it.
 func (c *Checker) IsMarked(g wire.GroupID, since wire.Index) bool {
 	return c.evidence.listed.Load().isMarked(g, since)
 }
 
-// ResetReplica must be called after a replica of g has been removed with its log, and before the next one is made.
+// ResetReplica must be called after a replica of g has been removed with its log, and before the
+// next one is made.
 func (c *Checker) ResetReplica(g wire.GroupID) error {
 	c.checkLog.forget(g)
 	return c.evidence.unmark(g)

@@ -24,7 +24,8 @@ type testCluster struct {
 	mu    sync.Mutex
 	nodes map[wire.NodeID]*fakeNode
 	index wire.Index
-	// intercept sees each request before it is served, and drops it by returning false. It is set before the first pass.
+	// intercept sees each request before it is served, and drops it by returning false. It is set
+	// before the first pass.
 	intercept func(to *fakeNode, q request) bool
 }
 
@@ -195,7 +196,8 @@ func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
 	})
 }
 
-// The replica is replaced before or after its vote in the second round. The new one must be outvoted twice itself.
+// The replica is replaced before or after its vote in the second round. The new one must be
+// outvoted twice itself.
 func TestResultDoesNotHitALaterReplica(t *testing.T) {
 	for _, at := range []step{stepBegin, stepEnd} {
 		testenv.Bubble(t, func(t *testing.T) {

@@ -17,7 +17,8 @@ const (
 
 var codec = record.Codec{Limits: record.Limits{"format": maxFormat, "sum": 64, "votes": 256}}
 
-// service carries the steps of a round. A version that lacks it refuses the call, and so takes no part.
+// service carries the steps of a round. A version that lacks it refuses the call, and so takes
+// no part.
 var service = peerrpc.NewService(
 	"flotilla.check",
 	peerrpc.Record[request](&codec, protocol),
@@ -41,7 +42,8 @@ type request struct {
 	Round uint64
 	// After, in stepBegin, is the index after which the entry without commands comes.
 	After wire.Index
-	// Votes, in stepEnd, are those of all members that have one. Without any, the round is cancelled.
+	// Votes, in stepEnd, are those of all members that have one. Without any, the round is
+	// cancelled.
 	Votes []vote `max:"votes"`
 }
 
@@ -72,7 +74,8 @@ type vote struct {
 	Sum    string `max:"sum"` // SHA-256, in hexadecimal
 }
 
-// serve answers a request of the node from. Unless the replica here knows that node as its leader, it can only cancel its own round.
+// serve answers a request of the node from. Unless the replica here knows that node as its leader,
+// it can only cancel its own round.
 func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
 	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)

@@ -16,7 +16,8 @@ const (
 	agreed
 	// outvoted: a majority has another hash.
 	outvoted
-	// disputed: hashes differ and none has a majority. The members that did not vote may yet make one.
+	// disputed: hashes differ and none has a majority. The members that did not vote may yet
+	// make one.
 	disputed
 	// deadlocked: voters differ so that no hash can have a majority, whatever the others have.
 	deadlocked
@@ -24,11 +25,12 @@ const (
 	results
 )
 
-// evaluate returns the result for the replica whose vote is own. members are those of the group at own.Index.
+// evaluate returns the result for the replica whose vote is own. members are those of the group at
+// own.Index.
 //
-// Only votes of the same index and format count, and each member's once. A majority is one of all voters, not of those that have
-// voted, and in a joint configuration one of both sets. It also takes two replicas: a sole voter that differs from its learner is no
-// more likely to be right.
+// Only votes of the same index and format count, and each member's once. A majority is one of all
+// voters, not of those that have voted, and in a joint configuration one of both sets. It also
+// takes two replicas: a sole voter that differs from its learner is no more likely to be right.
 func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 	sums := map[wire.NodeID]string{}
 	for _, v := range append(slices.Clip(votes), own) {

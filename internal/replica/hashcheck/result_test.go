@@ -11,8 +11,8 @@ func TestEvaluate(t *testing.T) {
 	three, five := wire.Membership{Voters: nodes(1, 2, 3)}, wire.Membership{Voters: nodes(1, 2, 3, 4, 5)}
 	learning := wire.Membership{Voters: nodes(2, 3, 4), Learners: nodes(1, 5)}
 	joint := wire.Membership{Voters: nodes(2, 3, 4), Outgoing: nodes(1, 2, 5)}
-	// votes has a letter for the hash of each node from 1 on. Node 1 is evaluated. "-" has not voted, "i" has hash b at another
-	// index, and "f" has it in another format.
+	// votes has a letter for the hash of each node from 1 on. Node 1 is evaluated. "-" has not
+	// voted, "i" has hash b at another index, and "f" has it in another format.
 	for _, tc := range []struct {
 		members wire.Membership
 		votes   string

@@ -26,8 +26,8 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	}
 }
 
-// lead runs one round for g, if it is due and possible, and returns the results for the replicas that have voted. While a member is
-// busy with another round, it waits.
+// lead runs one round for g, if it is due and possible, and returns the results for the replicas
+// that have voted. While a member is busy with another round, it waits.
 func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 	for {
 		replica, _ := c.cfg.Node.Replica(g)
@@ -76,7 +76,8 @@ func (r *round) quorate() bool {
 		})
 }
 
-// ask finds the participants, and reports whether the round is to go on. So far, nothing is woken or read.
+// ask finds the participants, and reports whether the round is to go on. So far, nothing is woken
+// or read.
 func (r *round) ask(ctx context.Context) bool {
 	wanted := false
 	for _, id := range slices.Sorted(slices.Values(r.members.Members())) {
@@ -91,8 +92,8 @@ func (r *round) ask(ctx context.Context) bool {
 	return wanted && r.quorate()
 }
 
-// begin takes the slot of each participant, and reports whether none was busy. All leaders take slots in the same order, so no
-// two wait for each other.
+// begin takes the slot of each participant, and reports whether none was busy. All leaders take
+// slots in the same order, so no two wait for each other.
 func (r *round) begin(ctx context.Context) bool {
 	asked := r.participants
 	r.participants = nil
@@ -126,9 +127,10 @@ func (r *round) barrier(ctx context.Context) error {
 	return r.cfg.Node.Barrier(ctx, r.request.Group)
 }
 
-// collect polls the participants until each has voted, dropped out or made no progress for too long. Those that have voted are
-// polled too, so that they keep waiting for the end. When all have voted, they are polled once more, and only those answers
-// count. So no vote is of a replica that has gone out of service while another was hashed.
+// collect polls the participants until each has voted, dropped out or made no progress for too
+// long. Those that have voted are polled too, so that they keep waiting for the end. When all have
+// voted, they are polled once more, and only those answers count. So no vote is of a replica that
+// has gone out of service while another was hashed.
 func (r *round) collect(ctx context.Context) (votes []vote) {
 	type progress struct {
 		bytes uint64

@@ -16,12 +16,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// session is one member's part in one round. Checker.runSession carries it out, and the leader's calls only read it and signal it.
+// session is one member's part in one round. Checker.runSession carries it out, and the leader's
+// calls only read it and signal it.
 //
 // The invariants:
 //
-//   - A session holds the node's slot from begin until its machine has stopped writing. If that hangs, the node takes no further
-//     part in any check, rather than pile up frozen states.
+//   - A session holds the node's slot from begin until its machine has stopped writing. If that
+//     hangs, the node takes no further part in any check, rather than pile up frozen states.
 //   - The result concerns the replica that was sampled, never one that has taken its place.
 //   - It ends by itself if the leader stops polling.
 type session struct {
@@ -47,8 +48,9 @@ type suspicion struct {
 	outvoted bool // otherwise there was no majority
 }
 
-// statusOf answers stepAsk. A change of members makes a check due, because the new replicas have not had one.
-// A replica that is outvoted but KeptInService is due as soon as the evidence no longer stands in the way of its repair.
+// statusOf answers stepAsk. A change of members makes a check due, because the new replicas have
+// not had one. A replica that is outvoted but KeptInService is due as soon as the evidence no
+// longer stands in the way of its repair.
 func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	r, _ := c.cfg.Node.Replica(g)
 	n := c.checkLog.of(g)
@@ -126,7 +128,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// poll answers stepPoll. It waits up to wait for the vote. A replica that has gone out of service has none.
+// poll answers stepPoll. It waits up to wait for the vote. A replica that has gone out of service
+// has none.
 func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	syncutil.Notify(s.polled)
 	ctx, cancel := context.WithTimeout(ctx, wait)
@@ -188,8 +191,8 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	}
 }
 
-// await sets the session's vote when the sample is done, and returns the votes of the round. It returns none if the sample fails, or
-// if the leader cancels the round or stops polling.
+// await sets the session's vote when the sample is done, and returns the votes of the round. It
+// returns none if the sample fails, or if the leader cancels the round or stops polling.
 func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hasher) []vote {
 	silence := time.NewTimer(c.elections(timeoutElections))
 	defer silence.Stop()
@@ -279,8 +282,9 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 // ErrDiverged says why a replica is out of service that a majority has outvoted.
 var ErrDiverged = errors.New("its state differs from that of a majority of its group")
 
-// quarantineIfSafe takes the replica out of service if the group can do without it and its state is kept. The majority may be the wrong
-// ones, and this state the only correct one. Otherwise the replica stays, and is reported.
+// quarantineIfSafe takes the replica out of service if the group can do without it and its state is
+// kept. The majority may be the wrong ones, and this state the only correct one. Otherwise the
+// replica stays, and is reported.
 func (c *Checker) quarantineIfSafe(
 	s *session,
 	sample Sample,

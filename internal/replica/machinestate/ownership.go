@@ -40,8 +40,8 @@ func (r Ownership) Has(id wire.GroupID) bool {
 	return err == nil
 }
 
-// Acquire durably records that flotilla writes the group's state from now on. initial is the size in bytes of the state that the
-// machine began with, or UnknownSize.
+// Acquire durably records that flotilla writes the group's state from now on. initial is the size
+// in bytes of the state that the machine began with, or UnknownSize.
 func (r Ownership) Acquire(id wire.GroupID, initial int64) error {
 	if was, err := r.Initial(id); err == nil && was == initial {
 		return nil
@@ -74,8 +74,8 @@ func (r Ownership) Release(id wire.GroupID) error {
 	return fileutil.SyncDir(r.dir)
 }
 
-// Copy stores a state durably. The file is named after its content, so no copy replaces another, and all empty machines of a kind
-// share one.
+// Copy stores a state durably. The file is named after its content, so no copy replaces another,
+// and all empty machines of a kind share one.
 func (r Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size int64, err error) {
 	if err := r.create(); err != nil {
 		return "", 0, err

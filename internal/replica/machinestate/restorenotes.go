@@ -19,8 +19,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// restoresFile holds the node's multiraft.RestoreNotes. It has the CRC-32 of the rest, then the array [format, generation, notes]
-// in which each note is [group, index, term, partial]. The generation keeps a directory that was emptied from using earlier notes.
+// restoresFile holds the node's multiraft.RestoreNotes. It has the CRC-32 of the rest, then the
+// array [format, generation, notes] in which each note is [group, index, term, partial]. The
+// generation keeps a directory that was emptied from using earlier notes.
 const (
 	restoresFile   = "restores"
 	restoresFormat = 1
@@ -31,8 +32,8 @@ type Log interface {
 	State(wire.GroupID) (wire.GroupState, bool)
 }
 
-// RestoreNotes has the notes of one node. A note is dropped once the log has moved past it, so the file stays small. The methods are safe
-// for concurrent use.
+// RestoreNotes has the notes of one node. A note is dropped once the log has moved past it, so the
+// file stays small. The methods are safe for concurrent use.
 type RestoreNotes struct {
 	path       string
 	generation wire.Generation
@@ -42,7 +43,8 @@ type RestoreNotes struct {
 	notes map[wire.GroupID]multiraft.RestoreNote
 }
 
-// OpenRestoreNotes reads the notes in a data directory. They only guard against a second fault, so a damaged file is logged and not used.
+// OpenRestoreNotes reads the notes in a data directory. They only guard against a second fault, so
+// a damaged file is logged and not used.
 func OpenRestoreNotes(dir string, generation wire.Generation, log Log, logger *slog.Logger) (*RestoreNotes, error) {
 	f := &RestoreNotes{path: filepath.Join(dir, restoresFile), generation: generation, log: log}
 	b, err := os.ReadFile(f.path)

@@ -1,6 +1,7 @@
-// Package reclaim frees the disk space that a node can do without, while its disk is nearly full. Otherwise dead log entries and
-// outdated snapshots go only as later writes push them out, and those writes are the ones that are refused.
-// On any disk it also removes, every few minutes, what deleted groups and compactions have left behind.
+// Package reclaim frees the disk space that a node can do without, while its disk is nearly full.
+// Otherwise dead log entries and outdated snapshots go only as later writes push them out, and
+// those writes are the ones that are refused. On any disk it also removes, every few minutes, what
+// deleted groups and compactions have left behind.
 package reclaim
 
 import (
@@ -17,29 +18,33 @@ import (
 )
 
 const (
-	// lowSpaceBytes is the free space below which a node gives back what it can do without, whatever it hosts. It is twice the
-	// reserve of the snapshots.
+	// lowSpaceBytes is the free space below which a node gives back what it can do without,
+	// whatever it hosts. It is twice the reserve of the snapshots.
 	lowSpaceBytes = 256 << 20
-	// A node checks its free space every reclaimInterval. After work it sleeps reclaimBackoffFactor times as long as that took, up to
-	// maxReclaimBackoff.
+	// A node checks its free space every reclaimInterval. After work it sleeps reclaimBackoffFactor
+	// times as long as that took, up to maxReclaimBackoff.
 	reclaimInterval      = 500 * time.Millisecond
 	reclaimBackoffFactor = 4
 	maxReclaimBackoff    = 10 * time.Second
-	// A keyspace gets an early snapshot if that saves minSaving bytes and 1/savingShare of its size.
+	// A keyspace gets an early snapshot if that saves minSaving bytes and 1/savingShare of
+	// its size.
 	minSaving   = 1 << 20
 	savingShare = 4
-	// A snapshot is awaited for snapshotTimeout, and a second for each slowestSnapshot bytes. No further one is begun in a round
-	// that has lasted for snapshotTimeout. So a stuck machine, or snapshots that find no space, delay nothing else for long.
+	// A snapshot is awaited for snapshotTimeout, and a second for each slowestSnapshot bytes. No
+	// further one is begun in a round that has lasted for snapshotTimeout. So a stuck machine, or
+	// snapshots that find no space, delay nothing else for long.
 	snapshotTimeout = 2 * time.Second
 	slowestSnapshot = 8 << 20
-	// A node tidies up every tidyInterval. A log that has taken busyBytes since the last time soon frees its space by itself, and copying
-	// would slow its writers. Otherwise it is shrunk, with shrinkPause between two steps for the commits of others.
+	// A node tidies up every tidyInterval. A log that has taken busyBytes since the last time soon
+	// frees its space by itself, and copying would slow its writers. Otherwise it is shrunk, with
+	// shrinkPause between two steps for the commits of others.
 	tidyInterval = 5 * time.Minute
 	busyBytes    = 128 << 20
 	shrinkPause  = 20 * time.Millisecond
 )
 
-// Headroom returns how many more bytes the disk of dir can take before a Reclaimer acts. It may be negative.
+// Headroom returns how many more bytes the disk of dir can take before a Reclaimer acts. It may be
+// negative.
 func Headroom(dir string) (int64, error) {
 	free, err := fileutil.FreeSpace(dir)
 	return free - lowSpaceBytes, err
@@ -61,11 +66,13 @@ type Reclaimer struct {
 	Snapshots *snapshotstream.Store
 	Reader    *snapshotstream.Shelf
 	Engine    Engine
-	// SizesIfLowOnSpace is hooks.Admission.ShortOfRoom: the sizes of the keyspaces if disk space is low, and otherwise nil.
+	// SizesIfLowOnSpace is hooks.Admission.ShortOfRoom: the sizes of the keyspaces if disk space is
+	// low, and otherwise nil.
 	SizesIfLowOnSpace func() (sizes map[wire.GroupID]int64)
 	// Advance is that of hooks.IncomingAdmission.
 	Advance func(context.Context, wire.GroupID) error
-	// Reverted returns an error if the data directory went back in time. Nothing is removed from it then.
+	// Reverted returns an error if the data directory went back in time. Nothing is removed from
+	// it then.
 	Reverted func() error
 	// Deleted reports whether the catalog has a group as deleted.
 	Deleted func(wire.GroupID) bool
@@ -92,7 +99,8 @@ func (r *Reclaimer) Run(ctx context.Context) {
 	}
 }
 
-// tidy forgets deleted groups, and shrinks the log unless it is busy. written is what the log has taken since the last call.
+// tidy forgets deleted groups, and shrinks the log unless it is busy. written is what the log has
+// taken since the last call.
 func (r *Reclaimer) tidy(ctx context.Context, written uint64) {
 	r.Snapshots.Forget(r.Deleted)
 	for written < busyBytes && r.Log.Shrink() && syncutil.Sleep(ctx, shrinkPause) == nil {
@@ -111,8 +119,9 @@ func (r *Reclaimer) dropDead(ctx context.Context) {
 	}
 }
 
-// shrinkKeyspaces replaces the snapshot and log of each keyspace for which they are much larger than its present size, as after
-// a compaction. It does one at a time, because space is kept for one.
+// shrinkKeyspaces replaces the snapshot and log of each keyspace for which they are much larger
+// than its present size, as after a compaction. It does one at a time, because space is kept
+// for one.
 func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]int64) {
 	began := time.Now()
 	for id, size := range sizes { // in random order, so that none is always last
@@ -130,7 +139,8 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		}
 
 		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
-		// A reference replaces a file only if something has been applied since, and a keyspace that is idle applies nothing.
+		// A reference replaces a file only if something has been applied since, and a keyspace that
+		// is idle applies nothing.
 		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == file.Index {
 			_ = r.Advance(timed, id) // the next round tries again
 		}

@@ -18,7 +18,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// The entries of a deleted group go within minutes, although the disk has space and no further write comes.
+// The entries of a deleted group go within minutes, although the disk has space and no further
+// write comes.
 func TestQuietLogIsShrunk(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const dead = 1 << 20

@@ -16,15 +16,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A reverted node waits dialWait plus dialElections election timeouts for a peer to dial it. A peer that misses a node dials it
-// about once a second.
+// A reverted node waits dialWait plus dialElections election timeouts for a peer to dial it. A peer
+// that misses a node dials it about once a second.
 const (
 	dialWait      = 10 * time.Second
 	dialElections = 5
 )
 
-// refusedElections is for how many election timeouts most peers must refuse the data directory before the node believes them.
-// It gives peers with a lagging catalog time to catch up.
+// refusedElections is for how many election timeouts most peers must refuse the data directory
+// before the node believes them. It gives peers with a lagging catalog time to catch up.
 const refusedElections = 5
 
 // Rejoiner is the node as a Directory sees it. Only Rejoin may block.
@@ -35,20 +35,23 @@ type Rejoiner interface {
 	Withdraw(why string) (dialed <-chan struct{})
 	// QuarantineAll takes every replica out of service until the node is opened again.
 	QuarantineAll(why error)
-	// Rejoin asks the cluster to give up this directory. Once it has agreed, the node fails, and rejoins at its next start.
+	// Rejoin asks the cluster to give up this directory. Once it has agreed, the node fails, and
+	// rejoins at its next start.
 	Rejoin(context.Context) error
 	// Fail ends the node, and leaves the directory to the operator.
 	Fail(why error)
 }
 
-// Directory acts on evidence that a node's data directory is an older copy of itself, or a clone. Such a node may have forgotten
-// votes and entries that others count on. All exported fields are required, and the methods are safe for concurrent use.
+// Directory acts on evidence that a node's data directory is an older copy of itself, or a clone.
+// Such a node may have forgotten votes and entries that others count on. All exported fields are
+// required, and the methods are safe for concurrent use.
 type Directory struct {
 	Self wire.NodeID
 	// Addr is where the node listens.
 	Addr            string
 	ElectionTimeout time.Duration
-	// Starts is the record of this node's process starts, which says whether the directory is reverted. The transport gives it evidence too.
+	// Starts is the record of this node's process starts, which says whether the directory is
+	// reverted. The transport gives it evidence too.
 	Starts *starts.File
 	View   func() *catalog.View
 	Node   Rejoiner
@@ -65,7 +68,8 @@ func (d *Directory) Run(ctx context.Context) {
 	refusals.Wait()
 }
 
-// HandleEvent takes the evidence from an event of the transport. Event.Said is the reason for which a peer has closed.
+// HandleEvent takes the evidence from an event of the transport. Event.Said is the reason for which
+// a peer has closed.
 func (d *Directory) HandleEvent(e quictransport.Event) {
 	switch {
 	case e.Said() == quictransport.ReasonGeneration:
@@ -77,8 +81,9 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 	}
 }
 
-// watchRefusals detects an image from before the node last rejoined. Peers keep no record of the process starts of that generation, so their
-// refusal is the only evidence. It counts only while no peer accepts this process.
+// watchRefusals detects an image from before the node last rejoined. Peers keep no record of the
+// process starts of that generation, so their refusal is the only evidence. It counts only while no
+// peer accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
 	for refused := 0; refused <= refusedElections; {
 		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
@@ -92,8 +97,9 @@ func (d *Directory) watchRefusals(ctx context.Context) {
 	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
 }
 
-// watchStarts waits for evidence that the data directory is reverted. The node then stops talking to its peers at once. If peers look for
-// the node here, it rejoins as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
+// watchStarts waits for evidence that the data directory is reverted. The node then stops talking
+// to its peers at once. If peers look for the node here, it rejoins as after a lost disk; if they
+// do not, it may be a clone beside the real node, and fails.
 func (d *Directory) watchStarts(ctx context.Context) {
 	select {
 	case <-d.Starts.Reverted():

@@ -13,8 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// MayRefer is multiraft.Config.MayRefer: whether a snapshot may be a reference to the keyspace's file instead of a copy. Snapshots are
-// copies while a node runs version 0.2, which cannot serve its state, and from the moment at which a keyspace is to have one voter.
+// MayRefer is multiraft.Config.MayRefer: whether a snapshot may be a reference to the keyspace's
+// file instead of a copy. Snapshots are copies while a node runs version 0.2, which cannot serve
+// its state, and from the moment at which a keyspace is to have one voter.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view := r.cfg.Catalog.View()
 	entry := r.cfg.Catalog.Entry(id)
@@ -23,7 +24,8 @@ func (r *Repairer) MayRefer(id wire.GroupID) bool {
 		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
 }
 
-// Fetching returns the groups whose replica here has lost its state and expects that of a peer, in order.
+// Fetching returns the groups whose replica here has lost its state and expects that of a peer,
+// in order.
 func (r *Repairer) Fetching() []wire.GroupID {
 	return slices.DeleteFunc(r.stateTransfers.expected(), func(id wire.GroupID) bool {
 		s, _ := r.cfg.Replicas.GroupStatus(id)
@@ -31,7 +33,8 @@ func (r *Repairer) Fetching() []wire.GroupID {
 	})
 }
 
-// FetchFailed reports whether this node has failed to get the state of group id from any peer, and does not expect it.
+// FetchFailed reports whether this node has failed to get the state of group id from any peer, and
+// does not expect it.
 func (r *Repairer) FetchFailed(id wire.GroupID) bool { return r.stateTransfers.hasFetchFailed(id) }
 
 // Transferring reports whether this node is fetching or serving the state of group id.
@@ -40,15 +43,16 @@ func (r *Repairer) Transferring(id wire.GroupID) bool {
 	return found
 }
 
-// ownCopy returns the index of the newest snapshot of group id that has a file, or 0, and whether the log here continues from there.
+// ownCopy returns the index of the newest snapshot of group id that has a file, or 0, and whether
+// the log here continues from there.
 func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
 	file, _, _ := r.cfg.SnapshotReader.Newest(id)
 	first, _ := r.cfg.LogBounds(id)
 	return file.Index, file.Index+1 >= first
 }
 
-// fetchState stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
-// If that fails, attempt says how far it came.
+// fetchState stores a snapshot of group id that reaches the beginning of the log here. It asks the
+// other members in turn. If that fails, attempt says how far it came.
 func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
 	if at, ok := r.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
 		r.stateTransfers.expect(id)
@@ -83,7 +87,8 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 
-	// An offer alone is no progress: this node may have refused it for lack of space, and will do so again.
+	// An offer alone is no progress: this node may have refused it for lack of space, and will do
+	// so again.
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took = time.Since(began)
 	attempt.progressed = bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
@@ -91,7 +96,8 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	return attempt, errors.Join(failures...)
 }
 
-// adviceAfterFailedFetch returns the operator's next step. disk is the error of this node's disk, or nil.
+// adviceAfterFailedFetch returns the operator's next step. disk is the error of this node's disk,
+// or nil.
 func adviceAfterFailedFetch(disk error, peerHasState bool) string {
 	switch {
 	case disk != nil:
@@ -119,7 +125,8 @@ func (r *Repairer) fetchStateFrom(ctx context.Context, x *stateTransfer) error {
 	}
 }
 
-// hasApplied reports whether the replica of group id at peer is in service and has come as far as minIndex.
+// hasApplied reports whether the replica of group id at peer is in service and has come as far as
+// minIndex.
 func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, minIndex wire.Index) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 	defer cancel()
@@ -127,7 +134,8 @@ func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.Gro
 	return err == nil && applied >= minIndex
 }
 
-// ledElsewhere reports whether another node leads group id, which shows that the group has a majority without the replica here.
+// ledElsewhere reports whether another node leads group id, which shows that the group has a
+// majority without the replica here.
 func (r *Repairer) ledElsewhere(ctx context.Context, id wire.GroupID) bool {
 	return slices.ContainsFunc(r.cfg.Catalog.Entry(id).Members.Voters, func(peer wire.NodeID) bool {
 		ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
@@ -147,7 +155,8 @@ func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
 	return r.cfg.Snapshots.OfferSnapshot(ctx, m)
 }
 
-// InstallSnapshot is courier.Config.Install. A fetched snapshot is restored when its replica starts again.
+// InstallSnapshot is courier.Config.Install. A fetched snapshot is restored when its replica
+// starts again.
 func (r *Repairer) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	if x, _ := r.stateTransfers.of(id); x != nil {
 		syncutil.Notify(x.arrived)

@@ -19,14 +19,16 @@ import (
 var copyService = peerrpc.NewService("flotilla.copy", peerrpc.GroupID, peerrpc.Empty)
 
 const (
-	// copyCheckTTL is for how long a check that has succeeded answers further calls. The steward repeats a call within a second.
+	// copyCheckTTL is for how long a check that has succeeded answers further calls. The steward
+	// repeats a call within a second.
 	copyCheckTTL = 10 * time.Second
 	// copyCheckChunk is how many bytes of a copy are read between two calls of the pacer.
 	copyCheckChunk = 32 << 10
 )
 
-// PrepareLastVoter is called before set is proposed. If that leaves a keyspace with one voter, it has that one write or read a copy of its
-// state first. Its file or its copy may have damage that no read has met yet, and that must be found while peers can still repair it.
+// PrepareLastVoter is called before set is proposed. If that leaves a keyspace with one voter, it
+// has that one write or read a copy of its state first. Its file or its copy may have damage that
+// no read has met yet, and that must be found while peers can still repair it.
 func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	s, _ := r.cfg.Replicas.GroupStatus(id)
 	voters := slices.Clone(s.Members.Voters)
@@ -51,7 +53,8 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 	return nil
 }
 
-// serveCopy answers copyService. If the caller leaves, the check goes on, and its next call finds it.
+// serveCopy answers copyService. If the caller leaves, the check goes on, and its next call
+// finds it.
 func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID) (none peerrpc.None, _ error) {
 	c := r.beginCopyCheck(id)
 	if c == nil {
@@ -64,7 +67,8 @@ func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID
 		return none, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
 	}
 
-	// A later copy than the one that was read has only just been written or received. An earlier one is unread.
+	// A later copy than the one that was read has only just been written or received. An earlier
+	// one is unread.
 	if at, ok := r.ownCopy(id); c.err == nil && (!ok || at < c.index) {
 		return none, &wire.Error{
 			Code:   wire.CodeStorage,
@@ -92,7 +96,8 @@ type copyChecks struct {
 	closed bool
 }
 
-// beginCopyCheck returns the listed check of group id, and begins one if there is none. If the node closes, it returns nil.
+// beginCopyCheck returns the listed check of group id, and begins one if there is none. If the node
+// closes, it returns nil.
 func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	all := &r.copies
 	all.mu.Lock()
@@ -133,9 +138,9 @@ func (c *copyChecks) close() {
 	c.running.Wait()
 }
 
-// checkCopy makes sure that group id has an intact copy that its log continues, and returns its index. Writing a copy reads the whole
-// file of the keyspace. A copy that is there already is read instead. If that is damaged, it is set aside, and the next check goes on
-// without it.
+// checkCopy makes sure that group id has an intact copy that its log continues, and returns its
+// index. Writing a copy reads the whole file of the keyspace. A copy that is there already is read
+// instead. If that is damaged, it is set aside, and the next check goes on without it.
 func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *throttle.Pacer) (wire.Index, error) {
 	at, ok := r.ownCopy(id)
 	// a newer reference is about to shorten the log

@@ -32,7 +32,8 @@ func (w *twoVoters) Call(context.Context, wire.NodeID, string, []byte) ([]byte, 
 	return nil, errNoCopy
 }
 
-// A bootstrap node votes before it has registered its version. That must not be mistaken for version 0.2, which needs no check.
+// A bootstrap node votes before it has registered its version. That must not be mistaken for
+// version 0.2, which needs no check.
 func TestLastVoterIsCheckedUnlessItIsKnownToBeOld(t *testing.T) {
 	for last, want := range map[catalog.Node]error{
 		{ID: 2}:                                errNoCopy,

@@ -15,9 +15,11 @@ import (
 )
 
 const (
-	// chunkElections is for how many election timeouts a peer may take over one chunk. It may have to flush first.
+	// chunkElections is for how many election timeouts a peer may take over one chunk. It may have
+	// to flush first.
 	chunkElections = 10
-	// maxChunkRequests bounds the requests for chunks that a node answers at once, and so their memory.
+	// maxChunkRequests bounds the requests for chunks that a node answers at once, and so
+	// their memory.
 	maxChunkRequests = 4
 	// repairStep is how many bytes are read between two calls of the pacer.
 	repairStep = 256 << 10
@@ -53,8 +55,8 @@ func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest
 	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Entry(q.Group).ReplicaSince(r.cfg.Self), q.Request)
 }
 
-// recoverState gets a state for the replica of group id that its log continues, by the cheapest method that works. If none
-// does, attempt says how far it came.
+// recoverState gets a state for the replica of group id that its log continues, by the cheapest
+// method that works. If none does, attempt says how far it came.
 func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
 	patching, patchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 	if patchErr == nil {
@@ -111,8 +113,9 @@ func (r *reopener) repairFile(
 	return time.Since(began), err
 }
 
-// chunkFetcher returns a function that sends requests to peer. After a failure it leaves the peer alone for a multiple of the time
-// that it took, so that a silent one does not cost a timeout for each chunk.
+// chunkFetcher returns a function that sends requests to peer. After a failure it leaves the peer
+// alone for a multiple of the time that it took, so that a silent one does not cost a timeout for
+// each chunk.
 func (r *Repairer) chunkFetcher(ctx context.Context, peer wire.NodeID, id wire.GroupID) func([]byte) ([]byte, error) {
 	var failure error
 	var again time.Time

@@ -17,18 +17,21 @@ import (
 )
 
 const (
-	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one blocks no other.
+	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a
+	// large one blocks no other.
 	maxReopening = 2
-	// The backoff before an attempt begins at a heartbeat and doubles up to reopenElections election timeouts. It is at least
-	// backoffFactor times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
+	// The backoff before an attempt begins at a heartbeat and doubles up to reopenElections
+	// election timeouts. It is at least backoffFactor times what the last restart took, so that a
+	// restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	backoffFactor   = 3
-	// maxFailedAttempts is after how many I/O errors or failures to fetch a state in a row a replica counts as damaged, if its peers can
-	// replace it.
+	// maxFailedAttempts is after how many I/O errors or failures to fetch a state in a row a
+	// replica counts as damaged, if its peers can replace it.
 	maxFailedAttempts = 6
 )
 
-// reopenState is the record of a replica that is, or lately was, out of service for a cause that may be transient.
+// reopenState is the record of a replica that is, or lately was, out of service for a cause that
+// may be transient.
 type reopenState struct {
 	running  bool
 	backoff  time.Duration
@@ -45,7 +48,8 @@ type reopenResult struct {
 	panicked bool
 }
 
-// reopener starts again the replicas that are out of service for a cause that may be transient. Its run owns it.
+// reopener starts again the replicas that are out of service for a cause that may be transient. Its
+// run owns it.
 type reopener struct {
 	*Repairer
 	pacer    *throttle.Pacer
@@ -102,8 +106,9 @@ func (r *reopener) trackFailed(changed []wire.GroupID) {
 	}
 }
 
-// isRetryable reports whether a replica that is out of service because of why may come back. A keyspace's only replica has nobody to
-// replace it, and a file that it has set aside may read well later.
+// isRetryable reports whether a replica that is out of service because of why may come back. A
+// keyspace's only replica has nobody to replace it, and a file that it has set aside may read
+// well later.
 func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
 	return multiraft.Passing(why) || // a transient fault
 		errors.Is(why, raft.ErrInconsistent) &&
@@ -123,8 +128,8 @@ func (r *reopener) backoff(end reopenResult) {
 	record.due = time.Now().Add(max(record.backoff, end.backoff))
 }
 
-// startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
-// keeps its long backoff.
+// startDue begins the attempts that are due. A record outlasts its cause for a while, so that a
+// replica which fails again at once keeps its long backoff.
 func (r *reopener) startDue(ctx context.Context) {
 	now := time.Now()
 	for id, record := range r.records {
@@ -163,11 +168,11 @@ func (r *reopener) startDue(ctx context.Context) {
 	}
 }
 
-// attempt restarts the replica of group id, which is out of service because of why. With markDamaged, the new one is out of service as
-// damaged, and so is filled from its peers.
+// attempt restarts the replica of group id, which is out of service because of why. With
+// markDamaged, the new one is out of service as damaged, and so is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, markDamaged bool) reopenResult {
-	// A replica that has given up tries no more, and connected peers may have the same problem. So it gives up only if the group is
-	// seen to go on without it.
+	// A replica that has given up tries no more, and connected peers may have the same problem. So
+	// it gives up only if the group is seen to go on without it.
 	var patching time.Duration
 	newMachine := errors.Is(why, multiraft.ErrNoState)
 	if newMachine {

@@ -15,7 +15,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Replicas is the part of multiraft.Engine that shows replicas, and takes them into and out of service.
+// Replicas is the part of multiraft.Engine that shows replicas, and takes them into and out of
+// service.
 type Replicas interface {
 	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
 	Follow() *multiraft.Feed
@@ -24,7 +25,8 @@ type Replicas interface {
 	DiskErr() error
 }
 
-// Snapshots is the part of multiraft.Engine that makes snapshots, and takes those that a leader sends.
+// Snapshots is the part of multiraft.Engine that makes snapshots, and takes those that a
+// leader sends.
 type Snapshots interface {
 	MakeSnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
 	MakeAnySnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
@@ -32,7 +34,8 @@ type Snapshots interface {
 	InstallSnapshot(context.Context, wire.GroupID, wire.Snapshot) error
 }
 
-// SnapshotReader is the part of snapshotstream.Shelf, the snapshot store, that reads the snapshots on this node.
+// SnapshotReader is the part of snapshotstream.Shelf, the snapshot store, that reads the snapshots
+// on this node.
 type SnapshotReader interface {
 	Newest(wire.GroupID) (file wire.Snapshot, size int64, found bool)
 	Referred(wire.GroupID) (wire.Snapshot, snapshotstream.Source)
@@ -52,7 +55,8 @@ type Peers interface {
 	peerrpc.Server
 	peerrpc.Caller
 	Connected(wire.NodeID) bool
-	// AppliedAt asks peer how far its replica has applied. It fails if that replica is out of service.
+	// AppliedAt asks peer how far its replica has applied. It fails if that replica is out of
+	// service.
 	AppliedAt(ctx context.Context, peer wire.NodeID, id wire.GroupID) (wire.Index, error)
 	// LeadsAt returns nil if peer answers that it leads the group.
 	LeadsAt(ctx context.Context, peer wire.NodeID, id wire.GroupID) error
@@ -60,9 +64,11 @@ type Peers interface {
 
 // Node is the rest of this node. Only GroupConfig may block.
 type Node interface {
-	// GroupConfig returns the configuration of a replica with a new machine. It calls the program's constructor.
+	// GroupConfig returns the configuration of a replica with a new machine. It calls the program's
+	// constructor.
 	GroupConfig(wire.GroupID) multiraft.GroupConfig
-	// Differs reports whether the replica here still serves although it was found to differ from another.
+	// Differs reports whether the replica here still serves although it was found to differ from
+	// another.
 	Differs(wire.GroupID) bool
 	// Reverted returns an error if the data directory went back in time.
 	Reverted() error
@@ -98,7 +104,8 @@ type Config struct {
 	Send func(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 
-// Repairer repairs the replicas of one node, and helps its peers to repair theirs. Its methods are safe for concurrent use.
+// Repairer repairs the replicas of one node, and helps its peers to repair theirs. Its methods are
+// safe for concurrent use.
 type Repairer struct {
 	cfg Config
 	// ctx bounds the checks of copies, which go on after their caller has left.

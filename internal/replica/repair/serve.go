@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// transferElections is for how many election timeouts a sender waits for a step of its transfer. A receiver waits as long for a
-	// sender to go on with a broken one.
+	// transferElections is for how many election timeouts a sender waits for a step of its
+	// transfer. A receiver waits as long for a sender to go on with a broken one.
 	transferElections = 30
 	// The sender waits one more second for each slowestSnapshot bytes of the state.
 	slowestSnapshot = 8 << 20
@@ -25,7 +25,8 @@ type stateRequest struct {
 	MinIndex wire.Index
 }
 
-// stateService sends the caller a snapshot by an ordinary transfer, and replies once the caller has it.
+// stateService sends the caller a snapshot by an ordinary transfer, and replies once the caller
+// has it.
 var stateService = peerrpc.NewService("flotilla.lend", peerrpc.Record[stateRequest](new(record.Codec)), peerrpc.Empty)
 
 func (r *Repairer) handleStateRequest(
@@ -46,8 +47,8 @@ func (r *Repairer) handleStateRequest(
 	return none, r.serveState(ctx, &stateTransfer{group: q.Group, peer: from, minIndex: q.MinIndex})
 }
 
-// serveState sends a snapshot of all that the replica here has applied. It gives up if that makes no progress, as on a disk that hangs,
-// so that the receiver can ask another replica.
+// serveState sends a snapshot of all that the replica here has applied. It gives up if that makes
+// no progress, as on a disk that hangs, so that the receiver can ask another replica.
 func (r *Repairer) serveState(ctx context.Context, x *stateTransfer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

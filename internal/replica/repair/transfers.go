@@ -9,13 +9,16 @@ import (
 )
 
 const (
-	// An attempt to fetch a state is long after longFetchElections election timeouts. A peer that will not serve it says so sooner.
+	// An attempt to fetch a state is long after longFetchElections election timeouts. A peer that
+	// will not serve it says so sooner.
 	longFetchElections = 2
-	// maxEmptyWaits is how many attempts in a row may presume a sender at work (see fetchStatus) and bring nothing. After that only a
-	// transfer counts, because the sender's disk may hang, or the one here may be full.
+	// maxEmptyWaits is how many attempts in a row may presume a sender at work (see fetchStatus)
+	// and bring nothing. After that only a transfer counts, because the sender's disk may hang, or
+	// the one here may be full.
 	maxEmptyWaits = 3
-	// fetchesWithoutBackoff is how many long attempts may fail and be repeated soon, because the sender may have the only intact replica.
-	// Later ones back off to relieve the sender: the backoff is backoffFactor times what the attempt took, and at most maxFetchBackoff.
+	// fetchesWithoutBackoff is how many long attempts may fail and be repeated soon, because the
+	// sender may have the only intact replica. Later ones back off to relieve the sender: the
+	// backoff is backoffFactor times what the attempt took, and at most maxFetchBackoff.
 	fetchesWithoutBackoff = 2
 	maxFetchBackoff       = 5 * time.Minute
 )
@@ -28,29 +31,36 @@ type stateTransfer struct {
 	arrived  chan struct{} // capacity 1; nil at the sender
 }
 
-// stateTransfers lists those that are under way, and what has come of earlier ones. fetch.go and serve.go make them.
+// stateTransfers lists those that are under way, and what has come of earlier ones. fetch.go and
+// serve.go make them.
 type stateTransfers struct {
 	mu  sync.Mutex
 	all []*stateTransfer
-	// fetches has an entry for each group whose state this node has tried to fetch, until its replica needs none any more.
+	// fetches has an entry for each group whose state this node has tried to fetch, until its
+	// replica needs none any more.
 	fetches map[wire.GroupID]fetchStatus
 }
 
-// fetchStatus says whether the state of a group is on its way to this node. Readiness and status depend on that.
+// fetchStatus says whether the state of a group is on its way to this node. Readiness and status
+// depend on that.
 //
-// A sender reads its whole state before it offers it, which can take minutes. So a peer that has the state is presumed to
-// be sending it once it has gone for longFetchElections without refusing.
+// A sender reads its whole state before it offers it, which can take minutes. So a peer that has
+// the state is presumed to be sending it once it has gone for longFetchElections without refusing.
 type fetchStatus struct {
-	// expected is set when a peer offers the state. An attempt that fails clears it, unless lastProgress is recent.
+	// expected is set when a peer offers the state. An attempt that fails clears it, unless
+	// lastProgress is recent.
 	expected bool
-	// presumedFrom is from when the peer of the attempt under way is presumed to be sending, or zero.
+	// presumedFrom is from when the peer of the attempt under way is presumed to be sending,
+	// or zero.
 	presumedFrom time.Time
 	// repairingFrom is the same for an attempt to repair the file here.
 	repairingFrom time.Time
-	// lastProgress is when the last attempt ended that brought part of the state, or in which a peer was presumed to be sending.
+	// lastProgress is when the last attempt ended that brought part of the state, or in which a
+	// peer was presumed to be sending.
 	lastProgress time.Time
-	// failures counts the attempts that have failed, and longFailures the long ones. emptyWaits counts the attempts that have
-	// presumed a sender and brought nothing since the last part arrived.
+	// failures counts the attempts that have failed, and longFailures the long ones. emptyWaits
+	// counts the attempts that have presumed a sender and brought nothing since the last part
+	// arrived.
 	failures, longFailures, emptyWaits int
 }
 
@@ -62,8 +72,8 @@ func (p *fetchStatus) isExpected() bool {
 	return p.expected || p.presumedSending() || !p.repairingFrom.IsZero() && !time.Now().Before(p.repairingFrom)
 }
 
-// beginRepair records that the file of group id is being repaired. A file that is beyond repair is tried forever, so only the
-// first attempts make the state count as expected.
+// beginRepair records that the file of group id is being repaired. A file that is beyond repair is
+// tried forever, so only the first attempts make the state count as expected.
 func (l *stateTransfers) beginRepair(id wire.GroupID, election time.Duration) {
 	l.update(id, func(p *fetchStatus) {
 		if p.failures <= maxEmptyWaits {
@@ -79,7 +89,8 @@ func (l *stateTransfers) endRepair(id wire.GroupID) {
 // failedFetch is what came of an attempt to fetch a state that did not get all of it.
 type failedFetch struct {
 	took time.Duration
-	// found is set if a peer had the state and was free to serve it, and progressed if part of it has arrived.
+	// found is set if a peer had the state and was free to serve it, and progressed if part of it
+	// has arrived.
 	found, progressed bool
 	// backoff is the minimum time until the next attempt.
 	backoff time.Duration
@@ -99,8 +110,8 @@ func (l *stateTransfers) recordRequest(id wire.GroupID, election time.Duration) 
 	})
 }
 
-// recordRefusal records that the peer that was asked last has not served the state. If it has refused soon, it is not presumed to be
-// sending.
+// recordRefusal records that the peer that was asked last has not served the state. If it has
+// refused soon, it is not presumed to be sending.
 func (l *stateTransfers) recordRefusal(id wire.GroupID) {
 	l.update(id, func(p *fetchStatus) {
 		if !p.presumedSending() {
@@ -109,8 +120,9 @@ func (l *stateTransfers) recordRefusal(id wire.GroupID) {
 	})
 }
 
-// fail records the end of an attempt, and returns the minimum backoff before the next. The state stays expected for transferElections
-// after the last sign of progress, so that a sender can restart.
+// fail records the end of an attempt, and returns the minimum backoff before the next. The state
+// stays expected for transferElections after the last sign of progress, so that a sender can
+// restart.
 func (l *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election time.Duration) (backoff time.Duration) {
 	l.update(id, func(p *fetchStatus) {
 		switch {
@@ -150,7 +162,8 @@ func (l *stateTransfers) forget(id wire.GroupID) {
 	delete(l.fetches, id)
 }
 
-// hasFetchFailed reports whether this node has failed to fetch the state of group id, and does not expect it.
+// hasFetchFailed reports whether this node has failed to fetch the state of group id, and does not
+// expect it.
 func (l *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -183,7 +196,8 @@ func (l *stateTransfers) add(x *stateTransfer) (end func()) {
 	}
 }
 
-// of returns the transfer by which this node fetches the state of group id, or nil, and whether it has any transfer of that group.
+// of returns the transfer by which this node fetches the state of group id, or nil, and whether it
+// has any transfer of that group.
 func (l *stateTransfers) of(id wire.GroupID) (fetched *stateTransfer, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,7 +9,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// A sender whose disk hangs seems to be sending its state at every attempt. That must not make the receiver unready again and again.
+// A sender whose disk hangs seems to be sending its state at every attempt. That must not make the
+// receiver unready again and again.
 func TestWaitsThatBringNothingStopCounting(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var l stateTransfers
@@ -53,7 +54,8 @@ func TestBackoffAfterAFailedFetch(t *testing.T) {
 	}
 }
 
-// The peers refuse a node whose full disk cannot store a new epoch. That says nothing about their states.
+// The peers refuse a node whose full disk cannot store a new epoch. That says nothing about
+// their states.
 func TestFailedFetchOnAFullDiskAdvisesNoRestore(t *testing.T) {
 	next := adviceAfterFailedFetch(syscall.ENOSPC, false)
 	if strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {

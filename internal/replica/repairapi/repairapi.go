@@ -1,5 +1,6 @@
-// Package repairapi is the boundary between package repair, which knows when a keyspace's file is to be repaired and reaches the
-// peers, and package mvcc, which knows how. Neither imports the other.
+// Package repairapi is the boundary between package repair, which knows when a keyspace's file is
+// to be repaired and reaches the peers, and package mvcc, which knows how. Neither imports
+// the other.
 package repairapi
 
 import (
@@ -8,13 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNoUsableFile says that a replica has no file from which it could start, even if that were repaired.
+// ErrNoUsableFile says that a replica has no file from which it could start, even if that were
+// repaired.
 var ErrNoUsableFile = errors.New("no local file is recent enough to continue from the log")
 
-// FileRepairer repairs the files of keyspaces in chunks (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the
-// disk. Patch and Stitch are for a replica that is out of service, one call at a time. After either, the replica needs a new machine.
+// FileRepairer repairs the files of keyspaces in chunks
+// (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the disk. Patch and
+// Stitch are for a replica that is out of service, one call at a time. After either, the replica
+// needs a new machine.
 type FileRepairer interface {
-	// Patch reads the replica's file again, repairs its damaged nodes in place, and puts it back into use. It needs no space.
+	// Patch reads the replica's file again, repairs its damaged nodes in place, and puts it back
+	// into use. It needs no space.
 	Patch(Job) error
 	// Stitch builds a new file from what is intact here and at the peers.
 	Stitch(Job) error
@@ -27,7 +32,8 @@ type Job struct {
 	Group wire.GroupID
 	// Least is the index that a state must include for the log to continue it.
 	Least wire.Index
-	// Since is the index at which the replica was added. A file that was set aside before is not its own.
+	// Since is the index at which the replica was added. A file that was set aside before is not
+	// its own.
 	Since wire.Index
 	// Peers call Testify at the other replicas.
 	Peers []func(request []byte) (response []byte, err error)

@@ -1,8 +1,9 @@
-// Package scrub periodically rereads a node's log, catalog, snapshots and keyspace files, to find damage before the data is needed.
-// It reads the disk, and not only the page cache.
+// Package scrub periodically rereads a node's log, catalog, snapshots and keyspace files, to find
+// damage before the data is needed. It reads the disk, and not only the page cache.
 //
-// A pass is slow and yields to commits. In the log and in snapshots, only bytes that differ count as damage, and a read that
-// fails ends the pass. The caller takes the affected replicas out of service.
+// A pass is slow and yields to commits. In the log and in snapshots, only bytes that differ count
+// as damage, and a read that fails ends the pass. The caller takes the affected replicas out of
+// service.
 //
 //	s := scrub.New(scrub.Config{Interval: time.Hour, Log: store, Snapshots: snapshots, Damaged: quarantine, Remake: remake})
 //	s.Run(ctx)
@@ -32,7 +33,8 @@ type Config struct {
 	Interval  time.Duration
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
-	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may be nil.
+	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may
+	// be nil.
 	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
 	// Catalog reads the catalog's file, and repairs it. It may be nil.
 	Catalog func(wait func(bytes int) error) (repaired bool, err error)
@@ -64,10 +66,12 @@ type LogDamaged struct {
 	Err   error
 }
 
-// LogRenewed reports damage in the active log file, in parts that are also in memory. The store starts a new file.
+// LogRenewed reports damage in the active log file, in parts that are also in memory. The store
+// starts a new file.
 type LogRenewed struct{}
 
-// FileMended reports damage on the disk in a file of the log or in the catalog. Memory had the right bytes, so nothing is lost.
+// FileMended reports damage on the disk in a file of the log or in the catalog. Memory had the
+// right bytes, so nothing is lost.
 type FileMended struct{ File string }
 
 // SnapshotDamaged reports a snapshot that was set aside. Remade is the result of Config.Remake.
@@ -93,7 +97,8 @@ type Stats struct {
 	Last time.Time
 }
 
-// Scrubber runs passes. Only one Run or Pass may be active at a time; Stats may be called concurrently.
+// Scrubber runs passes. Only one Run or Pass may be active at a time; Stats may be called
+// concurrently.
 type Scrubber struct {
 	cfg   Config
 	pacer *throttle.Pacer
@@ -179,7 +184,8 @@ func (s *Scrubber) scrubCatalog(ctx context.Context) (damaged int, _ error) {
 	return 1, err
 }
 
-// scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged snapshot must be rebuilt before.
+// scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged
+// snapshot must be rebuilt before.
 func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int, err error) {
 	if s.cfg.Keyspaces == nil {
 		return 0, 0, nil

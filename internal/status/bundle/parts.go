@@ -12,14 +12,16 @@ import (
 const (
 	// partBytes is as much of a compressed file as fits one reply.
 	partBytes = ops.MaxReplyBytes - 4<<10
-	// MaxCachedBytes bounds the compressed files that wait at a node to be fetched in parts, and so each of them.
+	// MaxCachedBytes bounds the compressed files that wait at a node to be fetched in parts, and so
+	// each of them.
 	MaxCachedBytes = 32 << 20
-	// cachedFileTTL is how long such a file waits for the next request. It also outlasts its last part, whose reply may be lost.
+	// cachedFileTTL is how long such a file waits for the next request. It also outlasts its last
+	// part, whose reply may be lost.
 	cachedFileTTL = time.Minute
 )
 
-// largeFiles caches the files that need several replies, because a file that was made again would not match its earlier parts.
-// The zero value is ready for concurrent use.
+// largeFiles caches the files that need several replies, because a file that was made again would
+// not match its earlier parts. The zero value is ready for concurrent use.
 type largeFiles struct {
 	mu       sync.Mutex
 	byHandle map[uint32]cachedFile

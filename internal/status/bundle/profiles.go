@@ -21,7 +21,8 @@ var recorded = map[string]func(context.Context, time.Duration) ([]byte, error){
 	"mutex.pprof": recordMutex,
 }
 
-// recordings is a package variable because a process has one profiler, which the nodes of `flotilla dev` must share.
+// recordings is a package variable because a process has one profiler, which the nodes of `flotilla
+// dev` must share.
 var recordings singleflight.Group
 
 func recordCPU(ctx context.Context, length time.Duration) ([]byte, error) {
@@ -42,8 +43,8 @@ func recordMutex(ctx context.Context, length time.Duration) ([]byte, error) {
 	return profile("mutex", 0)()
 }
 
-// profile returns the maker of a profile that the runtime keeps. debug must be 0 or 1: level 2 shows the arguments of calls, and
-// stops the process while it prints every goroutine.
+// profile returns the maker of a profile that the runtime keeps. debug must be 0 or 1: level 2
+// shows the arguments of calls, and stops the process while it prints every goroutine.
 func profile(name string, debug int) func() ([]byte, error) {
 	return func() ([]byte, error) {
 		var b bytes.Buffer

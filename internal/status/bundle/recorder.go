@@ -13,13 +13,15 @@ import (
 )
 
 const (
-	// maxLevelBytes bounds the lines of each level, so that a flood of elections does not displace the error that has caused it.
+	// maxLevelBytes bounds the lines of each level, so that a flood of elections does not displace
+	// the error that has caused it.
 	maxLevelBytes = 256 << 10
 	// maxText bounds a message or an attribute, and maxStack a stack trace.
 	maxText, maxStack = 1 << 10, 8 << 10
 )
 
-// textAttributes are those whose text is kept, after Redact. Of any other only numbers are, so a new log line cannot leak by default.
+// textAttributes are those whose text is kept, after Redact. Of any other only numbers are, so a
+// new log line cannot leak by default.
 var textAttributes = []string{
 	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace",
 	"listen", "method", "next", "path", "reason",
@@ -40,7 +42,8 @@ type Line struct {
 	bytes int
 }
 
-// Recorder keeps the latest lines of a log from level Info up, whatever level is printed. The zero value is ready for concurrent use.
+// Recorder keeps the latest lines of a log from level Info up, whatever level is printed. The zero
+// value is ready for concurrent use.
 type Recorder struct {
 	mu     sync.Mutex
 	levels [3]struct { // info, warning and error

@@ -9,8 +9,9 @@ import (
 
 const redacted = "[redacted]"
 
-// redactions are applied in order. Messages put what comes from users into quotes. Only the value of a panic and the place of damage
-// in an imported file have no fixed form, so everything after them goes.
+// redactions are applied in order. Messages put what comes from users into quotes. Only the value
+// of a panic and the place of damage in an imported file have no fixed form, so everything after
+// them goes.
 var redactions = []struct {
 	// hint is part of every match. It lets most texts skip the regular expression.
 	hint    string
@@ -38,7 +39,8 @@ func Redact(text string) string {
 	return text
 }
 
-// RedactedJSON encodes v with every string redacted, so that a field which is added to the status later is covered too.
+// RedactedJSON encodes v with every string redacted, so that a field which is added to the status
+// later is covered too.
 func RedactedJSON(v any) ([]byte, error) {
 	rest, err := json.Marshal(v)
 	out := make([]byte, 0, len(rest)+1)

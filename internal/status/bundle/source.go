@@ -44,8 +44,8 @@ type Source struct {
 	large    largeFiles
 }
 
-// NewSource returns the source of a node, which also serves its peers. Each of documents becomes NAME.json. metrics may be nil.
-// Recordings end with ctx.
+// NewSource returns the source of a node, which also serves its peers. Each of documents becomes
+// NAME.json. metrics may be nil. Recordings end with ctx.
 func NewSource(
 	ctx context.Context,
 	host *flotilla.Host,
@@ -81,7 +81,8 @@ func NewSource(
 	return s
 }
 
-// Answer carries out ops.DebugBundle. A failure is part of the answer, so that the client does not try again.
+// Answer carries out ops.DebugBundle. A failure is part of the answer, so that the client does not
+// try again.
 func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	if q.Node == wire.NoNode || q.Node == s.host.NodeID() {
 		return s.answerLocally(ctx, q)
@@ -159,7 +160,8 @@ func metricsText(from prometheus.Gatherer) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// settingsOf returns the settings in one node's catalog. Without a quorum of group 0, nodes may differ.
+// settingsOf returns the settings in one node's catalog. Without a quorum of group 0, nodes
+// may differ.
 func settingsOf(v *catalog.View) map[string]any {
 	type keyspace struct {
 		Settings   map[string]string `json:"settings"`

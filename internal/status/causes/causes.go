@@ -1,10 +1,13 @@
-// Package causes folds the findings of a status under their causes, for the first screen of `flotilla status` and for the status page.
+// Package causes folds the findings of a status under their causes, for the first screen of
+// `flotilla status` and for the status page.
 //
-// Two stopped nodes raise four findings: about the nodes, the metadata group, the groups without a leader, and the replicas that are not
-// replaced. Programs need each of them. A person needs "Nodes 1 and 3 are down, so 1,004 keyspaces take no writes", and one next step.
+// Two stopped nodes raise four findings: about the nodes, the metadata group, the groups without a
+// leader, and the replicas that are not replaced. Programs need each of them. A person needs "Nodes
+// 1 and 3 are down, so 1,004 keyspaces take no writes", and one next step.
 //
-// Every finding belongs to exactly one cause, so none is lost. The package reads nothing but the status, so a new command can explain
-// the status of older nodes. It does no I/O and reads no clock.
+// Every finding belongs to exactly one cause, so none is lost. The package reads nothing but the
+// status, so a new command can explain the status of older nodes. It does no I/O and reads
+// no clock.
 package causes
 
 import (
@@ -22,7 +25,8 @@ import (
 type Overview struct {
 	// KeyspacesInUse counts all but those that a restore has replaced.
 	KeyspacesInUse int64 `json:"keyspaces_in_use"`
-	// KeyspacesAvailable counts those of them that refuse nothing. A follower counts, though it takes no writes.
+	// KeyspacesAvailable counts those of them that refuse nothing. A follower counts, though it
+	// takes no writes.
 	KeyspacesAvailable int64 `json:"keyspaces_available"`
 	// Causes has the most urgent first.
 	Causes []Cause `json:"causes"`
@@ -30,7 +34,8 @@ type Overview struct {
 
 // Cause is one thing to put right.
 type Cause struct {
-	// Level is the worst of the findings and of the effect on groups. Code names the entry in the troubleshooting guide.
+	// Level is the worst of the findings and of the effect on groups. Code names the entry in the
+	// troubleshooting guide.
 	Level string `json:"level"`
 	Code  string `json:"code"`
 	// Text names the cause and its effect. Detail may quote an error.
@@ -62,7 +67,8 @@ type folder struct {
 	left []protocol.Finding
 }
 
-// Of returns the overview of a survey, which it does not change. Call it before the lists of groups or keyspaces are cut short.
+// Of returns the overview of a survey, which it does not change. Call it before the lists of groups
+// or keyspaces are cut short.
 func Of(st *protocol.Status) Overview {
 	f := folder{st: st, nameOf: st.Names(), left: slices.Clone(st.Findings)}
 	f.foldNodeFaults()
@@ -100,7 +106,8 @@ func Of(st *protocol.Status) Overview {
 	return o
 }
 
-// urgency is lowest for the worst level. An unknown level counts as a warning, as it does for the verdict.
+// urgency is lowest for the worst level. An unknown level counts as a warning, as it does for the
+// verdict.
 func urgency(level string) int {
 	return map[string]int{protocol.LevelOutage: -2, protocol.LevelFault: -1}[level]
 }

@@ -48,7 +48,8 @@ var effects = []effect{
 	},
 }
 
-// affected is the key in draft.groups for those that have a replica with the fault, but owe no state of effects to it.
+// affected is the key in draft.groups for those that have a replica with the fault, but owe no
+// state of effects to it.
 const affected = "affected"
 
 // kindOfReplica has the finding that reports a replica in each state.
@@ -97,7 +98,8 @@ func (f *folder) foldGroups() {
 		d.fold(f.take(findings.CatalogWithoutMajority)...)
 	}
 
-	// If the replicas that are out of service are just those of the lost quorum, the two are one cause.
+	// If the replicas that are out of service are just those of the lost quorum, the two are
+	// one cause.
 	lost := f.ofKind(findings.MajorityOutOfService)
 	replicas := f.ofKind(findings.ReplicaOutOfService)
 	if lost != nil && replicas != nil && slices.Equal(lost.stopped(), replicas.groups[affected]) {
@@ -113,7 +115,8 @@ func endsWith(list []*protocol.GroupStatus, g *protocol.GroupStatus) bool {
 	return len(list) > 0 && list[len(list)-1] == g
 }
 
-// foldState folds the finding about the groups in one state under their cause. The unexplained ones become a cause of their own.
+// foldState folds the finding about the groups in one state under their cause. The unexplained ones
+// become a cause of their own.
 func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	explained := f.find(func(d *draft) bool { return len(d.groups[e.state]) > 0 })
 	if len(unexplained) == 0 {
@@ -148,7 +151,8 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	}
 }
 
-// replicasOf returns the replicas of g. A status too large for its frame lacks them, and then only those that are down are known.
+// replicasOf returns the replicas of g. A status too large for its frame lacks them, and then only
+// those that are down are known.
 func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	if len(g.Replicas) > 0 {
 		return g.Replicas

@@ -11,10 +11,12 @@ import (
 	"flotilla/server/survey"
 )
 
-// nodeFault is a kind of finding about nodes, which may explain other findings about the same nodes.
+// nodeFault is a kind of finding about nodes, which may explain other findings about the
+// same nodes.
 type nodeFault struct {
 	kind *findings.Kind
-	// says takes the place of the findings' texts, so that one sentence names all the nodes. If it is empty, the first text stays.
+	// says takes the place of the findings' texts, so that one sentence names all the nodes. If it
+	// is empty, the first text stays.
 	says     sentence
 	explains kinds
 }
@@ -80,7 +82,8 @@ func (f *folder) foldNodeFaults() {
 	})
 }
 
-// foldFirstStart reports whether a new cluster waits for its founders. Then that explains all that is absent or without a leader.
+// foldFirstStart reports whether a new cluster waits for its founders. Then that explains all that
+// is absent or without a leader.
 func (f *folder) foldFirstStart() bool {
 	// the cluster runs, and has troubles of its own beside the node that waits
 	if f.st.Summary.GroupsLed > 0 {
@@ -108,9 +111,11 @@ func (f *folder) foldFirstStart() bool {
 	return true
 }
 
-// foldDown takes the nodes that are down from the list of nodes, because the finding spells out only the first few.
+// foldDown takes the nodes that are down from the list of nodes, because the finding spells out
+// only the first few.
 //
-// The next step is to start them, which is safe and nearly always enough. The finding and the guide say what to do if they are lost for good.
+// The next step is to start them, which is safe and nearly always enough. The finding and the guide
+// say what to do if they are lost for good.
 func (f *folder) foldDown(fault *nodeFault) {
 	var down []wire.NodeID
 	for _, n := range f.st.Nodes {
@@ -119,7 +124,8 @@ func (f *folder) foldDown(fault *nodeFault) {
 		}
 	}
 	if len(down) == 0 {
-		// The node that made the survey may not have understood why a node of another version calls them foreign or reverted.
+		// The node that made the survey may not have understood why a node of another version calls
+		// them foreign or reverted.
 		if d := cmp.Or(f.ofKind(findings.NodeForeign), f.ofKind(findings.NodeReverted)); d != nil {
 			d.fold(f.take(fault.kind)...)
 		}
@@ -139,7 +145,8 @@ func (f *folder) foldDown(fault *nodeFault) {
 	d.fold(f.take(fault.kind)...)
 }
 
-// explain returns the cause that accounts for a finding with this code about one of the nodes, or nil.
+// explain returns the cause that accounts for a finding with this code about one of the nodes,
+// or nil.
 func (f *folder) explain(code string, nodes ...wire.NodeID) *draft {
 	return f.find(func(d *draft) bool {
 		return d.fault != nil &&
@@ -153,7 +160,8 @@ func (f *folder) explain(code string, nodes ...wire.NodeID) *draft {
 	})
 }
 
-// nodesOf returns the nodes that a finding is about. What a survey finds about another node has that node only in its text.
+// nodesOf returns the nodes that a finding is about. What a survey finds about another node has
+// that node only in its text.
 func nodesOf(x protocol.Finding) []wire.NodeID {
 	if a, b, isLink := survey.LinkOf(x); isLink {
 		return []wire.NodeID{a, b}

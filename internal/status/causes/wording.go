@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A list for people has up to maxListed names, in maxListBytes. Beyond that, their number says more.
+// A list for people has up to maxListed names, in maxListBytes. Beyond that, their number
+// says more.
 const (
 	maxListed    = 4
 	maxListBytes = 48
@@ -61,8 +62,8 @@ func (f *folder) describe(d *draft) {
 	d.Text, d.Runbook = capitalize(d.Text), findings.Runbook(d.Code)
 }
 
-// quotedError returns what follows the colon in the text of the first finding, if it has one. A long error loses its outer parts,
-// because the innermost says most.
+// quotedError returns what follows the colon in the text of the first finding, if it has one. A
+// long error loses its outer parts, because the innermost says most.
 func (d *draft) quotedError() string {
 	_, quoted, _ := strings.Cut(d.Text, ": ")
 	for len(quoted) > maxErrorBytes && strings.Contains(quoted, ": ") {
@@ -99,8 +100,9 @@ func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 	return len(keyspaces) > 0 && int64(len(keyspaces)) >= f.st.KeyspaceTotals.Count
 }
 
-// tenants names groups as the keyspaces that they are, and returns how many things that names. Other groups are counted after them,
-// unless every keyspace is among the groups, which says enough.
+// tenants names groups as the keyspaces that they are, and returns how many things that names.
+// Other groups are counted after them, unless every keyspace is among the groups, which
+// says enough.
 func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int) {
 	var names, others []string
 	for _, g := range groups {
@@ -125,7 +127,8 @@ func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int
 	return text + " and " + Count(len(others), "other group"), len(groups)
 }
 
-// list returns "node 1" or "nodes 1, 2 and 3". If there are many, or names lacks some of the count, it returns "1,004 nodes".
+// list returns "node 1" or "nodes 1, 2 and 3". If there are many, or names lacks some of the count,
+// it returns "1,004 nodes".
 func list(noun string, names []string, count int) string {
 	switch {
 	case !fits(names, count):
@@ -186,7 +189,8 @@ var (
 
 func withoutNumbers(text string) string { return numbers.ReplaceAllString(text, "") }
 
-// shorten rewrites the lists in the text of a finding: long ones become numbers, and groups become keyspaces.
+// shorten rewrites the lists in the text of a finding: long ones become numbers, and groups become
+// keyspaces.
 func (f *folder) shorten(text string) string {
 	rewrite := func(pattern *regexp.Regexp, with func(listed string, more int) string) {
 		text = pattern.ReplaceAllStringFunc(text, func(match string) string {

@@ -18,8 +18,9 @@ type Use struct {
 // expiresSoon reports whether a certificate with this end is listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }
 
-// WarningBegins returns when u is both listed and in the last quarter of its lifetime. Automatic renewal usually comes after two
-// thirds, so a short-lived certificate that is renewed in time is never overdue.
+// WarningBegins returns when u is both listed and in the last quarter of its lifetime. Automatic
+// renewal usually comes after two thirds, so a short-lived certificate that is renewed in time is
+// never overdue.
 func (u *Use) WarningBegins() time.Time {
 	return u.Ends.Add(-min(u.Ends.Sub(u.Issued)/4, expiryHorizon))
 }
@@ -40,11 +41,13 @@ func (u *Use) certificate(connections int64) Certificate {
 
 func (u *Use) makePrintable() { u.Name, u.Serial = printable(u.Name), printable(u.Serial) }
 
-// Certificates finds the client certificates in use that expire soon. The zero value is ready, and safe for concurrent use.
+// Certificates finds the client certificates in use that expire soon. The zero value is ready, and
+// safe for concurrent use.
 //
-// The caller knows the open connections. But a client may connect for each request, so this type remembers the certificates of
-// closed ones for a while. Such a certificate counts as renewed once its host has connected with a later one of the same name.
-// If it is shown again after that, two clients share the host and the name, and it stays listed.
+// The caller knows the open connections. But a client may connect for each request, so this type
+// remembers the certificates of closed ones for a while. Such a certificate counts as renewed once
+// its host has connected with a later one of the same name. If it is shown again after that, two
+// clients share the host and the name, and it stays listed.
 type Certificates struct {
 	mu sync.Mutex
 	// closed is by keyspace. count is the length of all its lists.
@@ -55,7 +58,8 @@ type Certificates struct {
 type closedUse struct {
 	Use
 	lastSeen time.Time
-	// renewed is when a successor connected, or zero. shared says that this certificate has connected since.
+	// renewed is when a successor connected, or zero. shared says that this certificate has
+	// connected since.
 	renewed time.Time
 	shared  bool
 }
@@ -92,8 +96,9 @@ func (c *Certificates) Closed(u Use) {
 	}
 }
 
-// Refused keeps a certificate listed while its client goes on trying after the expiry. Otherwise the alert would end when the outage
-// begins. It adds nothing, because a refused certificate has not been verified.
+// Refused keeps a certificate listed while its client goes on trying after the expiry. Otherwise
+// the alert would end when the outage begins. It adds nothing, because a refused certificate has
+// not been verified.
 func (c *Certificates) Refused(serial, host string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,7 +111,8 @@ func (c *Certificates) Refused(serial, host string) {
 	}
 }
 
-// Expiring returns those of the open and the recently closed connections that expire soon, the earliest first.
+// Expiring returns those of the open and the recently closed connections that expire soon, the
+// earliest first.
 func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

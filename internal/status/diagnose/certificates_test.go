@@ -11,7 +11,8 @@ import (
 
 const day = 24 * time.Hour
 
-// connect returns a new connection whose certificate has this lifetime, and expires after the duration left.
+// connect returns a new connection whose certificate has this lifetime, and expires after the
+// duration left.
 func connect(serial string, lifetime, left time.Duration) Use {
 	time.Sleep(time.Second)
 	ends := time.Now().Truncate(day).Add(left)

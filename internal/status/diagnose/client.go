@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// client is the record of one Identity. It has a fixed size, so it is reused for another client without an allocation.
+// client is the record of one Identity. It has a fixed size, so it is reused for another client
+// without an allocation.
 type client struct {
 	peer  *Peer
 	login text
@@ -27,7 +28,8 @@ type text struct {
 func (t *text) set(b []byte)  { t.size = uint8(copy(t.data[:], b)) }
 func (t *text) bytes() []byte { return t.data[:t.size] }
 
-// majority finds the port that has more than half of the load, if there is one (the Boyer-Moore vote). Otherwise it has a recent one.
+// majority finds the port that has more than half of the load, if there is one (the Boyer-Moore
+// vote). Otherwise it has a recent one.
 type majority struct {
 	port uint16
 	lead int64
@@ -74,8 +76,9 @@ func (c *client) count(r *Request, slot int, load int64) {
 	read.port.vote(r.Peer.port, 1)
 }
 
-// findRange returns the count of a range, which replaces the lightest one if it is new. The pages of a paginated list begin at
-// different keys and share their end, so ranges with the same end count as one, from the lowest key.
+// findRange returns the count of a range, which replaces the lightest one if it is new. The pages
+// of a paginated list begin at different keys and share their end, so ranges with the same end
+// count as one, from the lowest key.
 func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
 	lightest := &ranges[0]
 	for i := range ranges {
@@ -111,7 +114,8 @@ func (c *client) ranges(yield func(*rangeCount) bool) {
 	}
 }
 
-// beginMinute empties a slot of the rings. The votes start again, or a connection that has ended would keep its lead.
+// beginMinute empties a slot of the rings. The votes start again, or a connection that has ended
+// would keep its lead.
 func (c *client) beginMinute(slot int) {
 	c.counts[slot], c.port.lead = Counts{}, 0
 	for r := range c.ranges {

@@ -31,8 +31,8 @@ func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
 	})
 }
 
-// Gather asks nodes, which should be all members of the cluster, and merges their answers. It needs no quorum, wakes no group and
-// returns within gatherTimeout.
+// Gather asks nodes, which should be all members of the cluster, and merges their answers. It needs
+// no quorum, wakes no group and returns within gatherTimeout.
 func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Query) Report {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()

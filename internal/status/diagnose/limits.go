@@ -4,16 +4,19 @@ import "time"
 
 // What a node keeps of one keyspace.
 const (
-	// minutes is the length of the window in which clients are counted, including the minute under way.
+	// minutes is the length of the window in which clients are counted, including the minute
+	// under way.
 	minutes = 5
-	// maxClients bounds the clients. One that has more than 1/maxClients of the weight is always among them.
+	// maxClients bounds the clients. One that has more than 1/maxClients of the weight is always
+	// among them.
 	maxClients = 64
-	// listWeight is added to the load of each list, so that a client with cheap lists is not displaced by many writers.
+	// listWeight is added to the load of each list, so that a client with cheap lists is not
+	// displaced by many writers.
 	listWeight = 2500
 	// maxLists and maxGets bound the ranges and the single keys that are tracked for one client.
 	maxLists, maxGets = 4, 2
-	// maxSlow bounds the slow requests, here and in a Report. The keptSlowest are not displaced by newer ones, so the victims
-	// of an expensive request do not hide it.
+	// maxSlow bounds the slow requests, here and in a Report. The keptSlowest are not displaced by
+	// newer ones, so the victims of an expensive request do not hide it.
 	maxSlow, keptSlowest = 16, 4
 	// slowRetention is long enough for an operator to react to an alert.
 	slowRetention = time.Hour
@@ -23,7 +26,8 @@ const (
 
 // What a Report has.
 const (
-	// shownClients bounds the clients. The shownListers with the most lists are among them, however cheap those lists are.
+	// shownClients bounds the clients. The shownListers with the most lists are among them, however
+	// cheap those lists are.
 	shownClients, shownListers = 10, 3
 	shownReads                 = 3
 	shownCertificates          = 10
@@ -33,11 +37,11 @@ const (
 
 // Memory.
 const (
-	// clientMemory and slowMemory are the size of one record with the text that it keeps alive, rounded up. tableMemory is that
-	// of a table without records.
+	// clientMemory and slowMemory are the size of one record with the text that it keeps alive,
+	// rounded up. tableMemory is that of a table without records.
 	clientMemory, slowMemory, tableMemory = 4 << 10, 2 << 10, 2 << 10
-	// Once half of a node's limit is in use, a table grows only up to smallTableMemory. So keyspaces with many clients leave
-	// memory for the others.
+	// Once half of a node's limit is in use, a table grows only up to smallTableMemory. So
+	// keyspaces with many clients leave memory for the others.
 	smallTableMemory = 24 << 10
 )
 
@@ -49,10 +53,13 @@ const (
 
 // Certificates.
 const (
-	// expiryHorizon is how long before its end a certificate is listed. It is the same as for the nodes' own certificates.
+	// expiryHorizon is how long before its end a certificate is listed. It is the same as for the
+	// nodes' own certificates.
 	expiryHorizon = 30 * 24 * time.Hour
-	// closedRetention is how long a certificate counts as in use after its last connection. It outlasts the alert's delay.
+	// closedRetention is how long a certificate counts as in use after its last connection. It
+	// outlasts the alert's delay.
 	closedRetention = 15 * time.Minute
-	// maxClosed bounds the certificates without a connection at a node, and maxClosedOfOne those of one keyspace.
+	// maxClosed bounds the certificates without a connection at a node, and maxClosedOfOne those of
+	// one keyspace.
 	maxClosed, maxClosedOfOne = 1024, 16
 )

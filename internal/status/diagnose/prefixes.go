@@ -15,13 +15,15 @@ const (
 	MaxLength = 256
 	// maxRows keeps the result on one screen.
 	maxRows = 12
-	// separators end a part of a path. Dots and dashes do not, because they are common within names.
+	// separators end a part of a path. Dots and dashes do not, because they are common
+	// within names.
 	separators = "/:|#\\"
 )
 
 // Usage is what some keys add to the size of their keyspace.
 type Usage struct {
-	// Keys and LiveBytes count the current versions. Versions and HistoryBytes count replaced versions and deletions.
+	// Keys and LiveBytes count the current versions. Versions and HistoryBytes count replaced
+	// versions and deletions.
 	Keys         int64 `json:"keys"`
 	LiveBytes    int64 `json:"live_bytes"`
 	Versions     int64 `json:"old_versions"`
@@ -64,25 +66,29 @@ type PrefixListing struct {
 	TotalBytes int64 `json:"total_bytes"`
 	// Estimated says that the rows come from a random sample.
 	Estimated bool `json:"estimated"`
-	// Provisional says that part of the sample was lost to compacted history that is still in the file. A later estimate is better.
+	// Provisional says that part of the sample was lost to compacted history that is still in the
+	// file. A later estimate is better.
 	Provisional bool        `json:"provisional,omitzero"`
 	Rows        []PrefixRow `json:"rows,omitzero"`
 }
 
 // PrefixFinder walks the radix tree of the keys without building it.
 //
-// Because keys arrive in order, only the nodes on the path to the latest key can still grow. A node that is left behind is added
-// to its parent, and forgotten unless it has 1 % of the total. So the memory does not depend on the number of keys.
+// Because keys arrive in order, only the nodes on the path to the latest key can still grow. A node
+// that is left behind is added to its parent, and forgotten unless it has 1 % of the total. So the
+// memory does not depend on the number of keys.
 //
-// No fixed depth suits all keyspaces: /registry/ says nothing about a Kubernetes cluster, and a list of its pods says too much. So the
-// result is a small tree, like that of du, which goes deeper only where a part stands out from its siblings.
+// No fixed depth suits all keyspaces: /registry/ says nothing about a Kubernetes cluster, and a
+// list of its pods says too much. So the result is a small tree, like that of du, which goes deeper
+// only where a part stands out from its siblings.
 type PrefixFinder struct {
 	total int64
 	last  []byte       // the latest key, cut at MaxLength
 	path  []prefixNode // from the root to last, by rising length
 }
 
-// prefixNode stands for the keys that begin with last[:length]. With a length of len(last)+1, it stands for that key alone.
+// prefixNode stands for the keys that begin with last[:length]. With a length of len(last)+1, it
+// stands for that key alone.
 type prefixNode struct {
 	length int
 	Usage
@@ -131,8 +137,8 @@ func (f *PrefixFinder) leave(length int) {
 	}
 }
 
-// partsOf returns n as one part if it has a name that a person would use, and otherwise the parts within it.
-// Only a name that is longer than its parent's stands for the same keys as n.
+// partsOf returns n as one part if it has a name that a person would use, and otherwise the parts
+// within it. Only a name that is longer than its parent's stands for the same keys as n.
 func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	if n.length > len(f.last) {
 		return []part{{
@@ -154,7 +160,8 @@ func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	return []part{{PrefixRow{Prefix: bytes.Clone(f.last[:end]), Usage: n.Usage}, n.parts}}
 }
 
-// wordEnd returns the length of the name of a node without a separator, such as "user" for user0001 to user0999, or 0 if it has none.
+// wordEnd returns the length of the name of a node without a separator, such as "user" for user0001
+// to user0999, or 0 if it has none.
 func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 	var named int64
 	for _, p := range n.parts {
@@ -176,7 +183,8 @@ func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 	return end
 }
 
-// Rows ends the pass. Each row is followed by those within it, and siblings are sorted by size, the largest first.
+// Rows ends the pass. Each row is followed by those within it, and siblings are sorted by size, the
+// largest first.
 func (f *PrefixFinder) Rows() []PrefixRow {
 	f.leave(0)
 	rows := flatten(nil, f.choose(f.path[0].parts, 0), 0)
@@ -192,8 +200,8 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	return rows
 }
 
-// choose returns the parts that stand out among siblings of that many bytes together. Such a part has over 5 % of the
-// keyspace, or over a tenth of what its larger siblings leave.
+// choose returns the parts that stand out among siblings of that many bytes together. Such a part
+// has over 5 % of the keyspace, or over a tenth of what its larger siblings leave.
 func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {
@@ -212,8 +220,8 @@ func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 	return chosen
 }
 
-// redundant reports whether the parts of p say all that p would: one of them is nearly all of it, or p is the common root of the
-// keyspace and they account for most of it.
+// redundant reports whether the parts of p say all that p would: one of them is nearly all of it,
+// or p is the common root of the keyspace and they account for most of it.
 func (f *PrefixFinder) redundant(p part) bool {
 	var listed int64
 	onlyKeys := true

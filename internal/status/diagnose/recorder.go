@@ -26,8 +26,8 @@ type Config struct {
 	LogNoKeys bool
 }
 
-// Recorder has what the tables of one node share: memory, the log, and the one timer that expires their records. It is safe for
-// concurrent use.
+// Recorder has what the tables of one node share: memory, the log, and the one timer that expires
+// their records. It is safe for concurrent use.
 type Recorder struct {
 	cfg      Config
 	started  time.Time
@@ -111,8 +111,8 @@ func (r *Recorder) minuteOf(t time.Time) int64 {
 	return int64(max(t.Sub(r.started), 0) / time.Minute)
 }
 
-// take counts more bytes for a table that has reserved some already, if they fit. The budget cannot refuse them, because the records are
-// needed most when a client has used it up.
+// take counts more bytes for a table that has reserved some already, if they fit. The budget cannot
+// refuse them, because the records are needed most when a client has used it up.
 func (r *Recorder) take(bytes, reserved int64) bool {
 	limit := r.cfg.MaxBytes
 	if reserved+bytes > smallTableMemory {

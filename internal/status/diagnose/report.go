@@ -11,23 +11,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Report describes the clients of one keyspace. All its text is printable: other characters are escaped.
+// Report describes the clients of one keyspace. All its text is printable: other characters are
+// escaped.
 type Report struct {
-	// Clients are the busiest of the last five minutes, the busiest first. Others is the sum of the remaining ones.
+	// Clients are the busiest of the last five minutes, the busiest first. Others is the sum of the
+	// remaining ones.
 	Clients []Client `json:"clients,omitzero"`
 	Others  Counts   `json:"other_clients,omitzero"`
-	// Slow has slow requests of the last hour, the newest first. ThresholdUS is the lowest threshold of any node.
+	// Slow has slow requests of the last hour, the newest first. ThresholdUS is the lowest
+	// threshold of any node.
 	Slow        []SlowRequest `json:"slow_requests,omitzero"`
 	ThresholdUS int64         `json:"slow_threshold_us"`
-	// Certificates are in use and expire within 30 days: the overdue ones first, and then the earliest.
+	// Certificates are in use and expire within 30 days: the overdue ones first, and then the
+	// earliest.
 	Certificates []Certificate `json:"certificates,omitzero"`
-	// Missing are the nodes that have not answered, because they are down, hung or of an older version.
+	// Missing are the nodes that have not answered, because they are down, hung or of an older
+	// version.
 	Missing []wire.NodeID `json:"missing_nodes,omitzero"`
 }
 
 // Identity tells clients apart. It has no port, so a client that reconnects stays the same client.
 type Identity struct {
-	// User is the name of the login, or else the common name or role of the certificate. It is empty without either.
+	// User is the name of the login, or else the common name or role of the certificate. It is
+	// empty without either.
 	User string `json:"user"`
 	// Host is the client's IP address.
 	Host string `json:"host"`
@@ -57,8 +63,8 @@ type Client struct {
 
 // Counts are sums over requests.
 type Counts struct {
-	// Gets read single keys, and Lists ranges of keys. Watches counts the requests on watch streams. Other is leases, locks,
-	// logins and the rest.
+	// Gets read single keys, and Lists ranges of keys. Watches counts the requests on watch
+	// streams. Other is leases, locks, logins and the rest.
 	Gets    int64 `json:"gets"`
 	Lists   int64 `json:"lists"`
 	Writes  int64 `json:"writes"`
@@ -71,7 +77,8 @@ type Counts struct {
 	// SentBytes went to the client, including watch events. ReceivedBytes came from it.
 	SentBytes     int64 `json:"sent_bytes"`
 	ReceivedBytes int64 `json:"received_bytes"`
-	// TimeUS is the duration of the requests, without those that block by design. ExecutionUS is the part spent on reads and logins.
+	// TimeUS is the duration of the requests, without those that block by design. ExecutionUS is
+	// the part spent on reads and logins.
 	TimeUS      int64 `json:"time_us"`
 	ExecutionUS int64 `json:"execution_us"`
 	// Connects is the number of new connections.
@@ -81,8 +88,8 @@ type Counts struct {
 // Requests returns the number of requests of all kinds.
 func (c *Counts) Requests() int64 { return c.Gets + c.Lists + c.Writes + c.Watches + c.Other }
 
-// load estimates the CPU time of the requests in microseconds. Their duration would rank badly: cheap writes that wait for a
-// disk together take longer than the list that keeps a core busy.
+// load estimates the CPU time of the requests in microseconds. Their duration would rank badly:
+// cheap writes that wait for a disk together take longer than the list that keeps a core busy.
 func (c *Counts) load() int64 {
 	return 25*c.Requests() + 75*c.Lists + 500*c.Connects + max(c.Keys, c.ExecutionUS) +
 		(c.SentBytes+c.ReceivedBytes)/256
@@ -109,7 +116,8 @@ type Read struct {
 	Range string `json:"range,omitzero"`
 	Times int64  `json:"times"`
 	Keys  int64  `json:"keys_read"`
-	// Port is that of the connection that reads it most. It tells apart processes that share a host and a certificate.
+	// Port is that of the connection that reads it most. It tells apart processes that share a host
+	// and a certificate.
 	Port uint16 `json:"port"`
 }
 
@@ -122,8 +130,8 @@ type SlowRequest struct {
 	Port uint16 `json:"port"`
 	// Method is etcd's name, such as Range or Txn.
 	Method string `json:"method"`
-	// Range is `"KEY"`, `prefix "KEY"`, `"KEY" to "END"`, `from "KEY"` or `all keys`. It is empty if the request has no key, or
-	// keys were not asked for.
+	// Range is `"KEY"`, `prefix "KEY"`, `"KEY" to "END"`, `from "KEY"` or `all keys`. It is empty
+	// if the request has no key, or keys were not asked for.
 	Range     string `json:"range,omitzero"`
 	Keys      int64  `json:"keys_read"`
 	SentBytes int64  `json:"sent_bytes"`
@@ -131,7 +139,8 @@ type SlowRequest struct {
 	// Spent says where the time went, the longest phase first.
 	Spent []Span `json:"spent"`
 	Error string `json:"error,omitzero"`
-	// Similar counts further slow requests of this client and method in the same minute. This one is the slowest of them.
+	// Similar counts further slow requests of this client and method in the same minute. This one
+	// is the slowest of them.
 	Similar int64 `json:"similar,omitzero"`
 }
 
@@ -167,9 +176,11 @@ type Certificate struct {
 	Serial     string `json:"serial"`
 	Host       string `json:"host"`
 	EndsUnixMS int64  `json:"ends_unix_ms"`
-	// Connections counts those that are open. It is 0 for a client that has disconnected a short while ago.
+	// Connections counts those that are open. It is 0 for a client that has disconnected a short
+	// while ago.
 	Connections int64 `json:"connections"`
-	// Overdue says that it is in the last quarter of its lifetime. Only then is there a finding and an alert.
+	// Overdue says that it is in the last quarter of its lifetime. Only then is there a finding and
+	// an alert.
 	Overdue bool `json:"overdue"`
 }
 

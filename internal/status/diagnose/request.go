@@ -9,7 +9,8 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Peer is the client's end of one connection. It is made once, so that a request formats and allocates nothing.
+// Peer is the client's end of one connection. It is made once, so that a request formats and
+// allocates nothing.
 type Peer struct {
 	identity Identity
 	port     uint16
@@ -30,7 +31,8 @@ func (r *Recorder) NewPeer(id Identity, port uint16) *Peer {
 	return &Peer{identity: id, port: port, seed: r.seed, hash: maphash.Comparable(r.seed, id)}
 }
 
-// printable returns a bounded copy of text that a client has chosen, with hidden characters spelled out.
+// printable returns a bounded copy of text that a client has chosen, with hidden characters
+// spelled out.
 func printable(text string) string {
 	escaped := textutil.AppendEscaped(nil, []byte(text[:min(len(text), maxNameBytes+1)]), "")
 	if len(escaped) > maxNameBytes {
@@ -39,7 +41,8 @@ func printable(text string) string {
 	return string(escaped)
 }
 
-// Request is a request that has ended, or the latest part of a stream. A Table keeps none of its slices.
+// Request is a request that has ended, or the latest part of a stream. A Table keeps none of
+// its slices.
 type Request struct {
 	Peer *Peer
 	// Login is the user who has logged in, if any.
@@ -51,7 +54,8 @@ type Request struct {
 	Ended time.Time
 }
 
-// Detach copies the range as far as it is recorded, so that r no longer keeps the client's message in memory.
+// Detach copies the range as far as it is recorded, so that r no longer keeps the client's message
+// in memory.
 func (r *Request) Detach() {
 	r.Key, r.End = append([]byte(nil), clipped(r.Key)...), append([]byte(nil), clipped(r.End)...)
 }
@@ -59,7 +63,8 @@ func (r *Request) Detach() {
 // clipped keeps one byte more than is shown, by which keyText knows that the key goes on.
 func clipped(key []byte) []byte { return key[:min(len(key), maxKeyBytes+1)] }
 
-// clientHash stands for the identity. The seed is random, so no client can choose a name that collides with another's.
+// clientHash stands for the identity. The seed is random, so no client can choose a name that
+// collides with another's.
 func (r *Request) clientHash() uint64 {
 	if r.Login == "" {
 		return r.Peer.hash

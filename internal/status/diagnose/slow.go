@@ -15,14 +15,16 @@ type slowRecord struct {
 	SlowRequest
 }
 
-// slowKey is what similar requests share. Single keys are left out, so a stalled disk gives one record for each writer.
+// slowKey is what similar requests share. Single keys are left out, so a stalled disk gives one
+// record for each writer.
 type slowKey struct {
 	minute           int64
 	client, rangeEnd uint64
 	method, failure  string
 }
 
-// Slow records a slow request, and logs it within the rate limits. failure is its error, and must quote nothing of the request.
+// Slow records a slow request, and logs it within the rate limits. failure is its error, and must
+// quote nothing of the request.
 func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 	t.recorder.slow.Add(1)
 	if skipped, logs := t.keepSlow(r, timing, failure); logs {
@@ -30,7 +32,8 @@ func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 	}
 }
 
-// keepSlow reports whether the request is to be logged, and how many were not since the keyspace's last line.
+// keepSlow reports whether the request is to be logged, and how many were not since the keyspace's
+// last line.
 func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped int64, logs bool) {
 	key := slowKey{
 		t.recorder.minuteOf(r.Ended),
@@ -53,7 +56,8 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	return t.log.allow(t.recorder.logLines, r.Ended, took)
 }
 
-// findSlow counts a request in the record of its slowKey, which is empty if it is new. It returns nil if there is no memory.
+// findSlow counts a request in the record of its slowKey, which is empty if it is new. It returns
+// nil if there is no memory.
 func (t *Table) findSlow(key slowKey) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {
@@ -121,14 +125,16 @@ func (t *Table) writeLine(s SlowRequest, skipped int64) {
 // logLimit limits the lines of one keyspace. The zero value is ready.
 type logLimit struct {
 	lines *rate.Limiter
-	// last is the time of the latest line, and lastTook the duration of its request. skipped counts the requests since then.
+	// last is the time of the latest line, and lastTook the duration of its request. skipped counts
+	// the requests since then.
 	last     time.Time
 	lastTook time.Duration
 	skipped  int64
 }
 
-// allow decides on one line. A request that took four times as long as the last logged one passes the keyspace's limit, since the
-// cause of a pile-up often ends after its victims. Half of the node's burst is kept for keyspaces without a line in the last minute.
+// allow decides on one line. A request that took four times as long as the last logged one passes
+// the keyspace's limit, since the cause of a pile-up often ends after its victims. Half of the
+// node's burst is kept for keyspaces without a line in the last minute.
 func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) (skipped int64, allowed bool) {
 	if l.lines == nil {
 		l.lines = rate.NewLimiter(rate.Every(keyspaceLogInterval), keyspaceLogBurst)

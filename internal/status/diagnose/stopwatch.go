@@ -13,17 +13,20 @@ type Phase uint8
 
 // The phases of a request.
 const (
-	// Admission is the check of the caller, and the waits for the keyspace's share of CPU, memory and request slots.
+	// Admission is the check of the caller, and the waits for the keyspace's share of CPU, memory
+	// and request slots.
 	Admission Phase = iota
 	// Receiving is the wait for the client's message.
 	Receiving
 	// Quorum is the wait for a leader, and for a majority to store a write or confirm a read.
 	Quorum
-	// Apply is the part of that wait during which the local replica was applying writes. Timing derives it.
+	// Apply is the part of that wait during which the local replica was applying writes. Timing
+	// derives it.
 	Apply
 	// Execution is the work on a read, or the check of a password.
 	Execution
-	// Forwarded stands for Quorum, Apply and Execution at a node without a replica, which cannot tell them apart.
+	// Forwarded stands for Quorum, Apply and Execution at a node without a replica, which cannot
+	// tell them apart.
 	Forwarded
 	// Sending is the wait for the client to take the answer.
 	Sending
@@ -36,14 +39,17 @@ var phaseNames = [phases]string{"admission", "receiving", "quorum", "apply", "ex
 
 // Stopwatch divides the time of one request among the phases.
 //
-// A query runs in a goroutine of its own, which can outlive a request that has timed out. So all methods but Start are safe for
-// concurrent use. Enter does nothing on a Stopwatch that is nil or was not started.
+// A query runs in a goroutine of its own, which can outlive a request that has timed out. So all
+// methods but Start are safe for concurrent use. Enter does nothing on a Stopwatch that is nil or
+// was not started.
 type Stopwatch struct {
 	began time.Time
-	// current has the phase in its lowest phaseBits, and above them the time from began to the start of that phase.
+	// current has the phase in its lowest phaseBits, and above them the time from began to the
+	// start of that phase.
 	current atomic.Int64
 	spent   [phases]atomic.Int64
-	// appliedBefore is one more than the reading of the replica's ApplyClock at the first AwaitQuorum, and 0 until then.
+	// appliedBefore is one more than the reading of the replica's ApplyClock at the first
+	// AwaitQuorum, and 0 until then.
 	appliedBefore atomic.Int64
 }
 
@@ -128,10 +134,12 @@ func (t *Timing) spans() (list []Span) {
 	return list
 }
 
-// ApplyClock runs while a replica applies writes. Writes are applied in batches that know nothing of their requests, so a request
-// reads this clock before and after its wait instead. Only the applier calls Start and Stop. The zero value is ready.
+// ApplyClock runs while a replica applies writes. Writes are applied in batches that know nothing
+// of their requests, so a request reads this clock before and after its wait instead. Only the
+// applier calls Start and Stop. The zero value is ready.
 type ApplyClock struct {
-	// The lowest bit says whether the clock runs. The others are its reading in nanoseconds, minus the Unix time while it runs.
+	// The lowest bit says whether the clock runs. The others are its reading in nanoseconds, minus
+	// the Unix time while it runs.
 	state atomic.Int64
 }
 

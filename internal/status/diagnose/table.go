@@ -6,13 +6,17 @@ import (
 	"time"
 )
 
-// Table records the clients and slow requests of one keyspace at one node. It is safe for concurrent use.
+// Table records the clients and slow requests of one keyspace at one node. It is safe for
+// concurrent use.
 //
-// A keyspace may have any number of clients, and the table has space for few. It keeps the heavy ones by the Space-Saving
-// algorithm: a new client replaces the lightest one and inherits its weight, so a steady client rises above those that come and go.
+// A keyspace may have any number of clients, and the table has space for few. It keeps the heavy
+// ones by the Space-Saving algorithm: a new client replaces the lightest one and inherits its
+// weight, so a steady client rises above those that come and go.
 //
-//  1. Only the weight is inherited. The counts of a client are never too high, and those of a replaced one move to others.
-//  2. The Recorder expires a table's records exactly while it has records. A table without records holds no counted memory.
+//  1. Only the weight is inherited. The counts of a client are never too high, and those of a
+//     replaced one move to others.
+//  2. The Recorder expires a table's records exactly while it has records. A table without records
+//     holds no counted memory.
 //  3. Recorder.mu may be taken under Table.mu, and never the other way round.
 type Table struct {
 	recorder *Recorder
@@ -42,7 +46,8 @@ type ranked struct {
 	*client
 }
 
-// Count adds a request to its client. It allocates, and takes a lock of the node, only when the table grows.
+// Count adds a request to its client. It allocates, and takes a lock of the node, only when the
+// table grows.
 func (t *Table) Count(r *Request) {
 	if p := r.Peer; !p.counted.Load() && !p.counted.Swap(true) {
 		r.Connects = 1
@@ -62,7 +67,8 @@ func (t *Table) Count(r *Request) {
 	}
 }
 
-// open makes the records current. It reports false if there are none, and the node has no memory for them.
+// open makes the records current. It reports false if there are none, and the node has no memory
+// for them.
 func (t *Table) open(now time.Time) bool {
 	if t.records == nil {
 		if !t.grow(tableMemory) {

@@ -1,6 +1,7 @@
 package findings
 
-// The troubleshooting guide says what each finding means. Within each level, the more urgent kinds come first; see Rank.
+// The troubleshooting guide says what each finding means. Within each level, the more urgent kinds
+// come first; see Rank.
 
 // Outages make the overall health "unavailable".
 var (

@@ -1,7 +1,9 @@
-// Package headroom reports the fixed limits that can be used up over time. From 80% on each is the finding limit_near, which names the
-// limit and the next step. The metric flotilla_limit_used_ratio has them all.
+// Package headroom reports the fixed limits that can be used up over time. From 80% on each is the
+// finding limit_near, which names the limit and the next step. The metric flotilla_limit_used_ratio
+// has them all.
 //
-// A limit that a setting can raise, such as a quota or the memory, has a finding of its own. To add a fixed one, add it to OfCluster.
+// A limit that a setting can raise, such as a quota or the memory, has a finding of its own. To add
+// a fixed one, add it to OfCluster.
 package headroom
 
 import (
@@ -103,7 +105,8 @@ func OfUsers(keyspace string, bytes int64) Limit {
 	)
 }
 
-// Findings returns one for each limit that is near. The text names no node, so that a survey has it once.
+// Findings returns one for each limit that is near. The text names no node, so that a survey has
+// it once.
 func Findings(limits ...Limit) (list []protocol.Finding) {
 	for _, l := range limits {
 		if percent := 100 * int64(l.Used) / int64(l.Limit); percent >= nearPercent {
@@ -117,7 +120,8 @@ func Findings(limits ...Limit) (list []protocol.Finding) {
 	return list
 }
 
-// Metric returns the series of l. Its label is a constant one, so that several collectors of a registry can each have some limits.
+// Metric returns the series of l. Its label is a constant one, so that several collectors of a
+// registry can each have some limits.
 func (l Limit) Metric() prometheus.Metric {
 	const help = "The part of a fixed limit that is used. For a limit of each keyspace, that of the fullest."
 	d := prometheus.NewDesc("flotilla_limit_used_ratio", help, nil, prometheus.Labels{"limit": l.label})

@@ -1,7 +1,8 @@
-// Package serving decides whether the clients of a keyspace can read and write, from the keyspace's row in a survey.
+// Package serving decides whether the clients of a keyspace can read and write, from the keyspace's
+// row in a survey.
 //
-// The findings of `flotilla status`, `flotilla keyspace show` and the condition Ready of a Keyspace resource all come from Check, so
-// they agree. The package does no I/O and reads no clock.
+// The findings of `flotilla status`, `flotilla keyspace show` and the condition Ready of a Keyspace
+// resource all come from Check, so they agree. The package does no I/O and reads no clock.
 package serving
 
 import (
@@ -12,12 +13,14 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// Obstacle is what keeps the clients of a keyspace from reading or writing. It has no figures and names no source, so it stays the
-// same for as long as its cause does, and a tenant may see it.
+// Obstacle is what keeps the clients of a keyspace from reading or writing. It has no figures and
+// names no source, so it stays the same for as long as its cause does, and a tenant may see it.
 type Obstacle struct {
-	// Reason is one word for programs. Text continues "the keyspace ...". Next is the operator's next step, with NAME for the keyspace.
+	// Reason is one word for programs. Text continues "the keyspace ...". Next is the operator's
+	// next step, with NAME for the keyspace.
 	Reason, Text, Next string
-	// Brief says that it ends or turns into another obstacle within seconds, and that requests wait for that.
+	// Brief says that it ends or turns into another obstacle within seconds, and that requests wait
+	// for that.
 	Brief bool
 }
 
@@ -112,7 +115,8 @@ var stopForwarding = []*findings.Kind{
 
 // Check returns the obstacle that has to be removed first, or None.
 //
-// It does not look at etcd's Auth, because the user root keeps all rights for as long as Auth is on.
+// It does not look at etcd's Auth, because the user root keeps all rights for as long as Auth
+// is on.
 func Check(k protocol.KeyspaceStatus) Obstacle {
 	switch k.State {
 	case protocol.GroupLeaderless:
@@ -166,13 +170,14 @@ func checkLink(l *protocol.KeyspaceLink) Obstacle {
 	return None
 }
 
-// IsFull reports whether k has reached its quota. After the quota was lowered, only the next put raises the alarm.
+// IsFull reports whether k has reached its quota. After the quota was lowered, only the next put
+// raises the alarm.
 func IsFull(k protocol.KeyspaceStatus) bool {
 	return k.Alarm != "" || k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes
 }
 
-// HasLeader reports whether a keyspace in this state has a leader that commits. Only such a state gives way to one that says why the
-// keyspace refuses clients all the same.
+// HasLeader reports whether a keyspace in this state has a leader that commits. Only such a state
+// gives way to one that says why the keyspace refuses clients all the same.
 func HasLeader(state string) bool {
 	return slices.Contains([]string{
 		protocol.GroupOK, protocol.GroupLagging, protocol.GroupShort,

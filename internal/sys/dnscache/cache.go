@@ -13,18 +13,22 @@ import (
 )
 
 const (
-	// defaultTimeout is enough for a name server that works, and a small part of the time for one dial.
+	// defaultTimeout is enough for a name server that works, and a small part of the time for
+	// one dial.
 	defaultTimeout = 50 * time.Millisecond
 	// bucketTimeout is long, because the addresses of a provider change often.
 	bucketTimeout = 2 * time.Second
-	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five seconds each.
+	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five
+	// seconds each.
 	lookUpTimeout = 35 * time.Second
-	// maxNames bounds the names in a Cache, and maxAnswer the addresses that it keeps of one answer.
+	// maxNames bounds the names in a Cache, and maxAnswer the addresses that it keeps of
+	// one answer.
 	maxNames  = 4096
 	maxAnswer = 64
 )
 
-// Entry is what is known about one name. It is stored, and travels between nodes, so its fields keep their order.
+// Entry is what is known about one name. It is stored, and travels between nodes, so its fields
+// keep their order.
 type Entry struct {
 	// Name is HOST:PORT. The addresses are IP:PORT.
 	Name string `max:"addr"`
@@ -34,10 +38,12 @@ type Entry struct {
 	Reached string `max:"addr"`
 }
 
-// Cache remembers where names have led, so that Dial and Listen work while the name servers are dead or out of date. The zero value is
-// ready for use. Its methods are safe for concurrent use. An address with a literal IP is never looked up, and never replaced by another.
+// Cache remembers where names have led, so that Dial and Listen work while the name servers are
+// dead or out of date. The zero value is ready for use. Its methods are safe for concurrent use. An
+// address with a literal IP is never looked up, and never replaced by another.
 type Cache struct {
-	// Patience is the timeout of a look-up, after which Dial uses what it remembers. The default is 50 ms.
+	// Patience is the timeout of a look-up, after which Dial uses what it remembers. The default is
+	// 50 ms.
 	Patience time.Duration
 	// Resolve replaces the function Resolve in tests.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
@@ -51,8 +57,9 @@ type Cache struct {
 	queries sync.WaitGroup
 }
 
-// NewBucketCache returns a Cache for the servers of a bucket. They may not prove their identity, and one name has many. So it does
-// not depend on Reached: it keeps the last addresses that the name servers gave, until they give others.
+// NewBucketCache returns a Cache for the servers of a bucket. They may not prove their identity,
+// and one name has many. So it does not depend on Reached: it keeps the last addresses that the
+// name servers gave, until they give others.
 func NewBucketCache() *Cache { return &Cache{Patience: bucketTimeout, keepsAnswers: true} }
 
 // record is an Entry with what is not stored. The Cache's mutex guards it.
@@ -115,7 +122,8 @@ func (cache *Cache) Names() []string {
 	return slices.Sorted(maps.Keys(cache.records))
 }
 
-// Entries returns those of the names that have any address. The caller must not change their slices.
+// Entries returns those of the names that have any address. The caller must not change
+// their slices.
 func (cache *Cache) Entries(names ...string) (entries []Entry) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
@@ -127,16 +135,18 @@ func (cache *Cache) Entries(names ...string) (entries []Entry) {
 	return entries
 }
 
-// Reached records that the owner of name has proved its identity at an address, whichever side has dialled.
+// Reached records that the owner of name has proved its identity at an address, whichever side has
+// dialled.
 func (cache *Cache) Reached(name string, at net.Addr) {
 	cache.edit(name, func(p *record) { p.Reached, p.hint = at.String(), "" })
 }
 
-// Hint adds the address at which somebody else reaches the owner of name. It replaces the hint before.
+// Hint adds the address at which somebody else reaches the owner of name. It replaces the
+// hint before.
 func (cache *Cache) Hint(name, at string) { cache.edit(name, func(p *record) { p.hint = at }) }
 
-// candidates returns the addresses to dial for name, best first. The first fromDNS of them are from the name servers. Those come first
-// so that a name can be moved away from a host that still runs.
+// candidates returns the addresses to dial for name, best first. The first fromDNS of them are from
+// the name servers. Those come first so that a name can be moved away from a host that still runs.
 func (cache *Cache) candidates(name string) (addrs []*net.UDPAddr, fromDNS int) {
 	add := func(texts ...string) {
 		for _, text := range texts {
@@ -163,7 +173,8 @@ func contains(addrs []*net.UDPAddr, a *net.UDPAddr) bool {
 	})
 }
 
-// startLookUp returns the look-up of name that is under way, or begins one. It outlives its caller, so a late answer serves the next dial.
+// startLookUp returns the look-up of name that is under way, or begins one. It outlives its caller,
+// so a late answer serves the next dial.
 func (cache *Cache) startLookUp(local net.Addr, name string) (q *query) {
 	cache.edit(name, func(p *record) {
 		q = p.query
@@ -183,7 +194,8 @@ func (cache *Cache) startLookUp(local net.Addr, name string) (q *query) {
 	return q
 }
 
-// resolveName carries out q. The last answer stays unless there is a new one, which may be that the name does not exist.
+// resolveName carries out q. The last answer stays unless there is a new one, which may be that the
+// name does not exist.
 func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, name string) {
 	defer q.cancel()
 	defer close(q.done)
@@ -220,7 +232,8 @@ func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
 	}
 }
 
-// Close ends the look-ups under way, and waits for them. Later dials use only what the cache remembers. It is idempotent.
+// Close ends the look-ups under way, and waits for them. Later dials use only what the cache
+// remembers. It is idempotent.
 func (cache *Cache) Close() {
 	cache.mu.Lock()
 	cache.closed = true
@@ -235,7 +248,8 @@ func (cache *Cache) Close() {
 
 type entriesKey struct{}
 
-// WithEntries returns a context that carries entries through a public API, to the client or the node that is opened with it.
+// WithEntries returns a context that carries entries through a public API, to the client or the
+// node that is opened with it.
 func WithEntries(ctx context.Context, entries []Entry) context.Context {
 	return context.WithValue(ctx, entriesKey{}, entries)
 }

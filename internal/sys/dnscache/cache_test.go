@@ -20,7 +20,8 @@ const (
 
 var errRefused = errors.New("refused")
 
-// cacheWith returns a cache whose name servers give answer after a delay. An empty answer says that the name does not exist.
+// cacheWith returns a cache whose name servers give answer after a delay. An empty answer says that
+// the name does not exist.
 func cacheWith(resolveName string, delay time.Duration, known Entry) *Cache {
 	cache := &Cache{Resolve: func(ctx context.Context, _ net.Addr, _ string) ([]*net.UDPAddr, error) {
 		if err := syncutil.Sleep(ctx, delay); err != nil {

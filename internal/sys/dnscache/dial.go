@@ -10,16 +10,18 @@ import (
 	"sync"
 )
 
-// listenTimeout is how long Listen waits for a look-up if it remembers an address. A socket stays where it is bound, so the second name
-// server gets its turn.
+// listenTimeout is how long Listen waits for a look-up if it remembers an address. A socket stays
+// where it is bound, so the second name server gets its turn.
 const listenTimeout = 2 * nextServerAfter
 
-// errCachedAddress stands for any failure at an address that the name servers have not given. Such an address may belong to another host by
-// now, whose refusal must not be mistaken for that of the name's owner.
+// errCachedAddress stands for any failure at an address that the name servers have not given. Such
+// an address may belong to another host by now, whose refusal must not be mistaken for that of the
+// name's owner.
 var errCachedAddress = &net.OpError{Op: "dial", Err: errors.New("no connection at the last known address")}
 
-// Dial is Race for the addresses of HOST:PORT, from a socket that is bound to local. It looks the name up each time, but meanwhile
-// dials the addresses that cache remembers. If the answer brings another address, it begins again with that.
+// Dial is Race for the addresses of HOST:PORT, from a socket that is bound to local. It looks the
+// name up each time, but meanwhile dials the addresses that cache remembers. If the answer brings
+// another address, it begins again with that.
 func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	dial func(context.Context, *net.UDPAddr) (C, error), discard func(C),
 ) (c C, err error) {
@@ -83,8 +85,8 @@ func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, fromDNS int,
 	}, discard)
 }
 
-// Listen calls listen, such as net.Listen, with the first address of HOST:PORT. If the name servers give none in time, it tries the
-// address at which the last call has listened.
+// Listen calls listen, such as net.Listen, with the first address of HOST:PORT. If the name servers
+// give none in time, it tries the address at which the last call has listened.
 func Listen[L any](
 	ctx context.Context,
 	cache *Cache,

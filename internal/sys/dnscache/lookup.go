@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// nextServerAfter is how long a name server may be silent before the next one is asked too. The system's resolver waits five seconds.
+	// nextServerAfter is how long a name server may be silent before the next one is asked too. The
+	// system's resolver waits five seconds.
 	nextServerAfter = 500 * time.Millisecond
 	// maxServers is the number of name servers that resolv.conf can list.
 	maxServers = 3
@@ -21,8 +22,9 @@ const (
 
 var errSkipped = errors.New("this name server is being asked already")
 
-// lookUp asks the system's resolver. While that is silent, it also asks the second and the third name server. Only the system's
-// resolver can make it fail, because that may know more sources than DNS.
+// lookUp asks the system's resolver. While that is silent, it also asks the second and the third
+// name server. Only the system's resolver can make it fail, because that may know more sources
+// than DNS.
 func lookUp(ctx context.Context, family, host string) ([]netip.Addr, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -50,7 +52,8 @@ func lookUp(ctx context.Context, family, host string) ([]netip.Addr, error) {
 	return ips, err
 }
 
-// skipping returns a resolver that fails at once at the first n name servers that it tries, and so goes on to the next.
+// skipping returns a resolver that fails at once at the first n name servers that it tries, and so
+// goes on to the next.
 func skipping(system *net.Resolver, n int) *net.Resolver {
 	var mu sync.Mutex
 	var skipped []string

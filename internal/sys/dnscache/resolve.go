@@ -1,7 +1,9 @@
-// Package dnscache turns HOST:PORT into a connection, also while the name servers are slow, dead or out of date.
+// Package dnscache turns HOST:PORT into a connection, also while the name servers are slow, dead or
+// out of date.
 //
-// Resolve looks a name up within a context, which net.ResolveUDPAddr cannot do, and Race dials all of its addresses. Dial and Listen
-// add a Cache, which remembers where each name has led. The caller makes the connections, so they may be TCP as well.
+// Resolve looks a name up within a context, which net.ResolveUDPAddr cannot do, and Race dials all
+// of its addresses. Dial and Listen add a Cache, which remembers where each name has led. The
+// caller makes the connections, so they may be TCP as well.
 package dnscache
 
 import (
@@ -17,8 +19,9 @@ import (
 // headStart is how long one address is dialled before the next one is too (RFC 8305).
 const headStart = 250 * time.Millisecond
 
-// Resolve returns the addresses of HOST:PORT for a socket that is bound to local; at least one, or an error. An empty host means
-// 0.0.0.0. IPv4 comes first, because nodes listen there by default. Nothing is cached.
+// Resolve returns the addresses of HOST:PORT for a socket that is bound to local; at least one, or
+// an error. An empty host means 0.0.0.0. IPv4 comes first, because nodes listen there by default.
+// Nothing is cached.
 func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error) {
 	host, service, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -61,8 +64,9 @@ func family(local net.Addr) string {
 	return "ip6"
 }
 
-// Race dials addrs, which must not be empty, and returns the first connection made. Later ones go to discard. An attempt begins when
-// another fails or has had its head start, and all begin in the first half of ctx's time. All have ended when Race returns.
+// Race dials addrs, which must not be empty, and returns the first connection made. Later ones go
+// to discard. An attempt begins when another fails or has had its head start, and all begin in the
+// first half of ctx's time. All have ended when Race returns.
 func Race[C any](
 	ctx context.Context,
 	addrs []*net.UDPAddr,
@@ -109,7 +113,8 @@ func Race[C any](
 	return conns[winner], errs[winner]
 }
 
-// answered reports whether err came from the other side. That explains more than silence or a missing route.
+// answered reports whether err came from the other side. That explains more than silence or a
+// missing route.
 func answered(err error) bool {
 	var failure net.Error
 	silent := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &failure) && failure.Timeout()

@@ -8,8 +8,8 @@ import (
 
 // MakeAbs makes each path absolute in place. Empty and absolute paths stay as they are.
 //
-// Unlike filepath.Abs it resolves links in the working directory. Otherwise "../data" would name another
-// directory than the one that the operating system opens.
+// Unlike filepath.Abs it resolves links in the working directory. Otherwise "../data" would name
+// another directory than the one that the operating system opens.
 func MakeAbs(paths ...*string) error {
 	for _, path := range paths {
 		if *path == "" || filepath.IsAbs(*path) {

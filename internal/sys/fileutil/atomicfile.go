@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 )
 
-// WriteAtomic replaces the file at path by data, with mode 0600. Content and name are durable when it returns nil.
-// Calls for one path must not overlap: they share the temporary file path+".new".
+// WriteAtomic replaces the file at path by data, with mode 0600. Content and name are durable when
+// it returns nil. Calls for one path must not overlap: they share the temporary file path+".new".
 func WriteAtomic(path string, data []byte) error {
 	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -16,8 +16,9 @@ func WriteAtomic(path string, data []byte) error {
 	return replace(path, f, data)
 }
 
-// WriteAtomicMode is WriteAtomic with the given mode, for a directory that the caller has not locked. Each call has its
-// own temporary file, so calls may overlap, but a crash can leave that file behind permanently.
+// WriteAtomicMode is WriteAtomic with the given mode, for a directory that the caller has not
+// locked. Each call has its own temporary file, so calls may overlap, but a crash can leave that
+// file behind permanently.
 func WriteAtomicMode(path string, data []byte, mode os.FileMode) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".tmp*")
 	if err != nil {

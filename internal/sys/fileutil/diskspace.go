@@ -11,12 +11,13 @@ func FreeSpace(dir string) (int64, error) {
 	if err := syscall.Statfs(dir, &st); err != nil {
 		return 0, err
 	}
-	// The types of the fields differ between systems. On FreeBSD the count is negative once root has used its reserve.
+	// The types of the fields differ between systems. On FreeBSD the count is negative once root
+	// has used its reserve.
 	return max(int64(st.Bavail), 0) * int64(st.Bsize), nil
 }
 
-// CheckSpace returns the free space of dir as reported by ask, which is usually FreeSpace. Errors: *LowSpaceError if it is less than need
-// bytes, or the error of ask.
+// CheckSpace returns the free space of dir as reported by ask, which is usually FreeSpace. Errors:
+// *LowSpaceError if it is less than need bytes, or the error of ask.
 func CheckSpace(ask func(dir string) (int64, error), dir string, need int64) (free int64, err error) {
 	free, err = ask(dir)
 	switch {

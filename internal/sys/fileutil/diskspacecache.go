@@ -11,8 +11,9 @@ const (
 	cacheTime   = 10 * time.Millisecond
 )
 
-// CachedFreeSpace wraps ask for a caller that checks before every commit. While a directory has far more than reserve bytes free, the
-// answer is reused for a moment. Nearer to the reserve, and after an error, every call asks.
+// CachedFreeSpace wraps ask for a caller that checks before every commit. While a directory has far
+// more than reserve bytes free, the answer is reused for a moment. Nearer to the reserve, and after
+// an error, every call asks.
 func CachedFreeSpace(ask func(dir string) (int64, error), reserve int64) func(dir string) (int64, error) {
 	var last struct {
 		sync.Mutex

@@ -8,20 +8,21 @@ import (
 	"path/filepath"
 )
 
-// pendingSuffix names the program, because the directory is the user's and CreatePending removes a file with this suffix. It
-// is not random, so that saves which are killed again and again do not fill the disk.
+// pendingSuffix names the program, because the directory is the user's and CreatePending removes a
+// file with this suffix. It is not random, so that saves which are killed again and again do not
+// fill the disk.
 const pendingSuffix = ".flotilla-partial"
 
-// PendingFile is a file of any size that gets its name when it is whole. Until Commit it is PATH.flotilla-partial, which the next
-// CreatePending removes.
+// PendingFile is a file of any size that gets its name when it is whole. Until Commit it is
+// PATH.flotilla-partial, which the next CreatePending removes.
 type PendingFile struct {
 	*os.File
 	path           string
 	replace, ended bool
 }
 
-// CreatePending begins a file that is to be at path, mode 0600. If path exists and replace is not set, CreatePending or Commit
-// fails with fs.ErrExist.
+// CreatePending begins a file that is to be at path, mode 0600. If path exists and replace is not
+// set, CreatePending or Commit fails with fs.ErrExist.
 func CreatePending(path string, replace bool) (*PendingFile, error) {
 	there, err := os.Lstat(path)
 	switch {
@@ -47,14 +48,14 @@ func CreatePending(path string, replace bool) (*PendingFile, error) {
 	return f, nil
 }
 
-// replaceable reports whether a file of mode m may be replaced. A rename would destroy a device, pipe or socket, and fails on a
-// directory.
+// replaceable reports whether a file of mode m may be replaced. A rename would destroy a device,
+// pipe or socket, and fails on a directory.
 func replaceable(m fs.FileMode) bool { return m.IsRegular() || m.Type() == fs.ModeSymlink }
 
 func (f *PendingFile) tmp() string { return f.path + pendingSuffix }
 
-// Commit durably gives the file its final name. After an error the new file is either absent or, if only
-// the last steps failed, complete but perhaps not durable.
+// Commit durably gives the file its final name. After an error the new file is either absent or, if
+// only the last steps failed, complete but perhaps not durable.
 func (f *PendingFile) Commit() error {
 	err := f.Sync()
 	if err == nil {
@@ -70,7 +71,8 @@ func (f *PendingFile) Commit() error {
 	return nil
 }
 
-// publish gives the file its final name. Without replace it uses a link, because a rename would overwrite a file created meanwhile.
+// publish gives the file its final name. Without replace it uses a link, because a rename would
+// overwrite a file created meanwhile.
 func (f *PendingFile) publish() error {
 	if !f.ours() {
 		return fmt.Errorf("another process is saving to the same file, and has replaced %s", f.tmp())

@@ -10,11 +10,14 @@ import (
 // account is the owner of a file, or the user of a process.
 type account struct{ user, group int }
 
-// CheckSecret fails if others than this service and root have access to the file. A group may read it in two cases:
-//   - Root owns the file, and the group is root's or one of this process. Kubernetes and systemd mount secrets so.
+// CheckSecret fails if others than this service and root have access to the file. A group may read
+// it in two cases:
+//   - Root owns the file, and the group is root's or one of this process. Kubernetes and systemd
+//     mount secrets so.
 //   - The group is the private one of this process's user, which has the user's number.
 //
-// In a Kubernetes pod, any group of this process may read and write. On a writable volume, fsGroup turns 0600 into 0660 at each mount.
+// In a Kubernetes pod, any group of this process may read and write. On a writable volume, fsGroup
+// turns 0600 into 0660 at each mount.
 func CheckSecret(info fs.FileInfo) error {
 	groups, _ := os.Getgroups() // without them, fewer files pass
 	return check(info.Mode().Perm(), ownerOf(info), account{os.Geteuid(), os.Getegid()}, groups)

@@ -1,5 +1,6 @@
-// Package httplimit bounds the connections of an HTTP/1 server without letting idle ones keep others out. At the bound, the
-// connection that has waited longest for its client is closed, and busy ones are closed after their answer.
+// Package httplimit bounds the connections of an HTTP/1 server without letting idle ones keep
+// others out. At the bound, the connection that has waited longest for its client is closed, and
+// busy ones are closed after their answer.
 package httplimit
 
 import (
@@ -15,9 +16,11 @@ import (
 )
 
 const (
-	// grace is how long a connection may wait for its client before it can lose its slot. Health checks often wait one second.
+	// grace is how long a connection may wait for its client before it can lose its slot. Health
+	// checks often wait one second.
 	grace = 500 * time.Millisecond
-	// timeout is how long a new connection waits for a slot before it is closed. It looks for one every retry.
+	// timeout is how long a new connection waits for a slot before it is closed. It looks for one
+	// every retry.
 	timeout = 2 * time.Second
 	retry   = 5 * time.Millisecond
 )
@@ -32,13 +35,16 @@ type limiter struct {
 }
 
 type admitted struct {
-	// since is when the connection began to wait for a whole request. It is zero while one is worked on.
+	// since is when the connection began to wait for a whole request. It is zero while one is
+	// worked on.
 	since time.Time
-	// cancel ends its request. While a body is unread, the server does not notice that the connection was closed.
+	// cancel ends its request. While a body is unread, the server does not notice that the
+	// connection was closed.
 	cancel context.CancelFunc
 }
 
-// Apply limits s to that many connections. It wraps s.Handler and sets s.ConnContext and s.ConnState.
+// Apply limits s to that many connections. It wraps s.Handler and sets s.ConnContext and
+// s.ConnState.
 func Apply(s *http.Server, limit int) {
 	l := &limiter{limit: limit, conns: make(map[net.Conn]*admitted)}
 	s.Handler = l.watch(s.Handler)

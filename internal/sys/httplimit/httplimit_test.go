@@ -28,7 +28,8 @@ func (p pipes) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// send connects and sends text. When the server closes the connection, the channel gets all that it answered.
+// send connects and sends text. When the server closes the connection, the channel gets all that it
+// answered.
 func (p pipes) send(text string) <-chan string {
 	ours, theirs := net.Pipe()
 	p <- theirs
@@ -80,7 +81,8 @@ func TestWhichConnectionIsDisplaced(t *testing.T) {
 	}
 }
 
-// A handler that waits before it has read the body must end with its connection. Otherwise the limit would not bound handlers.
+// A handler that waits before it has read the body must end with its connection. Otherwise the
+// limit would not bound handlers.
 func TestDisplacedRequestEnds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		running := make(chan struct{}, 3)

@@ -9,10 +9,11 @@ import (
 	"syscall"
 )
 
-// RefreshFile is Refresh for the first size bytes of the file at path, which may be in use. A file that is gone is no error.
+// RefreshFile is Refresh for the first size bytes of the file at path, which may be in use. A file
+// that is gone is no error.
 //
-// exclude, if not nil, keeps the file's writers out until release is called. That is needed only for a chunk that seems to differ.
-// wait is called with the size of each chunk, and may sleep.
+// exclude, if not nil, keeps the file's writers out until release is called. That is needed only
+// for a chunk that seems to differ. wait is called with the size of each chunk, and may sleep.
 func RefreshFile(
 	path string,
 	size int64,
@@ -58,15 +59,17 @@ func RefreshFile(
 	return rewritten, nil
 }
 
-// Refresh compares n bytes on the disk with the page cache. Where they differ, or the disk cannot read them, it writes the cached
-// bytes again and reads them back. The caller has verified the cached bytes by their checksums, and nobody writes them meanwhile.
+// Refresh compares n bytes on the disk with the page cache. Where they differ, or the disk cannot
+// read them, it writes the cached bytes again and reads them back. The caller has verified the
+// cached bytes by their checksums, and nobody writes them meanwhile.
 func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) {
 	cached := make([]byte, n)
 	if differs, err := r.differs(cached, offset); !differs {
 		return false, err
 	}
 
-	// A sync through the owner's descriptor could take a write error away from the owner's next sync.
+	// A sync through the owner's descriptor could take a write error away from the owner's
+	// next sync.
 	file, err := r.checkSameFile(os.OpenFile(r.path, os.O_WRONLY, 0))
 	if errors.Is(err, errReplaced) {
 		return false, nil
@@ -104,7 +107,8 @@ func (r *UncachedReader) rewrite(file *os.File, block []byte, offset int64) erro
 	return err
 }
 
-// differs fills cached by an ordinary read, and reports whether the disk has other bytes there, or cannot read them.
+// differs fills cached by an ordinary read, and reports whether the disk has other bytes there, or
+// cannot read them.
 func (r *UncachedReader) differs(cached []byte, offset int64) (bool, error) {
 	if _, err := r.file.ReadAt(cached, offset); err == io.EOF {
 		return false, nil // the owner has shortened the file

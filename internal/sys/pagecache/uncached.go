@@ -18,18 +18,20 @@ const (
 // errReplaced says that the path no longer names the file.
 var errReplaced = errors.New("the file was replaced or removed")
 
-// UncachedReader reads a file past the page cache, and neither fills nor empties that. Each read waits for the disk, so callers read large
-// chunks. It holds no descriptor between reads, and is not safe for concurrent use.
+// UncachedReader reads a file past the page cache, and neither fills nor empties that. Each read
+// waits for the disk, so callers read large chunks. It holds no descriptor between reads, and is
+// not safe for concurrent use.
 //
-// If the file system has no direct I/O, or the file has lost its name, the reader asks the system to drop its cached pages instead.
-// The system keeps those that are mapped or not yet written.
+// If the file system has no direct I/O, or the file has lost its name, the reader asks the system
+// to drop its cached pages instead. The system keeps those that are mapped or not yet written.
 type UncachedReader struct {
 	file   *os.File
 	path   string
 	buffer []byte
 }
 
-// NewUncachedReader returns a reader of file, whose present name is path. The caller keeps file open while it uses the reader.
+// NewUncachedReader returns a reader of file, whose present name is path. The caller keeps file
+// open while it uses the reader.
 func NewUncachedReader(file *os.File, path string) *UncachedReader {
 	return &UncachedReader{file: file, path: path}
 }
@@ -44,7 +46,8 @@ func (r *UncachedReader) ReadAt(b []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// evict asks the system to drop a range from the page cache. It would keep a huge page that the range covers only in part.
+// evict asks the system to drop a range from the page cache. It would keep a huge page that the
+// range covers only in part.
 func (r *UncachedReader) evict(offset int64, n int) {
 	const huge = 2 << 20
 	from := offset / huge * huge

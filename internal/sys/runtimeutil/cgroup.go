@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// cgroups returns the directories whose limits for a controller bind this process: those of its cgroup and of all above it.
-// Some may not exist. A container often sees its own cgroup as the top one, under a path that names the host's.
+// cgroups returns the directories whose limits for a controller bind this process: those of its
+// cgroup and of all above it. Some may not exist. A container often sees its own cgroup as the top
+// one, under a path that names the host's.
 func cgroups(root fs.FS, controller string) (dirs []string) {
 	for line := range strings.Lines(read(root, "proc/self/cgroup")) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)

@@ -13,7 +13,8 @@ const (
 	blockRate = 10 * time.Millisecond
 )
 
-// The samplers are package variables because a process has one profiler, which its nodes and their callers share.
+// The samplers are package variables because a process has one profiler, which its nodes and their
+// callers share.
 var mutexes, blocks sampler
 
 // SampleMutexes fills the mutex profile until stop is called.
@@ -27,8 +28,9 @@ func SampleMutexes() (stop func()) {
 	})
 }
 
-// SampleBlocks fills the block profile until stop is called. The runtime does not expose its rate. So if the profile has
-// samples before the first call, the program is taken to have set a rate of its own, which stays.
+// SampleBlocks fills the block profile until stop is called. The runtime does not expose its rate.
+// So if the profile has samples before the first call, the program is taken to have set a rate of
+// its own, which stays.
 func SampleBlocks() (stop func()) {
 	if programSamplesBlocks() {
 		return func() {}

@@ -37,15 +37,16 @@ func NewCPU() *CPU {
 	return p
 }
 
-// Saturated reports whether, since the last call, the machine had almost no idle CPU, or this process has used up those that it
-// may use.
+// Saturated reports whether, since the last call, the machine had almost no idle CPU, or this
+// process has used up those that it may use.
 func (p *CPU) Saturated() bool {
 	before := p.last
 	p.last = p.read()
 	return saturated(before, p.last, runtime.GOMAXPROCS(0))
 }
 
-// saturated requires half an idle processor, or a quarter of the only one. With less, work waits for a processor much of the time.
+// saturated requires half an idle processor, or a quarter of the only one. With less, work waits
+// for a processor much of the time.
 func saturated(before, now reading, processors int) bool {
 	passed := now.at.Sub(before.at)
 	minIdle := passed * time.Duration(min(processors, 2)) / 4
@@ -68,8 +69,8 @@ func (p *CPU) read() reading {
 	return r
 }
 
-// idleTime adds the columns idle and iowait in the first line of /proc/stat, which counts hundredths of a second.
-// Some sandboxes leave all columns at 0.
+// idleTime adds the columns idle and iowait in the first line of /proc/stat, which counts
+// hundredths of a second. Some sandboxes leave all columns at 0.
 func idleTime(root fs.FS) time.Duration {
 	line, _, _ := strings.Cut(read(root, "proc/stat"), "\n")
 	columns := strings.Fields(line)

@@ -13,8 +13,9 @@ import (
 // assumedMemory is the memory of a machine that does not report it.
 const assumedMemory = 4 << 30
 
-// Memory returns the bytes that this process may use, and a few words on where that figure comes from. It is the lowest of
-// Go's memory limit, the limits of its cgroups, and three quarters of the machine.
+// Memory returns the bytes that this process may use, and a few words on where that figure comes
+// from. It is the lowest of Go's memory limit, the limits of its cgroups, and three quarters of the
+// machine.
 func Memory() (bytes int64, origin string) {
 	return memory(os.DirFS("/"), physicalMemory(), debug.SetMemoryLimit(-1))
 }

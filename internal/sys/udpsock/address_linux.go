@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sockaddr is a struct sockaddr_in or sockaddr_in6. Both begin with two bytes each of family and port.
+// sockaddr is a struct sockaddr_in or sockaddr_in6. Both begin with two bytes each of family
+// and port.
 type sockaddr [unix.SizeofSockaddrInet6]byte
 
 func (a *sockaddr) port() []byte  { return a[2:4] }
@@ -73,7 +74,8 @@ func (c *Conn) decode(a *sockaddr) *net.UDPAddr {
 // zonesTTL is how long the list of interfaces is cached.
 const zonesTTL = time.Second
 
-// zones translates between the names and the numbers of interfaces, which are part of link-local addresses.
+// zones translates between the names and the numbers of interfaces, which are part of link-local
+// addresses.
 type zones struct {
 	mu     sync.Mutex
 	listed time.Time

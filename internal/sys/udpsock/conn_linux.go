@@ -13,13 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Conn is a net.PacketConn with the further methods that QUIC uses of a *net.UDPConn. It is safe for concurrent use.
+// Conn is a net.PacketConn with the further methods that QUIC uses of a *net.UDPConn. It is safe
+// for concurrent use.
 type Conn struct {
 	local  net.Addr
 	family int
-	// socket is in blocking mode, which keeps it out of Go's poller, so each call passes MSG_DONTWAIT.
+	// socket is in blocking mode, which keeps it out of Go's poller, so each call passes
+	// MSG_DONTWAIT.
 	socket descriptor
-	// calls is read-locked during each use of socket. Close waits on it, because os.File.Close does not wait for a blocking file.
+	// calls is read-locked during each use of socket. Close waits on it, because os.File.Close does
+	// not wait for a blocking file.
 	calls sync.RWMutex
 	// epollFile is the epoll instance. It has the read deadline.
 	epollFile descriptor
@@ -30,7 +33,8 @@ type Conn struct {
 	closed        atomic.Bool
 }
 
-// descriptor is a file whose number stays valid during a call of raw, even if it is closed meanwhile.
+// descriptor is a file whose number stays valid during a call of raw, even if it is closed
+// meanwhile.
 type descriptor struct {
 	file *os.File
 	raw  syscall.RawConn
@@ -43,7 +47,8 @@ func newDescriptor(fd int, name string) descriptor {
 	return descriptor{file, raw}
 }
 
-// Listen is net.ListenPacket for UDP. It returns a *Conn, or the socket of package net if the system cannot nest epoll instances.
+// Listen is net.ListenPacket for UDP. It returns a *Conn, or the socket of package net if the
+// system cannot nest epoll instances.
 func Listen(network, addr string) (net.PacketConn, error) {
 	plain, err := net.ListenPacket(network, addr)
 	udp, ok := plain.(*net.UDPConn)

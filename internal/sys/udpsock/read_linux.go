@@ -14,7 +14,8 @@ import (
 // maxBatch is the most datagrams that one read returns. QUIC asks for this many.
 const maxBatch = 8
 
-// reader has the arguments and results of the read under way, so that a read need not allocate them.
+// reader has the arguments and results of the read under way, so that a read need not
+// allocate them.
 type reader struct {
 	mu      sync.Mutex
 	try     func(epoll uintptr) bool // Conn.tryRead
@@ -22,11 +23,13 @@ type reader struct {
 	buffers [maxBatch]unix.Iovec
 	senders [maxBatch]sockaddr
 
-	// socket is valid during tryRead, because Close first closes the epoll instance, which waits for that call.
+	// socket is valid during tryRead, because Close first closes the epoll instance, which waits
+	// for that call.
 	socket             uintptr
 	wanted, flags, got int
 	err                error
-	// drained says that the last read left the socket empty. The epoll instance then has an event for whatever has come since.
+	// drained says that the last read left the socket empty. The epoll instance then has an event
+	// for whatever has come since.
 	drained bool
 }
 
@@ -36,7 +39,8 @@ type mmsghdr struct {
 	length uint32
 }
 
-// ReadBatch waits for a datagram, and returns as many as have come and fit in ms. It fills only the first buffer of each message.
+// ReadBatch waits for a datagram, and returns as many as have come and fit in ms. It fills only the
+// first buffer of each message.
 func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	r := &c.reader
 	r.mu.Lock()
@@ -56,8 +60,8 @@ func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	return r.got, nil
 }
 
-// tryRead returns false if the reader must wait. It does so only after the epoll instance has had no event, since an instance that
-// still has one need not announce the next.
+// tryRead returns false if the reader must wait. It does so only after the epoll instance has had
+// no event, since an instance that still has one need not announce the next.
 func (c *Conn) tryRead(epoll uintptr) bool {
 	r := &c.reader
 	for {

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fullPollMillis is how often a write that waits for space in the send buffer looks for Close and for its deadline.
+// fullPollMillis is how often a write that waits for space in the send buffer looks for Close and
+// for its deadline.
 const fullPollMillis = 10
 
 // write has the arguments and the result of one sendmsg. Writes do not exclude each other.
@@ -49,7 +50,8 @@ func (c *Conn) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err err
 	return 0, 0, c.failure("write", to, err)
 }
 
-// send offers the datagram once. If there is no space, it waits a while for some, in a call that the runtime knows of.
+// send offers the datagram once. If there is no space, it waits a while for some, in a call that
+// the runtime knows of.
 func (w *write) send(socket uintptr) {
 	_, _, w.errno = unix.RawSyscall(unix.SYS_SENDMSG, socket, uintptr(unsafe.Pointer(&w.header)), unix.MSG_DONTWAIT)
 	if w.errno == unix.EAGAIN {

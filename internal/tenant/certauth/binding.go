@@ -12,15 +12,17 @@ import (
 const (
 	// defaultKeyspace is etcd.DefaultKeyspace.
 	defaultKeyspace = "default"
-	// minKeyID is the length from which a key identifier is taken to be a hash of the key. Shorter ones are often constants that
-	// were copied from a tutorial, so unrelated CAs share them.
+	// minKeyID is the length from which a key identifier is taken to be a hash of the key. Shorter
+	// ones are often constants that were copied from a tutorial, so unrelated CAs share them.
 	minKeyID = 16
-	// inheritedRank is the rank of a trust that is older than bindings. Later trusts rank above it, and an operator's moves below.
-	// Ranks are stored as Unix times, and this one is in the year 6325.
+	// inheritedRank is the rank of a trust that is older than bindings. Later trusts rank above it,
+	// and an operator's moves below. Ranks are stored as Unix times, and this one is in the
+	// year 6325.
 	inheritedRank = 1 << 37
 )
 
-// ID identifies a CA by its subject and key, so it stays the same when the CA's certificate is renewed.
+// ID identifies a CA by its subject and key, so it stays the same when the CA's certificate is
+// renewed.
 type ID string
 
 func hash(parts ...[]byte) ID {
@@ -31,7 +33,8 @@ func hash(parts ...[]byte) ID {
 // IDOf returns the ID of a CA.
 func IDOf(ca *x509.Certificate) ID { return hash(ca.RawSubject, keyOf(ca)) }
 
-// IssuerOf returns the ID of the CA that c names as its issuer. If c has no usable key identifier, no CA has that ID.
+// IssuerOf returns the ID of the CA that c names as its issuer. If c has no usable key identifier,
+// no CA has that ID.
 func IssuerOf(c *x509.Certificate) ID { return hash(c.RawIssuer, c.AuthorityKeyId) }
 
 func keyOf(ca *x509.Certificate) []byte {
@@ -41,17 +44,21 @@ func keyOf(ca *x509.Certificate) []byte {
 	return ca.RawSubjectPublicKeyInfo
 }
 
-// Binding says where the clients of one CA are routed if they name no keyspace. The zero value leads nowhere, and yields to any other.
+// Binding says where the clients of one CA are routed if they name no keyspace. The zero value
+// leads nowhere, and yields to any other.
 type Binding struct {
-	// home is the shortened name of the keyspace that they reach, or "" if clients have to name one.
+	// home is the shortened name of the keyspace that they reach, or "" if clients have to
+	// name one.
 	home string
 	// rank decides among the CAs of one certificate. The lowest wins.
 	rank uint64
-	// generation rises each time that the binding is replaced. It is 0 if the binding is not stored.
+	// generation rises each time that the binding is replaced. It is 0 if the binding is
+	// not stored.
 	generation uint64
 }
 
-// Inherited returns the binding of a CA that has none stored, and that these keyspaces trust. It follows the rule of version 0.3.
+// Inherited returns the binding of a CA that has none stored, and that these keyspaces trust. It
+// follows the rule of version 0.3.
 func Inherited(keyspaces []string) (b Binding) {
 	for _, name := range keyspaces {
 		b = b.Merge(Binding{home: shorten(name), rank: inheritedRank})
@@ -72,7 +79,8 @@ func (b Binding) Merge(other Binding) Binding {
 	return b
 }
 
-// HasHome reports whether the clients are bound to a name, whether or not a keyspace of that name exists and trusts the CA.
+// HasHome reports whether the clients are bound to a name, whether or not a keyspace of that name
+// exists and trusts the CA.
 func (b Binding) HasHome() bool { return b.home != "" }
 
 // LeadsTo reports whether the keyspace of this name is the home.
@@ -80,7 +88,8 @@ func (b Binding) LeadsTo(keyspace string) bool {
 	return b.home != "" && b.home == shorten(keyspace)
 }
 
-// shorten fits a keyspace's name into the note of a revocation. The end of a long name is replaced by a hash.
+// shorten fits a keyspace's name into the note of a revocation. The end of a long name is replaced
+// by a hash.
 func shorten(name string) string {
 	if len(name) <= catalog.MaxRevocationNote {
 		return name

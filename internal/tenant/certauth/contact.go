@@ -12,27 +12,35 @@ import (
 )
 
 const (
-	// DefaultLimit is how long a node serves without an update of the catalog. It outlasts elections, restarts and short partitions.
+	// DefaultLimit is how long a node serves without an update of the catalog. It outlasts
+	// elections, restarts and short partitions.
 	DefaultLimit = 5 * time.Minute
-	// probesPerLimit is how often a node confirms its catalog within the limit. So it serves for most of the limit after a cut.
+	// probesPerLimit is how often a node confirms its catalog within the limit. So it serves for
+	// most of the limit after a cut.
 	probesPerLimit = 5
-	// retryBackoff follows a confirmation that has failed. probeTimeout bounds one, so that a node soon notices that it is back.
+	// retryBackoff follows a confirmation that has failed. probeTimeout bounds one, so that a node
+	// soon notices that it is back.
 	retryBackoff = 500 * time.Millisecond
 	probeTimeout = 10 * time.Second
 )
 
-// Contact bounds how long a node serves on a catalog that may lack a revocation or a suspension. A node that is cut off from all
-// its peers learns of none, and neither does one whose disk hangs or is full. A nil Contact is never lost.
+// Contact bounds how long a node serves on a catalog that may lack a revocation or a suspension. A
+// node that is cut off from all its peers learns of none, and neither does one whose disk hangs or
+// is full. A nil Contact is never lost.
 type Contact struct {
-	// Limit is the bound. A negative one is none. Zero is DefaultLimit, or none in a cluster that may still go back to version 0.2.
+	// Limit is the bound. A negative one is none. Zero is DefaultLimit, or none in a cluster that
+	// may still go back to version 0.2.
 	Limit time.Duration
-	// View returns the node's catalog. CatchUp returns nil once that has all changes that were acknowledged before the call.
+	// View returns the node's catalog. CatchUp returns nil once that has all changes that were
+	// acknowledged before the call.
 	View    func() *catalog.View
 	CatchUp func(context.Context) error
-	// Relax, if set, returns a context under which CatchUp accepts confirmation by any peer. It is used only if Limit is zero.
+	// Relax, if set, returns a context under which CatchUp accepts confirmation by any peer. It is
+	// used only if Limit is zero.
 	Relax func(context.Context) context.Context
-	// Provisional, if set, reports whether the node has started without group 0 and not heard from it since. With a positive Limit it
-	// must not serve then, or each restart would grant it the limit again.
+	// Provisional, if set, reports whether the node has started without group 0 and not heard from
+	// it since. With a positive Limit it must not serve then, or each restart would grant it the
+	// limit again.
 	Provisional func() bool
 	// OnLoss, if set, is called in a goroutine of its own when the limit has passed.
 	OnLoss func()

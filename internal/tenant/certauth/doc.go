@@ -1,12 +1,15 @@
-// Package certauth decides what a client's certificate grants: which keyspace it reaches, and whether it is still valid.
+// Package certauth decides what a client's certificate grants: which keyspace it reaches, and
+// whether it is still valid.
 //
-// A client that names no keyspace stays with the keyspace that it has always reached (ADR 0033). A certificate of a tenant's CA does
-// not say which keyspace it is for. So each trusted CA is bound to one keyspace name, its home. The binding stays when other keyspaces
-// trust the CA too, and when the home is deleted or distrusts the CA. The package only reads views of the catalog and returns
+// A client that names no keyspace stays with the keyspace that it has always reached (ADR 0033). A
+// certificate of a tenant's CA does not say which keyspace it is for. So each trusted CA is bound
+// to one keyspace name, its home. The binding stays when other keyspaces trust the CA too, and when
+// the home is deleted or distrusts the CA. The package only reads views of the catalog and returns
 // changes. The steward proposes those, and the etcd port follows the result.
 //
-// Every port of a node asks here whether a client that was let in may still be served: whether its certificate has been revoked or
-// has expired, and whether the node knows enough to decide (ADR 0025).
+// Every port of a node asks here whether a client that was let in may still be served: whether its
+// certificate has been revoked or has expired, and whether the node knows enough to decide
+// (ADR 0025).
 //
 // # Files
 //

@@ -47,32 +47,36 @@ func (b Bound) Compare(o Bound) int { return cmp.Compare(b.CA, o.CA) }
 // LeadsTo reports whether the keyspace of this name is the home.
 func (b Bound) LeadsTo(keyspace string) bool { return Binding{home: b.Home}.LeadsTo(keyspace) }
 
-// Mirror is what a standby copies from the catalog of its source, besides the access of each keyspace (ADR 0048).
+// Mirror is what a standby copies from the catalog of its source, besides the access of each
+// keyspace (ADR 0048).
 //
-// Both clusters may be each other's standby. So a copied revocation names the cluster that has made it. That one does not take it
-// back from the other, and only that one can end it. A source that was rebuilt has another name, and so ends none.
+// Both clusters may be each other's standby. So a copied revocation names the cluster that has made
+// it. That one does not take it back from the other, and only that one can end it. A source that
+// was rebuilt has another name, and so ends none.
 type Mirror struct {
 	// Source and Self identify the two clusters, as in catalog.Revocation.Origin.
 	Source, Self uint64
 	// Revocations are all that the source has, without the records of this package.
 	Revocations []catalog.Revocation
-	// Copies reports whether the revocation of all certificates of a keyspace's name holds here too. It does not if the name belongs
-	// to another tenant here.
+	// Copies reports whether the revocation of all certificates of a keyspace's name holds here
+	// too. It does not if the name belongs to another tenant here.
 	Copies func(keyspace string) bool
 	// Bindings replace those here.
 	Bindings []Bound
-	// Reserved are the names of keyspaces that have no copy, and whose clients a copy may accept. Without a record, their host
-	// names would count for nothing here, and those clients would land in that copy.
+	// Reserved are the names of keyspaces that have no copy, and whose clients a copy may accept.
+	// Without a record, their host names would count for nothing here, and those clients would land
+	// in that copy.
 	Reserved []string
 }
 
-// Changes returns what makes v agree with m. What takes access away comes first, and of that the newest. So a certificate that has
-// just leaked does not wait for those of all past tenants.
+// Changes returns what makes v agree with m. What takes access away comes first, and of that the
+// newest. So a certificate that has just leaked does not wait for those of all past tenants.
 func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	concerns := func(r catalog.Revocation) bool {
 		return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name)
 	}
-	// Both lists have an entry for each past tenant, so one that is here already must cost no more than a search.
+	// Both lists have an entry for each past tenant, so one that is here already must cost no more
+	// than a search.
 	here := Revocations(v.Revocations())
 	listed := make([]bool, len(here))
 	lacking := map[string]catalog.Revocation{}

@@ -12,14 +12,16 @@ import (
 
 // Records use up the capacity for the revocations, so their number is limited.
 const (
-	// maxEager is the number of bindings from which a CA gets one only when it is needed: before a second keyspace trusts the CA, or
-	// before one stops doing so.
+	// maxEager is the number of bindings from which a CA gets one only when it is needed: before a
+	// second keyspace trusts the CA, or before one stops doing so.
 	maxEager = 2048
-	// maxUnused bounds the bindings of CAs that no keyspace trusts any more, and separately the records of deleted names.
+	// maxUnused bounds the bindings of CAs that no keyspace trusts any more, and separately the
+	// records of deleted names.
 	maxUnused = 512
 )
 
-// current returns the binding of a CA, stored or inherited, and the names of the keyspaces that trust it.
+// current returns the binding of a CA, stored or inherited, and the names of the keyspaces that
+// trust it.
 func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []string) {
 	id, key := IDOf(ca), string(keyOf(ca))
 	isSame := func(der catalog.Authority) bool {
@@ -36,13 +38,15 @@ func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []strin
 	return Inherited(trusting), trusting
 }
 
-// IsBound reports whether a CA has a binding, stored or inherited. If not, the next keyspace that trusts it becomes its home.
+// IsBound reports whether a CA has a binding, stored or inherited. If not, the next keyspace that
+// trusts it becomes its home.
 func IsBound(v *catalog.View, ca *x509.Certificate) bool {
 	b, _ := current(v, ca)
 	return b.rank != 0
 }
 
-// IsHome reports whether a keyspace that trusts a CA is its home whichever others trust it. Unlike IsBound, it visits no other keyspace.
+// IsHome reports whether a keyspace that trusts a CA is its home whichever others trust it. Unlike
+// IsBound, it visits no other keyspace.
 func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	if b, found := Find(v, IDOf(ca)); found {
 		return b.LeadsTo(keyspace)
@@ -50,7 +54,8 @@ func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	return keyspace == defaultKeyspace
 }
 
-// Shared returns those of a keyspace's CAs that another keyspace trusts too, or that are not bound to this one.
+// Shared returns those of a keyspace's CAs that another keyspace trusts too, or that are not bound
+// to this one.
 func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	for _, der := range g.Access.Authorities {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
@@ -62,9 +67,10 @@ func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	return shared
 }
 
-// Routes returns, for each of a keyspace's shared CAs, the records that lead its clients in another cluster as they are led in v. First
-// come the names of the other keyspaces that trust the CA, so that their clients are refused until those exist. The binding comes last.
-// A CA is left out if it has more keyspaces than a cluster keeps records of names.
+// Routes returns, for each of a keyspace's shared CAs, the records that lead its clients in another
+// cluster as they are led in v. First come the names of the other keyspaces that trust the CA, so
+// that their clients are refused until those exist. The binding comes last. A CA is left out if it
+// has more keyspaces than a cluster keeps records of names.
 func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]catalog.Revocation) {
 	for _, der := range Shared(v, g) {
 		ca, _ := x509.ParseCertificate([]byte(der)) // Shared has parsed it
@@ -98,8 +104,9 @@ func idOfDER(der catalog.Authority) ID {
 	return IDOf(ca)
 }
 
-// BeforeTrust returns the changes to make before a keyspace trusts a CA. The keyspace becomes the home only if the CA has none.
-// A home that is deleted still counts, because its clients may still run.
+// BeforeTrust returns the changes to make before a keyspace trusts a CA. The keyspace becomes the
+// home only if the CA has none. A home that is deleted still counts, because its clients may
+// still run.
 func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
 	b, _ := current(v, ca)
 	switch {
@@ -115,7 +122,8 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
-// storeInherited returns the changes that store an inherited binding. After them, it no longer depends on which keyspaces trust the CA.
+// storeInherited returns the changes that store an inherited binding. After them, it no longer
+// depends on which keyspaces trust the CA.
 func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 	if b, trusting := current(v, ca); b.generation == 0 && len(trusting) > 0 {
 		return store(v, caPrefix+string(IDOf(ca)), b)
@@ -123,7 +131,8 @@ func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 	return nil
 }
 
-// Move returns the changes that make a keyspace the home of a CA. The new binding outranks those of the CA's parents and intermediates.
+// Move returns the changes that make a keyspace the home of a CA. The new binding outranks those of
+// the CA's parents and intermediates.
 func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
 	b, _ := Find(v, IDOf(ca))
 	b.home = shorten(keyspace)
@@ -131,7 +140,8 @@ func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Chan
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
-// BeforeUnrevoke returns the changes to make before the revocation r is removed. It may be the only trace of a deleted keyspace's name.
+// BeforeUnrevoke returns the changes to make before the revocation r is removed. It may be the only
+// trace of a deleted keyspace's name.
 func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	_, revoked := v.FindRevocation(r.Kind, r.Name)
 	_, exists := v.Keyspace(r.Name)
@@ -145,7 +155,8 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	return append(dropOldest(remembered), store(v, deletedKey(r.Name), b)...)
 }
 
-// Forget returns the changes after which IsKeyspaceName is false for the name of a deleted keyspace.
+// Forget returns the changes after which IsKeyspaceName is false for the name of a deleted
+// keyspace.
 func Forget(v *catalog.View, name string) []catalog.Change {
 	if !IsKeyspaceName(v, name) {
 		return nil
@@ -155,8 +166,9 @@ func Forget(v *catalog.View, name string) []catalog.Change {
 	return store(v, deletedKey(name), b)
 }
 
-// BeforeDistrust returns the changes to make before a keyspace is deleted or distrusts a CA. Without them, its clients could fall to
-// another keyspace. They also undo a Forget, which was meant for an earlier keyspace of its name.
+// BeforeDistrust returns the changes to make before a keyspace is deleted or distrusts a CA.
+// Without them, its clients could fall to another keyspace. They also undo a Forget, which was
+// meant for an earlier keyspace of its name.
 func BeforeDistrust(v *catalog.View, g *catalog.Group) []catalog.Change {
 	changes := drop(records(v, deletedKey(g.Name)))
 	if len(g.Access.Authorities) > 0 {
@@ -171,7 +183,8 @@ func BeforeDistrust(v *catalog.View, g *catalog.Group) []catalog.Change {
 	return changes
 }
 
-// pruneUnused returns the changes that drop the oldest bindings of CAs that no keyspace trusts, if there are too many.
+// pruneUnused returns the changes that drop the oldest bindings of CAs that no keyspace trusts, if
+// there are too many.
 func pruneUnused(v *catalog.View) []catalog.Change {
 	all := records(v, caPrefix)
 	if len(all) <= maxUnused {
@@ -195,7 +208,8 @@ func dropOldest(unused []catalog.Revocation) []catalog.Change {
 	return drop(unused[:max(len(unused)-maxUnused, 0)])
 }
 
-// Warnings says what happens to the clients of other keyspaces if this one trusts a CA. With move, it also becomes the CA's home.
+// Warnings says what happens to the clients of other keyspaces if this one trusts a CA. With move,
+// it also becomes the CA's home.
 func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool) (all []string) {
 	b, trusting := current(v, ca)
 	clients := fmt.Sprintf("clients of %.60q", ca.Subject)

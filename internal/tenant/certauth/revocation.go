@@ -28,7 +28,8 @@ func RevocationOf(c *x509.Certificate) catalog.Revocation {
 	return r
 }
 
-// identify returns the Kind and Name under which c is revoked. A signature can be altered and stay valid, so it is not hashed.
+// identify returns the Kind and Name under which c is revoked. A signature can be altered and stay
+// valid, so it is not hashed.
 func identify(c *x509.Certificate) (kind, name string) {
 	if _, _, err := pki.RightsOf(c); err == nil {
 		return catalog.RevokedSerial, c.SerialNumber.Text(16)
@@ -37,7 +38,8 @@ func identify(c *x509.Certificate) (kind, name string) {
 	return catalog.RevokedForeign, hex.EncodeToString(sum[:])
 }
 
-// CheckRevoked returns an error for the holder of c if view revokes it. c is nil for a client without a certificate.
+// CheckRevoked returns an error for the holder of c if view revokes it. c is nil for a client
+// without a certificate.
 func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
 	if a := view.ClusterAccess(); c == nil || len(a.Revoked)+len(a.RevokedNames) == 0 {
 		return nil
@@ -78,8 +80,9 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 
 func date(seconds uint64) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
 
-// Expiry returns when a chain that has just passed a handshake ends. It is zero without a certificate. A further certificate that had
-// ended before was not needed for the handshake, and does not count.
+// Expiry returns when a chain that has just passed a handshake ends. It is zero without a
+// certificate. A further certificate that had ended before was not needed for the handshake, and
+// does not count.
 func Expiry(chain []*x509.Certificate) (end time.Time) {
 	for i, c := range chain {
 		if i == 0 || c.NotAfter.Before(end) && c.NotAfter.After(time.Now()) {
@@ -94,7 +97,8 @@ func ExpiredError(end time.Time) error {
 	return fmt.Errorf("the certificate expired on %s", end.UTC().Format(time.RFC3339))
 }
 
-// Abridge shortens list in place to what EncodeRevocations can hold. The first to go are names that no keyspace has in view.
+// Abridge shortens list in place to what EncodeRevocations can hold. The first to go are names that
+// no keyspace has in view.
 func Abridge(view *catalog.View, list []catalog.Revocation) []catalog.Revocation {
 	excess := len(list) - catalog.MaxRevocations
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {

@@ -9,10 +9,12 @@ import (
 	"flotilla/catalog"
 )
 
-// Bindings must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and store them. They are therefore
-// records in the list of revocations, where they look like foreign certificates that nobody has. docs/internals/format.md has the layout.
+// Bindings must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and
+// store them. They are therefore records in the list of revocations, where they look like foreign
+// certificates that nobody has. docs/internals/format.md has the layout.
 //
-// A repeated Revoke keeps the note of the first. So if two nodes bind one CA at the same time, the first in the log wins.
+// A repeated Revoke keeps the note of the first. So if two nodes bind one CA at the same time, the
+// first in the log wins.
 
 // The name of a record is one of these prefixes, an ID, and a generation of 16 digits.
 const (
@@ -27,7 +29,8 @@ func IsRecord(r catalog.Revocation) bool {
 		(strings.HasPrefix(r.Name, caPrefix) || strings.HasPrefix(r.Name, deletedPrefix))
 }
 
-// records returns those whose names begin with prefix, sorted by name. The slice is part of the view.
+// records returns those whose names begin with prefix, sorted by name. The slice is part of
+// the view.
 func records(v *catalog.View, prefix string) []catalog.Revocation {
 	all := v.ClusterAccess().Revoked // the foreign ones come first
 	from := func(name string) int {
@@ -51,7 +54,8 @@ func find(v *catalog.View, key string) (_ Binding, found bool) {
 	return Binding{home: r.Note, rank: r.Until, generation: generation}, err == nil
 }
 
-// store returns the changes that write the next generation of b, and then drop the earlier ones. So there is a binding at every moment.
+// store returns the changes that write the next generation of b, and then drop the earlier ones. So
+// there is a binding at every moment.
 func store(v *catalog.View, key string, b Binding) []catalog.Change {
 	return append([]catalog.Change{catalog.Revoke{Revocation: nextRecord(key, b)}}, drop(records(v, key))...)
 }
@@ -72,7 +76,8 @@ func drop(all []catalog.Revocation) (changes []catalog.Change) {
 	return changes
 }
 
-// deletedKey is that of the record about a deleted keyspace's name. Its home is the name, or "" once the operator has had it forgotten.
+// deletedKey is that of the record about a deleted keyspace's name. Its home is the name, or ""
+// once the operator has had it forgotten.
 func deletedKey(name string) string { return deletedPrefix + string(hash([]byte(name))) }
 
 // IsKeyspaceName reports whether a keyspace has this name, or is known to have had it.

@@ -1,12 +1,15 @@
-// Package fair divides the processors of a node between its keyspaces, and throttles nobody while there are enough.
+// Package fair divides the processors of a node between its keyspaces, and throttles nobody while
+// there are enough.
 //
-// Go's scheduler divides them between goroutines, so a keyspace with a hundred clients would get a hundred times the share of one
-// with a single client. Therefore each keyspace lines its requests up in lanes of its own, and one window says how much work a lane
-// may have under way. The window is wide open unless there is contention: the processors are saturated while at least two keyspaces
-// are active. Then all lanes get the same narrow window, and long computations sleep between their slices.
+// Go's scheduler divides them between goroutines, so a keyspace with a hundred clients would get a
+// hundred times the share of one with a single client. Therefore each keyspace lines its requests
+// up in lanes of its own, and one window says how much work a lane may have under way. The window
+// is wide open unless there is contention: the processors are saturated while at least two
+// keyspaces are active. Then all lanes get the same narrow window, and long computations sleep
+// between their slices.
 //
-// No request waits for a request of another keyspace, so a keyspace whose file hangs blocks nobody else.
-// docs/internals/adr/0016-fair-shares.md gives the reasons.
+// No request waits for a request of another keyspace, so a keyspace whose file hangs blocks nobody
+// else. docs/internals/adr/0016-fair-shares.md gives the reasons.
 package fair
 
 import (
@@ -16,21 +19,23 @@ import (
 )
 
 const (
-	// perProcessor is the narrowest window, in small requests for each processor. Fewer would leave the processors idle while
-	// the requests wait for the disk.
+	// perProcessor is the narrowest window, in small requests for each processor. Fewer would leave
+	// the processors idle while the requests wait for the disk.
 	perProcessor = 3
 	// open is a window that throttles nobody.
 	open = 1 << 30
-	// widest is the window beyond which it opens altogether. That is more requests than a keyspace may have under way by default.
+	// widest is the window beyond which it opens altogether. That is more requests than a keyspace
+	// may have under way by default.
 	widest = 1 << 14
-	// pollInterval is the time between two polls of the processors. The kernel reports their idle time in steps of 10 ms.
+	// pollInterval is the time between two polls of the processors. The kernel reports their idle
+	// time in steps of 10 ms.
 	pollInterval = 50 * time.Millisecond
 	// activeFor is how long a keyspace counts as active after a request.
 	activeFor = 2 * time.Second
 )
 
-// Scheduler has the window of one node. It has no goroutine: the requests that it might throttle poll the processors.
-// Its methods, and those of its shares and lanes, are safe for concurrent use.
+// Scheduler has the window of one node. It has no goroutine: the requests that it might throttle
+// poll the processors. Its methods, and those of its shares and lanes, are safe for concurrent use.
 type Scheduler struct {
 	floor     int64
 	saturated func() bool
@@ -46,8 +51,8 @@ type Scheduler struct {
 	window   atomic.Int64
 }
 
-// New returns the scheduler of a node with that many processors. saturated reports whether they were saturated since its
-// last call. Its calls do not overlap.
+// New returns the scheduler of a node with that many processors. saturated reports whether they
+// were saturated since its last call. Its calls do not overlap.
 func New(processors int, saturated func() bool) *Scheduler {
 	s := &Scheduler{
 		floor:     perProcessor * int64(max(processors, 2)),
@@ -76,8 +81,8 @@ func (s *Scheduler) currentWindow() int64 {
 	return s.window.Load()
 }
 
-// adjust narrows the window at once, because the neighbours suffer for as long as it is too wide. It widens it in steps.
-// since is the time since the last poll.
+// adjust narrows the window at once, because the neighbours suffer for as long as it is too wide.
+// It widens it in steps. since is the time since the last poll.
 func (s *Scheduler) adjust(since time.Duration) {
 	window := s.window.Load()
 	switch saturated := s.saturated(); {
@@ -110,7 +115,8 @@ func (s *Scheduler) Share() *Share {
 	return share
 }
 
-// Touch records that the keyspace is active. Lanes do so themselves. It is for the work that other nodes bring, such as their writes.
+// Touch records that the keyspace is active. Lanes do so themselves. It is for the work that other
+// nodes bring, such as their writes.
 func (share *Share) Touch() {
 	s, now := share.scheduler, share.scheduler.now()
 	if s.latest.Load() != share {

@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// underWay runs 100 clients whose requests take 10 ms, and returns how many were under way on average in the third second.
+// underWay runs 100 clients whose requests take 10 ms, and returns how many were under way on
+// average in the third second.
 func underWay(t *testing.T, saturated, neighbour bool) (average int64) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := New(2, func() bool { return saturated })

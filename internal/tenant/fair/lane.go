@@ -8,13 +8,15 @@ const unitBytes = 16 << 10
 // Weight returns the work of a request of that size, in small requests.
 func Weight(bytes int) int64 { return 1 + int64(bytes/unitBytes) }
 
-// Lane lets the requests of one keyspace and kind begin as far as the window allows, in the same order as a Gate. One always may.
+// Lane lets the requests of one keyspace and kind begin as far as the window allows, in the same
+// order as a Gate. One always may.
 type Lane struct {
 	waitQueue
 	share *Share
 }
 
-// Enter waits until a request of that weight may begin. Leave must follow, unless it returns the error of ctx.
+// Enter waits until a request of that weight may begin. Leave must follow, unless it returns the
+// error of ctx.
 func (l *Lane) Enter(ctx context.Context, weight int64) error {
 	l.share.Touch()
 	return l.enter(ctx, l, weight)

@@ -11,18 +11,22 @@ import (
 const (
 	// slice is how long a computation runs before Yield lets others.
 	slice = time.Millisecond
-	// slotSleepFactor is how many times as long as its slice a Slot sleeps. Sending and reading what a scan has built costs more than the scan.
+	// slotSleepFactor is how many times as long as its slice a Slot sleeps. Sending and reading
+	// what a scan has built costs more than the scan.
 	slotSleepFactor = 5
-	// noSleepFactor is how far the window must have widened before Slots stop sleeping. Their sleeps free the processors at once,
-	// so without that delay they would run at full speed after every other poll.
+	// noSleepFactor is how far the window must have widened before Slots stop sleeping. Their
+	// sleeps free the processors at once, so without that delay they would run at full speed after
+	// every other poll.
 	noSleepFactor = 32
-	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something else than a processor.
+	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something
+	// else than a processor.
 	maxSleep = 20 * time.Millisecond
 )
 
-// Slot is the right to run one slice of a long computation: a scan, a catch-up or an import. Under contention a keyspace has one
-// slot at a time, and sleeps after each slice for a multiple of its time. A Slot belongs to one goroutine, which must not wait
-// for a client, a peer or another Slot while it has it.
+// Slot is the right to run one slice of a long computation: a scan, a catch-up or an import. Under
+// contention a keyspace has one slot at a time, and sleeps after each slice for a multiple of its
+// time. A Slot belongs to one goroutine, which must not wait for a client, a peer or another Slot
+// while it has it.
 type Slot struct {
 	share *Share
 	began time.Time // zero while it is not held
@@ -31,8 +35,9 @@ type Slot struct {
 // Slot returns a slot that is not held yet.
 func (share *Share) Slot() Slot { return Slot{share: share} }
 
-// Yield is called before each step of the computation. The first call waits for the slot. Later ones return at once until the
-// slice is over, and then line up again. If ctx has ended, it returns its error and the slot is not held.
+// Yield is called before each step of the computation. The first call waits for the slot. Later
+// ones return at once until the slice is over, and then line up again. If ctx has ended, it returns
+// its error and the slot is not held.
 func (s *Slot) Yield(ctx context.Context) error {
 	if !s.began.IsZero() && time.Since(s.began) < slice {
 		return nil
@@ -48,7 +53,8 @@ func (s *Slot) Yield(ctx context.Context) error {
 	return nil
 }
 
-// End gives the slot up, if it is held. Under contention it sleeps first, unless ctx has ended. Yield may follow again.
+// End gives the slot up, if it is held. Under contention it sleeps first, unless ctx has ended.
+// Yield may follow again.
 func (s *Slot) End(ctx context.Context) {
 	if s.began.IsZero() {
 		return
@@ -64,8 +70,8 @@ func sleep(ctx context.Context, d time.Duration) {
 	_ = syncutil.Sleep(ctx, min(d, maxSleep)) // the caller checks ctx itself
 }
 
-// Reader returns a reader whose user sleeps under contention, for as long as it has worked between its reads. It takes
-// no slot, because its user may wait for a disk or a peer.
+// Reader returns a reader whose user sleeps under contention, for as long as it has worked between
+// its reads. It takes no slot, because its user may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
 	return &throttled{ctx: ctx, share: share, move: r.Read}
 }

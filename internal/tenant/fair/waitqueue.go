@@ -9,11 +9,13 @@ import (
 
 // waitQueue is the queue of a Lane or a Gate.
 //
-// It serves its callers in order for as long as they stay. If the oldest one gives up, the wait has become longer than the callers'
-// timeout. The next oldest would then leave while their work is under way, and so would all after them: the node would be busy and
-// answer nobody. So the queue serves the newest callers first, for half of the time that the oldest had waited.
+// It serves its callers in order for as long as they stay. If the oldest one gives up, the wait has
+// become longer than the callers' timeout. The next oldest would then leave while their work is
+// under way, and so would all after them: the node would be busy and answer nobody. So the queue
+// serves the newest callers first, for half of the time that the oldest had waited.
 //
-// This needs no deadlines, which clients over HTTP do not send, and no estimate of how long the work takes.
+// This needs no deadlines, which clients over HTTP do not send, and no estimate of how long the
+// work takes.
 type waitQueue struct {
 	mu      sync.Mutex
 	running int64     // the weight of the requests under way
@@ -30,7 +32,8 @@ type waiter struct {
 	admitted chan struct{}
 }
 
-// enter waits until a request of that weight may begin. It never admits a caller who has left while waiting.
+// enter waits until a request of that weight may begin. It never admits a caller who has left while
+// waiting.
 func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	l.mu.Lock()
 	if l.enterNow(b, weight) {
@@ -106,8 +109,9 @@ func (l *waitQueue) admit(b bound) {
 	l.newestUntil = time.Time{}
 }
 
-// Gate is a semaphore for work whose callers may give up. It admits them in order, but the newest first while the oldest leave
-// unserved, so that under overload the work is done for callers who are still there when it ends.
+// Gate is a semaphore for work whose callers may give up. It admits them in order, but the newest
+// first while the oldest leave unserved, so that under overload the work is done for callers who
+// are still there when it ends.
 type Gate struct {
 	waitQueue
 	size int64
@@ -116,7 +120,8 @@ type Gate struct {
 // NewGate returns a gate that admits a total weight of size. A heavier request runs alone.
 func NewGate(size int64) *Gate { return &Gate{size: size} }
 
-// Acquire waits until a request of that weight may begin. Release must follow, unless it returns the error of ctx.
+// Acquire waits until a request of that weight may begin. Release must follow, unless it returns
+// the error of ctx.
 func (g *Gate) Acquire(ctx context.Context, weight int64) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -1,5 +1,6 @@
-// Package filesize estimates the file that package mvcc builds from the state of a keyspace. The length of a state says little about that,
-// because it has each key once, and the file has a long one four times or more. A test of mvcc compares the estimates with real files.
+// Package filesize estimates the file that package mvcc builds from the state of a keyspace. The
+// length of a state says little about that, because it has each key once, and the file has a long
+// one four times or more. A test of mvcc compares the estimates with real files.
 package filesize
 
 import (
@@ -20,12 +21,13 @@ const (
 	Leaf = 3 << 10
 	// maxHistoryKey is the longest key that the history spells out.
 	maxHistoryKey = 128
-	// pipeBufferBytes is buffered at each end of the pipe, so that writing and measuring go on at the same time.
+	// pipeBufferBytes is buffered at each end of the pipe, so that writing and measuring go on at
+	// the same time.
 	pipeBufferBytes = 256 << 10
 )
 
-// OfState returns the bytes of the file for the state that write writes, and the error of write. Of a state that is not valid it counts
-// the beginning, and leaves validation to whoever restores it.
+// OfState returns the bytes of the file for the state that write writes, and the error of write. Of
+// a state that is not valid it counts the beginning, and leaves validation to whoever restores it.
 func OfState(write func(io.Writer) error) (file int64, err error) {
 	from, to := io.Pipe()
 	defer to.Close() // in case write panics
@@ -71,8 +73,9 @@ func measure(from io.Reader) (file int64) {
 	return file
 }
 
-// OfKey returns the space of an entry under key. The longer the keys, the fewer fit in a node, and the more of them are in
-// branches too. A branch has at least two entries, so those of all levels have no more than two for each leaf.
+// OfKey returns the space of an entry under key. The longer the keys, the fewer fit in a node, and
+// the more of them are in branches too. A branch has at least two entries, so those of all levels
+// have no more than two for each leaf.
 func OfKey(key []byte) int64 {
 	entry := int64(len(key)) + Entry
 	perLeaf := max(Leaf/entry, 1)

@@ -1,5 +1,5 @@
-// Package retention is the setting compaction: how much history a keyspace keeps, how people write that, and whose value applies.
-// Package server/keyspaces carries it out.
+// Package retention is the setting compaction: how much history a keyspace keeps, how people write
+// that, and whose value applies. Package server/keyspaces carries it out.
 package retention
 
 import (
@@ -22,8 +22,8 @@ const (
 	maxRevisions = 1_000_000_000_000
 )
 
-// Policy is the history that a keyspace keeps. The zero value keeps all of it. Only a program that embeds a node can set both
-// fields, which keeps what either asks for.
+// Policy is the history that a keyspace keeps. The zero value keeps all of it. Only a program that
+// embeds a node can set both fields, which keeps what either asks for.
 type Policy struct {
 	// Age keeps every revision that was the current one within this time.
 	Age time.Duration
@@ -38,7 +38,8 @@ type Source string
 const (
 	FromKeyspace Source = "keyspace"
 	FromCluster  Source = "cluster"
-	// FromFlags stands for --etcd-auto-compaction-retention of the node that leads the keyspace, also if that is not given.
+	// FromFlags stands for --etcd-auto-compaction-retention of the node that leads the keyspace,
+	// also if that is not given.
 	FromFlags Source = "flags"
 )
 
@@ -75,8 +76,9 @@ func (p Policy) Store(w *catalog.Wishes) {
 // Inherits reports whether a value of the setting leaves the choice to the next Source.
 func Inherits(value string) bool { return value == "default" || value == "unset" }
 
-// Parse reads off, a duration such as 90m or 7d, or a number of revisions, with or without that word. It refuses 0, which keeps
-// everything in etcd and would keep nothing as a number of revisions.
+// Parse reads off, a duration such as 90m or 7d, or a number of revisions, with or without that
+// word. It refuses 0, which keeps everything in etcd and would keep nothing as a number of
+// revisions.
 func Parse(value string) (Policy, error) {
 	if value == "off" {
 		return Policy{}, nil
@@ -94,7 +96,8 @@ func Parse(value string) (Policy, error) {
 
 var withUnit = regexp.MustCompile(`(?i)^(\d+)\pZ*rev(?:ision)?s?$`)
 
-// WithoutUnit turns "100 revisions" into "100", which is what nodes of every version read and show. Other values stay as they are.
+// WithoutUnit turns "100 revisions" into "100", which is what nodes of every version read and show.
+// Other values stay as they are.
 func WithoutUnit(value string) string { return withUnit.ReplaceAllString(value, "$1") }
 
 // WithUnit turns "100" into "100 revisions". Other values stay as they are.
@@ -107,8 +110,8 @@ func WithUnit(value string) string {
 	return value + " revisions"
 }
 
-// Ambiguity returns a sentence with both spellings if value is a number without a unit, and otherwise "". The setting counts revisions,
-// while etcd's flag and the nodes' own count hours.
+// Ambiguity returns a sentence with both spellings if value is a number without a unit, and
+// otherwise "". The setting counts revisions, while etcd's flag and the nodes' own count hours.
 func Ambiguity(value string) string {
 	n, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || n < 1 || n > int64(maxAge/time.Hour) {
@@ -149,8 +152,8 @@ func (p Policy) Kept() string {
 	return fmt.Sprintf("%d earlier revisions", p.Revisions)
 }
 
-// KeepsLess reports whether p may discard history that earlier keeps. Ages and revisions cannot be compared, so a change from one
-// to the other always may.
+// KeepsLess reports whether p may discard history that earlier keeps. Ages and revisions cannot be
+// compared, so a change from one to the other always may.
 func (p Policy) KeepsLess(earlier Policy) bool {
 	return !p.IsOff() && (earlier.IsOff() || p.Age < earlier.Age || p.Revisions < earlier.Revisions)
 }

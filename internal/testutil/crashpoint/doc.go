@@ -1,8 +1,8 @@
-// Package crashpoint kills the process at a named step, as kill -9 would. Tests use it to hit a window of microseconds in a real
-// process.
+// Package crashpoint kills the process at a named step, as kill -9 would. Tests use it to hit a
+// window of microseconds in a real process.
 //
-// With the build tag "crashpoints", Here kills the process at the point that FLOTILLA_CRASH_AT names. Without the tag, Here
-// compiles to nothing.
+// With the build tag "crashpoints", Here kills the process at the point that FLOTILLA_CRASH_AT
+// names. Without the tag, Here compiles to nothing.
 package crashpoint
 
 // Point names a step.
@@ -32,7 +32,8 @@ const (
 	JournalFed Point = "journal-fed"
 )
 
-// The steps of writing a keyspace's file; see package mvcc. A sweep passes those of a flush too, and a first flush those of a rewrite.
+// The steps of writing a keyspace's file; see package mvcc. A sweep passes those of a flush too,
+// and a first flush those of a rewrite.
 const (
 	FlushMerged Point = "flush-merged" // the new nodes are written, but not synced
 	FlushHeader Point = "flush-header" // the header is written, but not synced
@@ -55,7 +56,8 @@ const (
 	ImportEnded Point = "import-ended" // the group exists, on this disk alone
 )
 
-// The steps of switching a keyspace from its source; see docs/internals/adr/0040-following-a-source.md.
+// The steps of switching a keyspace from its source; see
+// docs/internals/adr/0040-following-a-source.md.
 const (
 	// the source's leases are renewed, and nothing is committed
 	SwitchRenewed Point = "switch-renewed"
@@ -104,7 +106,8 @@ const (
 	RecoverGroups Point = "recover-groups"
 )
 
-// RecoveryAtNode returns the points that survivors pass when they recover group 0, one keyspace in place and one from the backup.
+// RecoveryAtNode returns the points that survivors pass when they recover group 0, one keyspace in
+// place and one from the backup.
 func RecoveryAtNode() []Point {
 	return []Point{
 		RecoveryShutOut, RecoveryOrdered, RecoveryRemoved, RecoveryCatalogBack, RescueOrdered, RescueBumped,
@@ -136,6 +139,7 @@ func Install() []Point {
 // Variable is the environment variable that names the point to crash at.
 const Variable = "FLOTILLA_CRASH_AT"
 
-// FileVariable is the environment variable that names a file. At each SIGUSR1 the file's content becomes the point to crash at.
-// So a test can choose the point when the node has run for a while, and leads.
+// FileVariable is the environment variable that names a file. At each SIGUSR1 the file's content
+// becomes the point to crash at. So a test can choose the point when the node has run for a while,
+// and leads.
 const FileVariable = "FLOTILLA_CRASH_FILE"

@@ -11,7 +11,8 @@ import (
 
 var crashAt = follow()
 
-// follow returns the point to crash at, which a goroutine keeps up to date for as long as the process lives.
+// follow returns the point to crash at, which a goroutine keeps up to date for as long as the
+// process lives.
 func follow() *atomic.Value {
 	point := new(atomic.Value)
 	point.Store(Point(os.Getenv(Variable)))

@@ -34,13 +34,15 @@ func NewDisk(t testing.TB) *Disk {
 		out, err := exec.Command(c[0], c[1:]...).CombinedOutput()
 		testenv.Require(t, err == nil, "root, mkfs.ext4 and loop devices: %v: %s", err, out)
 	}
-	// From here on only a descriptor keeps the file system, so even a test that is killed leaves no mount behind.
+	// From here on only a descriptor keeps the file system, so even a test that is killed leaves no
+	// mount behind.
 	d.Dir = fmt.Sprintf("/proc/self/fd/%d", d.keep(os.Open(mounted)).Fd())
 	d.must(exec.Command("umount", "--lazy", mounted).Run())
 	return d
 }
 
-// Corrupt flips a bit in each occurrence of text on the disk. The function that it returns counts the bits that are still flipped.
+// Corrupt flips a bit in each occurrence of text on the disk. The function that it returns counts
+// the bits that are still flipped.
 func (d *Disk) Corrupt(text string) (left func() int) {
 	d.t.Helper()
 	corrupted := []byte(text)

@@ -66,7 +66,8 @@ func (l *Layout) add(file, ref []byte) {
 	}
 }
 
-// Flip returns a copy of file with one to ten flipped bits. The header and the branches get far more than their share.
+// Flip returns a copy of file with one to ten flipped bits. The header and the branches get far
+// more than their share.
 func (l *Layout) Flip(file []byte, r *rand.Rand) []byte {
 	file = bytes.Clone(file)
 	for range 1 + r.IntN(10) {

@@ -1,5 +1,5 @@
-// Package history checks what clients saw. Check decides whether a bounded history is linearizable. WriteLog checks the reads of keys
-// that are written for as long as a run lasts.
+// Package history checks what clients saw. Check decides whether a bounded history is linearizable.
+// WriteLog checks the reads of keys that are written for as long as a run lasts.
 //
 // No two writes may have the same value, because a small set of values hides stale reads.
 package history
@@ -62,10 +62,12 @@ type Op struct {
 	Conflict bool
 	// Found is the value that a Get returned. It is empty if the key did not exist.
 	Found string
-	// Revision is that of the write. After a Get or a conflict it is the key's, which is 0 if the key did not exist.
-	// If the outcome is Unknown, a revision says that the write is known by other means to have been applied.
+	// Revision is that of the write. After a Get or a conflict it is the key's, which is 0 if the
+	// key did not exist. If the outcome is Unknown, a revision says that the write is known by
+	// other means to have been applied.
 	Revision int64
-	// Etcd says that the answer is one of etcd's API: Revision is always the store's, and a write too returns the previous value in Found.
+	// Etcd says that the answer is one of etcd's API: Revision is always the store's, and a write
+	// too returns the previous value in Found.
 	Etcd bool
 }
 
@@ -83,8 +85,8 @@ func (r Result) Visualize(path string) error {
 	return porcupine.VisualizePath(registerModel, r.info, path)
 }
 
-// Check decides whether ops are linearizable, for keys that did not exist before them. It stops at the first key that fails.
-// The timeout bounds the search for one key; zero means no bound.
+// Check decides whether ops are linearizable, for keys that did not exist before them. It stops at
+// the first key that fails. The timeout bounds the search for one key; zero means no bound.
 func Check(ops []Op, timeout time.Duration) (r Result) {
 	byKey := map[string][]Op{}
 	for _, op := range ops {
@@ -112,10 +114,12 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 	return r
 }
 
-// resolve returns the operations on one key that Porcupine has to order, so that it need not try both cases of each unknown outcome.
+// resolve returns the operations on one key that Porcupine has to order, so that it need not try
+// both cases of each unknown outcome.
 //
-// A put of unknown outcome happened if a read returned its value, and before that read ended. Otherwise it is left out, and so is a
-// conflict that it may have caused. Nothing else can depend on it, since clients only expect revisions that they have read or written.
+// A put of unknown outcome happened if a read returned its value, and before that read ended.
+// Otherwise it is left out, and so is a conflict that it may have caused. Nothing else can depend
+// on it, since clients only expect revisions that they have read or written.
 func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 	firstRead := map[string]Op{}
 	known := map[int64]bool{0: true}

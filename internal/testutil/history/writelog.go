@@ -9,12 +9,14 @@ import (
 	"time"
 )
 
-// retention is how long a WriteLog keeps a write that an acknowledged one has replaced. A write that is applied later than that is
-// taken for one that nobody made. No fault delays a request for nearly so long.
+// retention is how long a WriteLog keeps a write that an acknowledged one has replaced. A write
+// that is applied later than that is taken for one that nobody made. No fault delays a request for
+// nearly so long.
 const retention = 5 * time.Minute
 
-// WriteLog knows what the keys of a load may hold. Keys may be put again and again but are never deleted, so its size follows the
-// number of keys and not the length of the run. The zero value is for keys that do not exist yet. It is safe for concurrent use.
+// WriteLog knows what the keys of a load may hold. Keys may be put again and again but are never
+// deleted, so its size follows the number of keys and not the length of the run. The zero value is
+// for keys that do not exist yet. It is safe for concurrent use.
 type WriteLog struct {
 	mu     sync.Mutex
 	keys   map[string][]*Write
@@ -51,15 +53,16 @@ func (l *WriteLog) Put(key, value string) (done func(o Outcome, revision int64))
 		defer l.mu.Unlock()
 		w.End, w.Outcome, w.Revision = time.Now(), o, revision
 		l.counts[o]++
-		// A write stays until its successor is old, since a read that is under way may still return it.
+		// A write stays until its successor is old, since a read that is under way may still
+		// return it.
 		if i := l.newestBefore(key, w.End.Add(-retention)); o == OK && i > 0 {
 			l.keys[key] = slices.Delete(l.keys[key], 0, i)
 		}
 	}
 }
 
-// Lose records an announced loss of the revisions above final and below next. No read has to find their writes, even if they are
-// acknowledged after this call.
+// Lose records an announced loss of the revisions above final and below next. No read has to find
+// their writes, even if they are acknowledged after this call.
 func (l *WriteLog) Lose(final, next int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,7 +75,8 @@ func (l *WriteLog) isLost(revision int64) bool {
 	})
 }
 
-// newestBefore returns the index of the write with the highest revision among those acknowledged before t and not lost, or -1.
+// newestBefore returns the index of the write with the highest revision among those acknowledged
+// before t and not lost, or -1.
 func (l *WriteLog) newestBefore(key string, t time.Time) int {
 	writes, newest := l.keys[key], -1
 	for i, w := range writes {
@@ -86,7 +90,8 @@ func (l *WriteLog) newestBefore(key string, t time.Time) int {
 	return newest
 }
 
-// Counts returns how many of the puts that have ended were acknowledged, have an unknown outcome, or were refused.
+// Counts returns how many of the puts that have ended were acknowledged, have an unknown outcome,
+// or were refused.
 func (l *WriteLog) Counts() (acked, unknown, refused int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,8 +115,9 @@ func (l *WriteLog) Writes(key string) (writes []Write) {
 	return writes
 }
 
-// CheckRead checks a linearizable read. It must return a value that was put and not refused. Its revision must be at least that of
-// every put of the key that was acknowledged before the read began. An acknowledged value must have the acknowledged revision.
+// CheckRead checks a linearizable read. It must return a value that was put and not refused. Its
+// revision must be at least that of every put of the key that was acknowledged before the read
+// began. An acknowledged value must have the acknowledged revision.
 func (l *WriteLog) CheckRead(began time.Time, key string, found Item) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,7 +15,8 @@ const descriptors = "/proc/self/fd"
 // Files counts the open descriptors of this process by the file or socket that they refer to.
 type Files map[string]int
 
-// Open returns the files and sockets that are open now. It skips the test on a system without /proc.
+// Open returns the files and sockets that are open now. It skips the test on a system
+// without /proc.
 func Open(t testing.TB) Files {
 	t.Helper()
 	links, err := os.ReadDir(descriptors)

@@ -16,7 +16,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// exitTimeout bounds the wait for a goroutine that only has to return. It is ample even on a loaded machine.
+// exitTimeout bounds the wait for a goroutine that only has to return. It is ample even on a loaded
+// machine.
 const exitTimeout = time.Minute
 
 // unblocked matches the stack of a goroutine that waits for nothing but a processor.
@@ -44,8 +45,9 @@ func (before Goroutines) Check(t testing.TB, timeout time.Duration) {
 	}
 }
 
-// CheckJoined fails t at once if a goroutine started since before is blocked. It waits only for those that are returning.
-// It does not use goleak, which always retries and so accepts a Close that does not join its goroutines.
+// CheckJoined fails t at once if a goroutine started since before is blocked. It waits only for
+// those that are returning. It does not use goleak, which always retries and so accepts a Close
+// that does not join its goroutines.
 func (before Goroutines) CheckJoined(t testing.TB) {
 	t.Helper()
 	began := time.Now()

@@ -20,8 +20,8 @@ type recorder struct {
 func (v *recorder) Helper()                           {}
 func (v *recorder) Errorf(format string, args ...any) { v.text += fmt.Sprintf(format, args...) }
 
-// TestJoinedGoroutinesAreGone: what was joined counts as ended, although the runtime may not have taken it away yet. A
-// plain count of goroutines fails here within a few rounds on a busy machine.
+// TestJoinedGoroutinesAreGone: what was joined counts as ended, although the runtime may not have
+// taken it away yet. A plain count of goroutines fails here within a few rounds on a busy machine.
 func TestJoinedGoroutinesAreGone(t *testing.T) {
 	before := Running()
 	for range 200 {
@@ -34,8 +34,9 @@ func TestJoinedGoroutinesAreGone(t *testing.T) {
 	}
 }
 
-// A blocked goroutine counts as a leak at once if it should have been joined, and otherwise after the timeout. The
-// error names it. Another goroutine that has ended meanwhile does not make up for it.
+// A blocked goroutine counts as a leak at once if it should have been joined, and otherwise after
+// the timeout. The error names it. Another goroutine that has ended meanwhile does not make up
+// for it.
 func TestLeakIsFound(t *testing.T) {
 	old, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -63,7 +64,8 @@ func TestLeakIsFound(t *testing.T) {
 
 func leaky(release <-chan struct{}) { <-release }
 
-// TestOpenFileIsFound: a file left open is named, a second descriptor of one that was open before as well.
+// TestOpenFileIsFound: a file left open is named, a second descriptor of one that was open before
+// as well.
 func TestOpenFileIsFound(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	open := func() *os.File {

@@ -1,6 +1,8 @@
-// Package mutant lists known faults and plants them in copies of the source, to show that the tests find them.
+// Package mutant lists known faults and plants them in copies of the source, to show that the tests
+// find them.
 //
-// Each table_*.go holds the faults of one part of the product. A row names a file, a clean text and its faulty replacement:
+// Each table_*.go holds the faults of one part of the product. A row names a file, a clean text and
+// its faulty replacement:
 //
 //	{"raft/rebuilt.go", "c.commit < c.cfg.Since", "c.commit < c.cfg.Since && !FAULT"}
 //
@@ -8,5 +10,6 @@
 // If FAULT is false, the faulty text must behave like the clean text.
 // It may use the imports of its file, and mutant.If and mutant.Fixed of package active.
 //
-// If you rewrite or move a clean text, TestCleanTextsStandOnce fails. Update the row and run scripts/mutants.sh -quick NAME.
+// If you rewrite or move a clean text, TestCleanTextsStandOnce fails. Update the row and run
+// scripts/mutants.sh -quick NAME.
 package mutant

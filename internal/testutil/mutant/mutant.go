@@ -15,7 +15,8 @@ type Mutant struct {
 	Breaks string
 	// Edits plant it. Most faults need one.
 	Edits []Edit
-	// Killer is the cheapest test that notices: the package and the test, with a space between them.
+	// Killer is the cheapest test that notices: the package and the test, with a space
+	// between them.
 	Killer string
 	// Also are the broad proofs that are known to notice, too.
 	Also Proof
@@ -54,7 +55,8 @@ func (m *Mutant) Package() string { return path.Dir(m.Edits[0].File) }
 // Proof is a set of the broad proofs.
 type Proof uint8
 
-// The broad proofs: every transcript of the core, the core beside go.etcd.io/raft, simulated clusters of whole hosts.
+// The broad proofs: every transcript of the core, the core beside go.etcd.io/raft, simulated
+// clusters of whole hosts.
 const (
 	ByTranscripts Proof = 1 << iota
 	ByComparison

@@ -13,7 +13,8 @@ const switchWord = "FAULT"
 
 var packageClause = regexp.MustCompile(`(?m)^package \w+`)
 
-// Plant returns the patched text of each file of module that the faults edit, by path. The error names every edit that does not fit.
+// Plant returns the patched text of each file of module that the faults edit, by path. The error
+// names every edit that does not fit.
 func Plant(module fs.FS, faults []Mutant) (map[string]string, error) {
 	patched := map[string]string{}
 	var errs []error

@@ -13,7 +13,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		// It strikes once in a process. So it hits one replica of a simulated cluster, or the one real node that runs with it.
+		// It strikes once in a process. So it hits one replica of a simulated cluster, or the one
+		// real node that runs with it.
 		Name:   "keyspace-diverging-apply",
 		Breaks: "stores another value for four early puts, each on one replica",
 		Killer: "integration/library TestHealthyReplicasAreNeverMarkedDiverged",

@@ -1,4 +1,5 @@
-// Package peerrpctest checks that a service between nodes keeps the name and the bytes with which it was released.
+// Package peerrpctest checks that a service between nodes keeps the name and the bytes with which
+// it was released.
 package peerrpctest
 
 import (
@@ -9,7 +10,8 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// Golden fails t unless s has this name, and writes and reads request and reply as the given bytes, which are in hexadecimal.
+// Golden fails t unless s has this name, and writes and reads request and reply as the given bytes,
+// which are in hexadecimal.
 func Golden[Q, R any](
 	t *testing.T,
 	s peerrpc.Service[Q, R],

@@ -1,5 +1,6 @@
-// Package probe lets this module's tests reach into a node, without an exported name in package flotilla. A test attaches a [Node]
-// to the context that it gives flotilla.Open, as net/http/httptrace attaches a trace to a request.
+// Package probe lets this module's tests reach into a node, without an exported name in package
+// flotilla. A test attaches a [Node] to the context that it gives flotilla.Open, as
+// net/http/httptrace attaches a trace to a request.
 package probe
 
 import (
@@ -12,14 +13,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Node is a test's access to one node. The test may set CatalogSpace, TopLevel and ClientSocket before Open. If Open succeeds, it has
-// set the other fields.
+// Node is a test's access to one node. The test may set CatalogSpace, TopLevel and ClientSocket
+// before Open. If Open succeeds, it has set the other fields.
 type Node struct {
-	// CatalogSpace tells the catalog how many bytes its disk has left. If it is nil, the operating system does.
+	// CatalogSpace tells the catalog how many bytes its disk has left. If it is nil, the operating
+	// system does.
 	CatalogSpace func(dir string) (int64, error)
-	// TopLevel, if set, is the highest upgrade level that the node tells its peers it knows. So it stands in for an older version.
+	// TopLevel, if set, is the highest upgrade level that the node tells its peers it knows. So it
+	// stands in for an older version.
 	TopLevel level.Level
-	// ClientSocket opens the sockets from which package server asks the peers for their status. If it is nil, the operating system does.
+	// ClientSocket opens the sockets from which package server asks the peers for their status. If
+	// it is nil, the operating system does.
 	ClientSocket func() net.PacketConn
 
 	// Steward is the node as its steward sees it.
@@ -28,15 +32,18 @@ type Node struct {
 	MakeSnapshot func(context.Context, wire.GroupID) (wire.Snapshot, error)
 	// ProposeMeta proposes a command of group 0 without the checks of Admin.
 	ProposeMeta func(ctx context.Context, command []byte) ([]byte, error)
-	// RestoreMetadata replaces the state of group 0. Nothing else may happen in that group meanwhile.
+	// RestoreMetadata replaces the state of group 0. Nothing else may happen in that group
+	// meanwhile.
 	RestoreMetadata func(at wire.Index, state io.Reader) error
 	// ScrubPass reads all files of the node once.
 	ScrubPass func(context.Context)
 	// ResetKey returns the secret of the node's stateless resets.
 	ResetKey func() ([32]byte, error)
-	// Quarantine takes a replica out of service for any cause, also one that the node does not repair.
+	// Quarantine takes a replica out of service for any cause, also one that the node does
+	// not repair.
 	Quarantine func(id wire.GroupID, cause error)
-	// FetchFailed reports whether the node remembers that no peer has served it the state of a group.
+	// FetchFailed reports whether the node remembers that no peer has served it the state of
+	// a group.
 	FetchFailed func(wire.GroupID) bool
 	// Paused has the node act as if its process had just woken from a long pause.
 	Paused func()
@@ -47,7 +54,8 @@ type key struct{}
 // With returns a context that carries n.
 func With(ctx context.Context, n *Node) context.Context { return context.WithValue(ctx, key{}, n) }
 
-// From returns the Node that ctx carries. Outside tests there is none, and it returns a new one that nobody else sees.
+// From returns the Node that ctx carries. Outside tests there is none, and it returns a new one
+// that nobody else sees.
 func From(ctx context.Context) *Node {
 	if n, ok := ctx.Value(key{}).(*Node); ok {
 		return n

@@ -14,7 +14,8 @@ type stream struct {
 	delay time.Duration
 
 	mu sync.Mutex
-	// changed wakes the reader after a change of the fields below, and when a time that it waits for has come.
+	// changed wakes the reader after a change of the fields below, and when a time that it waits
+	// for has come.
 	changed                     sync.Cond
 	segments                    []segment
 	readDeadline, writeDeadline time.Time
@@ -85,7 +86,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 }
 
-// Write succeeds also if the peer has closed, as the first write to a real socket does. Read reports that end.
+// Write succeeds also if the peer has closed, as the first write to a real socket does. Read
+// reports that end.
 func (c *conn) Write(p []byte) (int, error) {
 	s := c.out
 	s.mu.Lock()

@@ -1,8 +1,10 @@
-// Package simtcp stands in for TCP on loopback inside a testing/synctest bubble, where a goroutine that waits on a real socket would
-// keep the clock from advancing. Package quictest does the same for UDP.
+// Package simtcp stands in for TCP on loopback inside a testing/synctest bubble, where a goroutine
+// that waits on a real socket would keep the clock from advancing. Package quictest does the same
+// for UDP.
 //
-// Connections have TCP addresses, which the servers' rules on callers need, and deadlines. Bytes take time to arrive, so a client
-// that polls without a pause still lets the clock advance. A write never blocks: tests of TCP's back pressure need real sockets.
+// Connections have TCP addresses, which the servers' rules on callers need, and deadlines. Bytes
+// take time to arrive, so a client that polls without a pause still lets the clock advance. A write
+// never blocks: tests of TCP's back pressure need real sockets.
 package simtcp
 
 import (

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestSources: what the program is built of is there, the files that it embeds and those of another tag too, tests and other modules' are not.
+// TestSources: what the program is built of is there, the files that it embeds and those of another
+// tag too, tests and other modules' are not.
 func TestSources(t *testing.T) {
 	plain, err := Sources(ProgramPackage)
 	if err != nil {

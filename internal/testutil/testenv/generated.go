@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// GeneratedPage fails the test unless the page, a path from the module's root, has exactly this text below a line that says how it is made.
-// With REWRITE_DOCS set it writes the page instead. The name of the test must contain "Reference", so that one command rewrites all pages.
+// GeneratedPage fails the test unless the page, a path from the module's root, has exactly this
+// text below a line that says how it is made. With REWRITE_DOCS set it writes the page instead. The
+// name of the test must contain "Reference", so that one command rewrites all pages.
 func GeneratedPage(t testing.TB, page, text string) {
 	t.Helper()
 	const command = "REWRITE_DOCS=1 go test ./... -run Reference"

@@ -9,17 +9,20 @@ import (
 	"testing"
 )
 
-// The blocks lie below quictest.FirstPort. From there up, tests of any package take single ports at random, at any moment.
+// The blocks lie below quictest.FirstPort. From there up, tests of any package take single ports at
+// random, at any moment.
 const (
 	firstBlockPort = 10000
 	blockPorts     = 100
 	blocks         = 100
 )
 
-// PortBlock returns the first of 99 consecutive ports of 127.0.0.1, free for UDP and TCP, for programs that are told a base port.
+// PortBlock returns the first of 99 consecutive ports of 127.0.0.1, free for UDP and TCP, for
+// programs that are told a base port.
 //
-// Such a program binds its ports long after they were found free, and again after a restart. So the block stays claimed until t ends,
-// also against the tests of other processes: the claim is a socket that listens on the port after the block.
+// Such a program binds its ports long after they were found free, and again after a restart. So the
+// block stays claimed until t ends, also against the tests of other processes: the claim is a
+// socket that listens on the port after the block.
 func PortBlock(t testing.TB) int {
 	t.Helper()
 	for _, i := range rand.Perm(blocks) {

@@ -12,8 +12,9 @@ import (
 // strictVariable is set by the gate, which provides all that the tests need.
 const strictVariable = "TESTENV_STRICT"
 
-// Require ends the test unless the machine has what it needs. For a user the test is skipped with the reason. In the gate it fails,
-// so that no check drops out unnoticed. No other code may skip a test.
+// Require ends the test unless the machine has what it needs. For a user the test is skipped with
+// the reason. In the gate it fails, so that no check drops out unnoticed. No other code may skip
+// a test.
 //
 // Require only what the machine provides. An error of the code under test must fail the test.
 func Require(t testing.TB, have bool, format string, args ...any) {
@@ -36,9 +37,10 @@ func RequireProgram(t testing.TB, name string) string {
 	return path
 }
 
-// Strace runs the calling top-level test again in a child process under strace with the given options, and returns the trace.
-// The child also gets the variables env, by which it knows its role. Strace first requires that a process may be traced here, so
-// if the child fails, the fault is the child's.
+// Strace runs the calling top-level test again in a child process under strace with the given
+// options, and returns the trace. The child also gets the variables env, by which it knows its
+// role. Strace first requires that a process may be traced here, so if the child fails, the fault
+// is the child's.
 func Strace(t testing.TB, env []string, options ...string) []byte {
 	t.Helper()
 	strace := RequireProgram(t, "strace")

@@ -1,6 +1,6 @@
-// Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that wait, and sizes long searches.
-// It also has the one way into simulated time, Bubble, and gives tests ports of their own, PortBlock. A test that needs more
-// than Go says so with Require.
+// Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that
+// wait, and sizes long searches. It also has the one way into simulated time, Bubble, and gives
+// tests ports of their own, PortBlock. A test that needs more than Go says so with Require.
 package testenv
 
 import (
@@ -23,7 +23,8 @@ const (
 	minFree = 2 << 30
 )
 
-// Must ends the test if err is not nil. A package that calls it often gives it a short name: var must = testenv.Must.
+// Must ends the test if err is not nil. A package that calls it often gives it a short name: var
+// must = testenv.Must.
 func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -46,8 +47,9 @@ func Context(t testing.TB, timeout time.Duration) context.Context {
 	return ctx
 }
 
-// FastDir returns a directory for temporary data. If TMPDIR is not set and there is room, the directory is in memory, where a sync
-// takes no time. A killed process leaves the same files there as on a disk. The directory may forbid running programs.
+// FastDir returns a directory for temporary data. If TMPDIR is not set and there is room, the
+// directory is in memory, where a sync takes no time. A killed process leaves the same files there
+// as on a disk. The directory may forbid running programs.
 func FastDir() string {
 	if free, err := fileutil.FreeSpace(memoryDir); os.Getenv("TMPDIR") != "" || err != nil || free < minFree {
 		return os.TempDir()
@@ -79,7 +81,8 @@ func Race() bool {
 	return ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
-// Quick reports whether a long search should run at its small size. The build tag long selects the full size, unless -short is given.
+// Quick reports whether a long search should run at its small size. The build tag long selects the
+// full size, unless -short is given.
 func Quick() bool { return testing.Short() || !long }
 
 // Rounds returns full, or a fifth of it if Quick.

@@ -1,5 +1,6 @@
-// Package assert checks invariants. A broken invariant is a bug in flotilla and panics; a failure of the environment returns an
-// error instead. Cheap checks are always on. Checks guarded by Costly need the build tag "invariants".
+// Package assert checks invariants. A broken invariant is a bug in flotilla and panics; a failure
+// of the environment returns an error instead. Cheap checks are always on. Checks guarded by Costly
+// need the build tag "invariants".
 package assert
 
 import "fmt"

@@ -1,19 +1,22 @@
-// Package budget divides the memory of a node between the requests of its keyspaces. A request takes bytes before it allocates
-// them, so the node never learns of its limit from the kernel.
+// Package budget divides the memory of a node between the requests of its keyspaces. A request
+// takes bytes before it allocates them, so the node never learns of its limit from the kernel.
 //
-// A node has one Budget, each keyspace an Account in it, and each request a Reservation in its keyspace's account.
+// A node has one Budget, each keyspace an Account in it, and each request a Reservation in its
+// keyspace's account.
 //
-// No account has a fixed size. It may grow until it holds as much as is still free after that. So one keyspace gets half of the
-// budget, a second one half of the rest, and something is always left for the next. Small reservations may go further, so that
-// a keyspace's large answers do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to
-// nothing.
+// No account has a fixed size. It may grow until it holds as much as is still free after that. So
+// one keyspace gets half of the budget, a second one half of the rest, and something is always left
+// for the next. Small reservations may go further, so that a keyspace's large answers do not stop
+// its own puts. The last eighth of the budget is kept for accounts that hold next to nothing.
 //
-// Connections, streams and watches last for as long as their clients like. They are shared out in the same way, but end below that
-// last eighth, and do not count against their keyspace's requests. So idle clients stop nobody's puts. purpose.go has their limits.
+// Connections, streams and watches last for as long as their clients like. They are shared out in
+// the same way, but end below that last eighth, and do not count against their keyspace's requests.
+// So idle clients stop nobody's puts. purpose.go has their limits.
 //
-// Reservation.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is
-// waiting (Reservation.takeNow). What happens otherwise is the caller's choice: Reservation.Take waits, TryTake refuses, and Count
-// takes the memory regardless. The package comment of server/etcd says which request does which.
+// Reservation.fits is that rule. A request gets memory now if it fits and, unless it is small, no
+// earlier one of its keyspace is waiting (Reservation.takeNow). What happens otherwise is the
+// caller's choice: Reservation.Take waits, TryTake refuses, and Count takes the memory regardless.
+// The package comment of server/etcd says which request does which.
 // docs/internals/adr/0015-memory-budget.md gives the reasons.
 package budget
 
@@ -28,7 +31,8 @@ import (
 const (
 	// Small is the size up to which a reservation counts as small.
 	Small = 256 << 10
-	// smallFactor is how many times the free bytes an account may hold after a small reservation has grown.
+	// smallFactor is how many times the free bytes an account may hold after a small reservation
+	// has grown.
 	smallFactor = 2
 	// reservePart is the fraction of the budget that only small accounts may use.
 	reservePart = 8
@@ -38,11 +42,12 @@ const (
 	overdraftPart = 8
 )
 
-// Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts and reservations, are
-// safe for concurrent use.
+// Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts
+// and reservations, are safe for concurrent use.
 type Budget struct {
 	limit int64
-	// inDemand is the opposite of Account.Uncontended, which every request asks. It changes under mu.
+	// inDemand is the opposite of Account.Uncontended, which every request asks. It changes
+	// under mu.
 	inDemand atomic.Bool
 
 	mu        sync.Mutex // guards the accounts and reservations too
@@ -67,7 +72,8 @@ func (b *Budget) Used() int64 {
 // shared returns the part of the budget that is not reserved.
 func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
-// smallAccountLimit returns the size up to which an account may use the reserve. On a small node it still covers a few calls.
+// smallAccountLimit returns the size up to which an account may use the reserve. On a small node it
+// still covers a few calls.
 func (b *Budget) smallAccountLimit() int64 {
 	return max(b.limit/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
 }
@@ -82,7 +88,8 @@ type Account struct {
 	refusedAt time.Time
 	// overdrawn is the part of used that was granted beyond the rule.
 	overdrawn int64
-	// queued counts its large reservations that wait. Later large ones line up behind them, or the largest would never be served.
+	// queued counts its large reservations that wait. Later large ones line up behind them, or the
+	// largest would never be served.
 	queued int
 	// blocked says that the running call of grant has found no free memory for one of those.
 	blocked bool
@@ -101,10 +108,12 @@ func (a *Account) Used() int64 {
 	return a.used
 }
 
-// Uncontended reports whether so little of the node's budget is in use that giving memory back early helps nobody.
+// Uncontended reports whether so little of the node's budget is in use that giving memory back
+// early helps nobody.
 func (a *Account) Uncontended() bool { return !a.budget.inDemand.Load() }
 
-// StarvesOthers reports whether a request of another account waits for memory, and that account holds less than a.
+// StarvesOthers reports whether a request of another account waits for memory, and that account
+// holds less than a.
 func (a *Account) StarvesOthers() bool {
 	b := a.budget
 	b.mu.Lock()
@@ -134,8 +143,9 @@ func (r *Reservation) fits(n int64) bool {
 	return own <= free
 }
 
-// mayOverdraw reports whether a may take n bytes beyond its share. The rule of the package then applies to the overdrawn bytes
-// alone, as if they were an account of their own. Both they and the whole account have an upper limit. The caller holds the lock.
+// mayOverdraw reports whether a may take n bytes beyond its share. The rule of the package then
+// applies to the overdrawn bytes alone, as if they were an account of their own. Both they and the
+// whole account have an upper limit. The caller holds the lock.
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
@@ -179,7 +189,8 @@ type waiter struct {
 	got         bool
 }
 
-// grant serves the waiters that fit now, and removes those whose reservation was closed. The caller holds the lock.
+// grant serves the waiters that fit now, and removes those whose reservation was closed. The caller
+// holds the lock.
 func (b *Budget) grant() {
 	if len(b.waiting) == 0 {
 		return
@@ -213,7 +224,8 @@ func (w *waiter) leave() {
 type Error struct {
 	// Needed is the size that the reservation was to have, and Max is Account.MaxReservation.
 	Needed, Max int64
-	// Used is what the keyspace held. NodeFull says that others held more, so the keyspace is not the cause.
+	// Used is what the keyspace held. NodeFull says that others held more, so the keyspace is not
+	// the cause.
 	Used     int64
 	NodeFull bool
 }

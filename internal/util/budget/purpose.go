@@ -5,7 +5,8 @@ import "time"
 // Purpose is what a reservation is for. It decides how far the reservation may fill the budget.
 type Purpose uint8
 
-// Work and Call end by themselves. The others are long-lived: a client can keep them for as long as it likes, at no cost to itself.
+// Work and Call end by themselves. The others are long-lived: a client can keep them for as long as
+// it likes, at no cost to itself.
 const (
 	// Work is the bytes of requests, answers and events.
 	Work Purpose = iota
@@ -13,9 +14,11 @@ const (
 	Call
 	// Waiting is watches, and the streams and records of those who wait for a change.
 	Waiting
-	// Session is connections and the other streams. A client needs them to write at all, or to keep its leases.
+	// Session is connections and the other streams. A client needs them to write at all, or to keep
+	// its leases.
 	Session
-	// Operator is connections with rights to the whole cluster. They share one account, whichever keyspaces they use.
+	// Operator is connections with rights to the whole cluster. They share one account, whichever
+	// keyspaces they use.
 	Operator
 
 	purposes
@@ -24,7 +27,8 @@ const (
 // These limits on filling the budget are fractions of it, with allParts as their denominator.
 const (
 	allParts = 32
-	// A long-lived reservation is granted only while all long-lived reservations together stay within the parts of its purpose.
+	// A long-lived reservation is granted only while all long-lived reservations together stay
+	// within the parts of its purpose.
 	waitingParts  = 26
 	operatorParts = 27
 	sessionParts  = 28
@@ -36,7 +40,8 @@ const (
 )
 
 const (
-	// firstSession is what an account may hold for Session while there is any free memory: two connections and a stream.
+	// firstSession is what an account may hold for Session while there is any free memory: two
+	// connections and a stream.
 	firstSession = 240 << 10
 	// nextClient is about what one more client needs. An account that cannot get it has a shortage.
 	nextClient = 96 << 10
@@ -53,7 +58,8 @@ func (b *Budget) parts(n int64) int64 { return b.limit / allParts * n }
 // inFlight returns what a holds for requests under way. The caller holds the lock.
 func (a *Account) inFlight() int64 { return a.usedFor[Work] + a.usedFor[Call] }
 
-// fitsLongLived reports whether a may reserve n more bytes for the long-lived purpose p. The caller holds the lock.
+// fitsLongLived reports whether a may reserve n more bytes for the long-lived purpose p. The caller
+// holds the lock.
 func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 	b, own := a.budget, a.usedFor[p]+n
 	free := b.parts(
@@ -88,7 +94,8 @@ func (a *Account) cause(n int64) Shortage {
 // recordRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
 func (a *Account) recordRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
 
-// Shortage reports whether the account has no free memory for another client, or a request of it has just been refused.
+// Shortage reports whether the account has no free memory for another client, or a request of it
+// has just been refused.
 func (a *Account) Shortage() (s Shortage) {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()

@@ -10,17 +10,19 @@ import (
 // overdrawInterval is how long TakeOrOverdraw waits in line before it tries to overdraw again.
 const overdrawInterval = 250 * time.Millisecond
 
-// Reservation is the memory of one request. It follows the request's bytes from the code that builds them to the code that sends them,
-// which closes it. A closed reservation is empty and grants nothing, so work that has outlived its caller stops at its next Take.
+// Reservation is the memory of one request. It follows the request's bytes from the code that
+// builds them to the code that sends them, which closes it. A closed reservation is empty and
+// grants nothing, so work that has outlived its caller stops at its next Take.
 //
-// A reservation that is larger than Small must not wait for more: two of them could wait for each other. Its owner drops what it has
-// built, calls Shrink, and waits for the whole.
+// A reservation that is larger than Small must not wait for more: two of them could wait for each
+// other. Its owner drops what it has built, calls Shrink, and waits for the whole.
 type Reservation struct {
 	account   *Account
 	purpose   Purpose
 	size      int64
 	overdrawn int64 // the part of size that Overdraw has granted
-	// state has the bits everUsed and closed. Most reservations of a small request never ask for memory, and close without the node's lock.
+	// state has the bits everUsed and closed. Most reservations of a small request never ask for
+	// memory, and close without the node's lock.
 	state atomic.Uint32
 }
 
@@ -29,8 +31,8 @@ const (
 	closed
 )
 
-// open reports whether r may still grow. The caller holds the lock. It also sets everUsed, so that a later Close takes the lock and
-// gives back what the caller adds.
+// open reports whether r may still grow. The caller holds the lock. It also sets everUsed, so that
+// a later Close takes the lock and gives back what the caller adds.
 func (r *Reservation) open() bool { return r.state.Or(everUsed)&closed == 0 }
 
 // Reservation returns an empty reservation on a, for Work.
@@ -66,7 +68,8 @@ func (r *Reservation) TryTake(n int64) error {
 	return r.refusal(n)
 }
 
-// TryTakeOptional is TryTake for memory that the caller can do without. However small r is, it leaves the share of small reservations alone.
+// TryTakeOptional is TryTake for memory that the caller can do without. However small r is, it
+// leaves the share of small reservations alone.
 func (r *Reservation) TryTakeOptional(n int64) bool {
 	a, b := r.account, r.account.budget
 	b.mu.Lock()
@@ -74,8 +77,9 @@ func (r *Reservation) TryTakeOptional(n int64) bool {
 	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && r.takeNow(n)
 }
 
-// Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in order to go on. It grants a little
-// more than the account's share, which idle streams may have used up permanently.
+// Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in
+// order to go on. It grants a little more than the account's share, which idle streams may have
+// used up permanently.
 func (r *Reservation) Overdraw(n int64) error {
 	b := r.account.budget
 	b.mu.Lock()
@@ -91,8 +95,9 @@ func (r *Reservation) Overdraw(n int64) error {
 	return nil
 }
 
-// TakeOrOverdraw is Take for what an admitted stream needs in order to go on. Idle streams may hold the account's whole share
-// permanently, so it checks again from time to time whether it can overdraw.
+// TakeOrOverdraw is Take for what an admitted stream needs in order to go on. Idle streams may hold
+// the account's whole share permanently, so it checks again from time to time whether it can
+// overdraw.
 func (r *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 	for r.Overdraw(n) != nil {
 		timed, cancel := context.WithTimeout(ctx, overdrawInterval)
@@ -128,8 +133,9 @@ func (r *Reservation) refusal(n int64) *Error {
 	return e
 }
 
-// Take adds n bytes to r, and waits for free memory until ctx ends. It is the only place where anything waits for the budget, and fits
-// has the rule. It returns an *Error if ctx has ended, and at once if there can never be enough.
+// Take adds n bytes to r, and waits for free memory until ctx ends. It is the only place where
+// anything waits for the budget, and fits has the rule. It returns an *Error if ctx has ended, and
+// at once if there can never be enough.
 func (r *Reservation) Take(ctx context.Context, n int64) error {
 	b := r.account.budget
 	b.mu.Lock()
@@ -171,7 +177,8 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 	return nil
 }
 
-// Count adds n bytes that cannot be refused, because they exist already or a committed command needs them. Others wait longer for it.
+// Count adds n bytes that cannot be refused, because they exist already or a committed command
+// needs them. Others wait longer for it.
 func (r *Reservation) Count(n int64) {
 	b := r.account.budget
 	b.mu.Lock()
@@ -192,7 +199,8 @@ func (r *Reservation) Shrink(size int64) {
 	}
 }
 
-// Split returns a new reservation of n bytes, for something that outlives r. It takes them from r as far as r has them, and counts the rest.
+// Split returns a new reservation of n bytes, for something that outlives r. It takes them from r
+// as far as r has them, and counts the rest.
 func (r *Reservation) Split(n int64) *Reservation {
 	b := r.account.budget
 	b.mu.Lock()
@@ -221,7 +229,8 @@ func (r *Reservation) Close() {
 
 type reservationKey struct{}
 
-// reservationContext is a context with a reservation. It takes one allocation, where context.WithValue takes two.
+// reservationContext is a context with a reservation. It takes one allocation, where
+// context.WithValue takes two.
 type reservationContext struct {
 	context.Context
 	reservation *Reservation
@@ -253,7 +262,8 @@ func From(ctx context.Context) *Reservation {
 	return nil
 }
 
-// Copies returns how many times the answer's size the reservation of ctx must pay. Without one it assumes a copy.
+// Copies returns how many times the answer's size the reservation of ctx must pay. Without one it
+// assumes a copy.
 func Copies(ctx context.Context) int64 {
 	if c, ok := ctx.Value(reservationKey{}).(*reservationContext); ok && c.reservation != nil {
 		return c.copies

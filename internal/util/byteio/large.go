@@ -22,7 +22,8 @@ func AppendLarge(dst, src []byte) []byte {
 // CloneLarge is bytes.Clone, in such steps.
 func CloneLarge(b []byte) []byte { return AppendLarge(b[:0:0], b) }
 
-// appendStep is a function of its own, because a goroutine checks at the start of a call whether it is to stop.
+// appendStep is a function of its own, because a goroutine checks at the start of a call whether it
+// is to stop.
 //
 //go:noinline
 func appendStep(dst, part []byte) []byte { return append(dst, part...) }

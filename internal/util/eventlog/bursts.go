@@ -14,7 +14,8 @@ const (
 	burstGroups = 128
 )
 
-// Bursts sums up events that happen to many groups at once. The zero value is ready, and safe for concurrent use.
+// Bursts sums up events that happen to many groups at once. The zero value is ready, and safe for
+// concurrent use.
 type Bursts struct {
 	mu   sync.Mutex
 	open map[reflect.Type]*burst
@@ -27,8 +28,8 @@ type burst struct {
 	end   func()          // logs the sum; the caller holds the lock
 }
 
-// Write is the function Write for an event of a group. If too many groups had such an event lately, it logs at debug level, and a
-// later line counts these events. Group 0 is always logged at level.
+// Write is the function Write for an event of a group. If too many groups had such an event lately,
+// it logs at debug level, and a later line counts these events. Group 0 is always logged at level.
 func (b *Bursts) Write(log *slog.Logger, level slog.Level, source string, group uint64, event any) {
 	if group != 0 &&
 		log.Enabled(context.Background(), level) &&

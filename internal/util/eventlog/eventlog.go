@@ -1,5 +1,6 @@
-// Package eventlog writes typed events as structured log lines. The event's type becomes the message and each field an attribute,
-// so operators can filter by field and events need no logging code.
+// Package eventlog writes typed events as structured log lines. The event's type becomes the
+// message and each field an attribute, so operators can filter by field and events need no
+// logging code.
 //
 //	eventlog.Write(log, slog.LevelWarn, "raft", multiraft.DiskFull{Err: err}) // msg="raft: disk full" error="..."
 package eventlog
@@ -13,8 +14,8 @@ import (
 	"unicode"
 )
 
-// Write logs the struct event as coming from source. A field FreeBytes is logged as free_bytes, Err as error, and a nested struct
-// as a group. Nil errors and empty slices are left out.
+// Write logs the struct event as coming from source. A field FreeBytes is logged as free_bytes, Err
+// as error, and a nested struct as a group. Nil errors and empty slices are left out.
 func Write(log *slog.Logger, level slog.Level, source string, event any) {
 	if !log.Enabled(context.Background(), level) {
 		return

@@ -40,7 +40,8 @@ type made struct {
 	Err  error
 }
 
-// A nested struct is logged as its fields. Empty values are left out, and a type with a text of its own keeps it.
+// A nested struct is logged as its fields. Empty values are left out, and a type with a text of its
+// own keeps it.
 func TestStructsAreGroups(t *testing.T) {
 	e := made{Took: time.Second, At: time.Unix(0, 0).UTC()}
 	e.Snapshot.Index, e.Snapshot.Voters = 7, []uint64{1, 2}

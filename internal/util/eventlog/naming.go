@@ -5,8 +5,9 @@ import (
 	"log/slog"
 )
 
-// Naming returns a logger that adds the attribute "keyspace" to each line whose attribute "group" is of type ID and has a name.
-// So code that knows only groups needs no catalog to be found under a tenant's name. name returns "" for other groups.
+// Naming returns a logger that adds the attribute "keyspace" to each line whose attribute "group"
+// is of type ID and has a name. So code that knows only groups needs no catalog to be found under a
+// tenant's name. name returns "" for other groups.
 func Naming[ID any](log *slog.Logger, name func(ID) string) *slog.Logger {
 	return slog.New(naming[ID]{log.Handler(), name})
 }

@@ -1,7 +1,9 @@
-// Package latency counts durations on hot paths. An observation costs a few atomic additions and no allocation. Nothing runs
-// between observations. The zero values are ready, and all methods are safe for concurrent use.
+// Package latency counts durations on hot paths. An observation costs a few atomic additions and no
+// allocation. Nothing runs between observations. The zero values are ready, and all methods are
+// safe for concurrent use.
 //
-// The histograms of Prometheus would do, but then every program that embeds a node would link that library, with or without metrics.
+// The histograms of Prometheus would do, but then every program that embeds a node would link that
+// library, with or without metrics.
 package latency
 
 import (

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// Quantile sorts values in place, and returns the one that the share q of them is below. It returns zero if there are none.
+// Quantile sorts values in place, and returns the one that the share q of them is below. It returns
+// zero if there are none.
 func Quantile[T cmp.Ordered](values []T, q float64) (zero T) {
 	if len(values) == 0 {
 		return zero

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// timeout is how long Gather waits for the next caller, which may be running on another processor.
+	// timeout is how long Gather waits for the next caller, which may be running on another
+	// processor.
 	timeout = 20 * time.Microsecond
 	// maxWait bounds one Gather. So does maxYields, for tests whose clock stands still.
 	maxWait   = time.Millisecond
@@ -16,9 +17,10 @@ const (
 
 // Coalescer counts the callers that were answered since the last Gather. The zero value is ready.
 //
-// It lets the consumer of a queue take the requests of many callers at once, without a timer. Callers that were answered together tend
-// to ask again together. But Go runs a goroutine that was just woken before all others, so the first caller would wake the consumer,
-// and each request would become a batch of its own.
+// It lets the consumer of a queue take the requests of many callers at once, without a timer.
+// Callers that were answered together tend to ask again together. But Go runs a goroutine that was
+// just woken before all others, so the first caller would wake the consumer, and each request would
+// become a batch of its own.
 type Coalescer struct{ answered atomic.Int64 }
 
 // Expect records that n callers are about to be answered.
@@ -28,8 +30,8 @@ func (c *Coalescer) Expect(n int) {
 	}
 }
 
-// Gather yields the processor for as long as the queue grows. queued returns its number of requests.
-// If it is empty, or at most one caller was answered, Gather returns at once.
+// Gather yields the processor for as long as the queue grows. queued returns its number of
+// requests. If it is empty, or at most one caller was answered, Gather returns at once.
 func (c *Coalescer) Gather(queued func() int) {
 	if c.answered.Load() == 0 {
 		return

@@ -8,7 +8,8 @@ import (
 
 // Topic is something to listen to. The zero value is ready; methods are safe for concurrent use.
 //
-// It never blocks the sender. Each listener has a bounded queue. A slow listener loses the oldest values and learns how many it lost.
+// It never blocks the sender. Each listener has a bounded queue. A slow listener loses the oldest
+// values and learns how many it lost.
 //
 //	var events syncutil.Topic[Event]
 //	for e, missed := range events.Listen(ctx, 64) { ... }
@@ -51,8 +52,9 @@ func (t *Topic[T]) Close() {
 	}
 }
 
-// Listen yields the values published from this call on, until ctx ends or the topic is closed. At most queue values wait, but at
-// least 1. Each value comes with the number of values lost just before it. Range over the sequence only once.
+// Listen yields the values published from this call on, until ctx ends or the topic is closed. At
+// most queue values wait, but at least 1. Each value comes with the number of values lost just
+// before it. Range over the sequence only once.
 func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
 	l := &listener[T]{limit: max(queue, 1), wake: make(chan struct{}, 1)}
 	t.mu.Lock()

@@ -8,8 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// AppendEscaped appends text to dst. Hidden characters become \uXXXX, except those in keep. Above U+FFFF they become a surrogate pair, so
-// that a line of JSON keeps its meaning. Bytes that are not UTF-8 become \xXX.
+// AppendEscaped appends text to dst. Hidden characters become \uXXXX, except those in keep. Above
+// U+FFFF they become a surrogate pair, so that a line of JSON keeps its meaning. Bytes that are not
+// UTF-8 become \xXX.
 func AppendEscaped(dst, text []byte, keep string) []byte {
 	var previous rune // 0 after a character that was spelled out
 	for len(text) > 0 {
@@ -32,7 +33,8 @@ func AppendEscaped(dst, text []byte, keep string) []byte {
 	return dst
 }
 
-// hidden reports whether r is a control character, a separator of lines, or a character without a shape of its own.
+// hidden reports whether r is a control character, a separator of lines, or a character without a
+// shape of its own.
 func hidden(r rune) bool {
 	return unicode.In(
 		r,
@@ -45,7 +47,8 @@ func hidden(r rune) bool {
 	)
 }
 
-// shapes reports whether r is ordinary spelling after previous. Emoji, Persian and the scripts of India need joiners.
+// shapes reports whether r is ordinary spelling after previous. Emoji, Persian and the scripts of
+// India need joiners.
 func shapes(r, previous rune) bool {
 	const nonJoiner, joiner, emojiStyle = '\u200c', '\u200d', '\ufe0f'
 	emoji := previous > unicode.MaxLatin1 && unicode.IsSymbol(previous)

@@ -18,7 +18,8 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-// Two changes in three letters are a typo only if the letters are the same. A word that is no typo hides none that is.
+// Two changes in three letters are a typo only if the letters are the same. A word that is no typo
+// hides none that is.
 func TestNearestToThreeLetters(t *testing.T) {
 	known := []string{"file", "del", "set", "man"}
 	for given, want := range map[string]string{"dle": "del", "sat": "set", "src": "", "run": ""} {

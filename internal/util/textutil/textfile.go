@@ -11,8 +11,8 @@ import (
 	"unicode/utf16"
 )
 
-// ReadFile returns the text at path, which may be a pipe. It converts UTF-16 to UTF-8, drops a byte-order mark, and turns CRLF and CR
-// into LF. More than limit bytes are an error.
+// ReadFile returns the text at path, which may be a pipe. It converts UTF-16 to UTF-8, drops a
+// byte-order mark, and turns CRLF and CR into LF. More than limit bytes are an error.
 func ReadFile(path string, limit int) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -8,10 +8,11 @@ import (
 )
 
 var (
-	// unixTime matches seconds with ten digits, so from 2001 to 2033, or milli-, micro- or nanoseconds. Later ones need the @ of
-	// date(1), because 2026030112 may be a date and an hour.
+	// unixTime matches seconds with ten digits, so from 2001 to 2033, or milli-, micro- or
+	// nanoseconds. Later ones need the @ of date(1), because 2026030112 may be a date and an hour.
 	unixTime = regexp.MustCompile(`^(1\d{9}|@\d{10})(?:\.(\d{1,9})|((?:\d{3}){0,3}))$`)
-	// namedOffset matches the end of a time as Go prints it, where the name of the zone adds nothing to the offset.
+	// namedOffset matches the end of a time as Go prints it, where the name of the zone adds
+	// nothing to the offset.
 	namedOffset = regexp.MustCompile(`( [+-]\d{4}) (?:[A-Z]+|[+-]\d+)$`)
 
 	// zonedLayouts are tried with each form of an offset, and without one.
@@ -21,8 +22,9 @@ var (
 	}
 )
 
-// ParseTime reads a point in time: ISO 8601, what date(1), systemd and Go print, Unix time, or a duration before now like "10 minutes ago".
-// A time without a zone is in that of now. The names of other zones than that one and UTC are refused, because they are ambiguous.
+// ParseTime reads a point in time: ISO 8601, what date(1), systemd and Go print, Unix time, or a
+// duration before now like "10 minutes ago". A time without a zone is in that of now. The names of
+// other zones than that one and UTC are refused, because they are ambiguous.
 func ParseTime(text string, now time.Time) (time.Time, bool) {
 	text = strings.ToUpper(strings.Join(strings.Fields(strings.Trim(text, " \t\r\n\"'“”‘’")), " "))
 	if before, relative := strings.CutSuffix(text, "AGO"); relative {

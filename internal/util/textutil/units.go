@@ -39,9 +39,9 @@ var (
 	quantityUnits = map[string]int64{"k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12, "P": 1e15, "E": 1e18}
 )
 
-// ParseSize reads a number of bytes like 4096, 100KB, 64Mi or "1.5 GiB", or a Kubernetes quantity like 8G or 1e9, which is decimal.
-// It rounds to the nearest byte. It refuses what tools disagree on: 64m is mebibytes or thousandths, 64Mb may be bits, and 65.536 may
-// have a thousands separator.
+// ParseSize reads a number of bytes like 4096, 100KB, 64Mi or "1.5 GiB", or a Kubernetes quantity
+// like 8G or 1e9, which is decimal. It rounds to the nearest byte. It refuses what tools disagree
+// on: 64m is mebibytes or thousandths, 64Mb may be bits, and 65.536 may have a thousands separator.
 func ParseSize(text string) (int64, bool) {
 	m := sizeForm.FindStringSubmatch(strings.TrimSpace(text))
 	if m == nil {
@@ -67,7 +67,8 @@ func ParseSize(text string) (int64, bool) {
 	return bytes, true
 }
 
-// FormatSize writes n exactly, in the largest unit that divides it: 2GiB, or 2GB and not 1953125KiB.
+// FormatSize writes n exactly, in the largest unit that divides it: 2GiB, or 2GB and not
+// 1953125KiB.
 func FormatSize(n int64) string {
 	count, unit := inLargestUnit(n, 1<<10, "KiB", "MiB", "GiB")
 	if decimal, name := inLargestUnit(n, 1000, "KB", "MB", "GB", "TB"); decimal < count {
@@ -82,7 +83,8 @@ func FormatBinarySize(n int64) string {
 	return strconv.FormatInt(count, 10) + unit
 }
 
-// inLargestUnit divides a number of bytes by step for as long as that is exact, and there is a name for the result.
+// inLargestUnit divides a number of bytes by step for as long as that is exact, and there is a name
+// for the result.
 func inLargestUnit(n, step int64, names ...string) (count int64, unit string) {
 	count, unit = n, "B"
 	for _, name := range names {
@@ -100,8 +102,8 @@ var (
 	hoursIn      = map[string]float64{"d": 24, "w": 7 * 24, "y": 365 * 24}
 )
 
-// ParseDuration is time.ParseDuration with spaces around units, and with the units d (24h), w (7d) and y (365d).
-// A unit may be a word, as in "10 minutes".
+// ParseDuration is time.ParseDuration with spaces around units, and with the units d (24h), w (7d)
+// and y (365d). A unit may be a word, as in "10 minutes".
 func ParseDuration(text string) (time.Duration, bool) {
 	d, err := time.ParseDuration(durationPart.ReplaceAllStringFunc(strings.TrimSpace(text), func(part string) string {
 		m := durationPart.FindStringSubmatch(part)

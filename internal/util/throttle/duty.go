@@ -8,20 +8,23 @@ import (
 )
 
 const (
-	// slice is how much work is done between two sleeps, and so about how long a request waits for a processor because of it.
+	// slice is how much work is done between two sleeps, and so about how long a request waits for
+	// a processor because of it.
 	slice = 500 * time.Microsecond
 	// sleepFactor is how many times as long as it has worked a Duty sleeps.
 	sleepFactor = 3
-	// minRate is the rate, in bytes per second, below which sleeps never push the work. It is above the rate at which the
-	// sender of a snapshot expects the receiver to verify it.
+	// minRate is the rate, in bytes per second, below which sleeps never push the work. It is above
+	// the rate at which the sender of a snapshot expects the receiver to verify it.
 	minRate = 20 << 20
-	// maxLead bounds how far ahead of minRate, or behind it, the work counts as being. So it also bounds one sleep.
+	// maxLead bounds how far ahead of minRate, or behind it, the work counts as being. So it also
+	// bounds one sleep.
 	maxLead = 250 * time.Millisecond
 )
 
-// Duty paces one pass over a large state by time instead of by bytes. While nobody else needs the node, the pass runs at full speed.
-// Otherwise it works for a quarter of the time, in short slices. A slice takes longer when the disk or the processors are slow or
-// contended, and so does the sleep after it. So a Duty needs to know the speed of neither.
+// Duty paces one pass over a large state by time instead of by bytes. While nobody else needs the
+// node, the pass runs at full speed. Otherwise it works for a quarter of the time, in short slices.
+// A slice takes longer when the disk or the processors are slow or contended, and so does the sleep
+// after it. So a Duty needs to know the speed of neither.
 //
 // Its calls must not overlap. A nil Duty never sleeps.
 type Duty struct {
@@ -39,15 +42,16 @@ func NewDuty(yield func() bool) *Duty {
 	return &Duty{yield: yield, since: time.Now()}
 }
 
-// Resume says that the time since the last call was spent waiting for a peer. If that counted as work, two nodes would sleep
-// ever longer because of each other's sleeps.
+// Resume says that the time since the last call was spent waiting for a peer. If that counted as
+// work, two nodes would sleep ever longer because of each other's sleeps.
 func (d *Duty) Resume() {
 	if d != nil {
 		d.since = time.Now()
 	}
 }
 
-// Record says that the time since the last call was spent on n bytes. It sleeps if that is due, unless ctx has ended.
+// Record says that the time since the last call was spent on n bytes. It sleeps if that is due,
+// unless ctx has ended.
 func (d *Duty) Record(ctx context.Context, n int) {
 	if d == nil {
 		return

@@ -1,9 +1,10 @@
-// Package throttle limits the rate of background I/O, such as writing, sending and scrubbing snapshots, so that commits and
-// elections find the link and the disk free.
+// Package throttle limits the rate of background I/O, such as writing, sending and scrubbing
+// snapshots, so that commits and elections find the link and the disk free.
 //
-// rate.Limiter does not fit. It refuses a chunk that is larger than its burst, and here the burst must be small: 50 ms at the lowest
-// rate are 100 KiB, less than one chunk of a snapshot. It also makes a chunk wait for its own bytes, which would delay every small
-// snapshot. The bucket that it would replace is the last three lines of reserve; the rest is the backing off, which it lacks.
+// rate.Limiter does not fit. It refuses a chunk that is larger than its burst, and here the burst
+// must be small: 50 ms at the lowest rate are 100 KiB, less than one chunk of a snapshot. It also
+// makes a chunk wait for its own bytes, which would delay every small snapshot. The bucket that it
+// would replace is the last three lines of reserve; the rest is the backing off, which it lacks.
 package throttle
 
 import (
@@ -15,15 +16,18 @@ import (
 )
 
 const (
-	// steps is the resolution of the rate. The floor is one step, 2 MiB/s of 32 MiB/s, so work ends under any load.
+	// steps is the resolution of the rate. The floor is one step, 2 MiB/s of 32 MiB/s, so work ends
+	// under any load.
 	steps = 16
-	// recovery is the time to regain one step. The way up from the floor takes 4 s, the time of many commits.
+	// recovery is the time to regain one step. The way up from the floor takes 4 s, the time of
+	// many commits.
 	recovery = 250 * time.Millisecond
 	// burst is how much idle time may be made up for. A longer burst would delay commits.
 	burst = 50 * time.Millisecond
 )
 
-// Pacer is a rate limit that backs off while more urgent work waits. It is safe for concurrent use. A nil Pacer sets no limit.
+// Pacer is a rate limit that backs off while more urgent work waits. It is safe for concurrent use.
+// A nil Pacer sets no limit.
 type Pacer struct {
 	full     float64 // bytes per second
 	busy     func() bool
@@ -35,8 +39,9 @@ type Pacer struct {
 	changed time.Time // when share last changed
 }
 
-// New returns a Pacer, or nil if bytesPerSecond is not positive. Each Wait calls busy, which may be nil. If busy returns true,
-// the rate is halved, down to a sixteenth. It recovers by a sixteenth every 250 ms.
+// New returns a Pacer, or nil if bytesPerSecond is not positive. Each Wait calls busy, which may be
+// nil. If busy returns true, the rate is halved, down to a sixteenth. It recovers by a sixteenth
+// every 250 ms.
 func New(bytesPerSecond int64, busy func() bool) *Pacer {
 	if bytesPerSecond <= 0 {
 		return nil
@@ -44,8 +49,9 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 	return &Pacer{full: float64(bytesPerSecond), busy: busy, next: time.Now(), share: steps}
 }
 
-// NewAdaptive returns a Pacer for work that somebody waits for. It runs at bytesPerSecond while busy returns true, and at 16 times that
-// otherwise. With a gradual recovery, a few late commits a second would keep it at the floor.
+// NewAdaptive returns a Pacer for work that somebody waits for. It runs at bytesPerSecond while
+// busy returns true, and at 16 times that otherwise. With a gradual recovery, a few late commits a
+// second would keep it at the floor.
 func NewAdaptive(bytesPerSecond int64, busy func() bool) *Pacer {
 	p := New(bytesPerSecond, busy)
 	if p != nil {
@@ -54,7 +60,8 @@ func NewAdaptive(bytesPerSecond int64, busy func() bool) *Pacer {
 	return p
 }
 
-// Wait blocks until n more bytes may move. If ctx has ended, it returns the cause. A nil Pacer always returns nil.
+// Wait blocks until n more bytes may move. If ctx has ended, it returns the cause. A nil Pacer
+// always returns nil.
 func (p *Pacer) Wait(ctx context.Context, n int) error {
 	if p == nil {
 		return nil
@@ -65,7 +72,8 @@ func (p *Pacer) Wait(ctx context.Context, n int) error {
 	return context.Cause(ctx)
 }
 
-// reserve charges n bytes and returns the time until all earlier bytes are paid for. A lone chunk therefore never waits.
+// reserve charges n bytes and returns the time until all earlier bytes are paid for. A lone chunk
+// therefore never waits.
 func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -21,7 +21,8 @@ func took(t *testing.T, p *Pacer, n, size int) time.Duration {
 	return time.Since(begin).Round(time.Microsecond)
 }
 
-// Bytes move at the rate, at a fraction of it while the node is busy, and then gradually at the full rate again.
+// Bytes move at the rate, at a fraction of it while the node is busy, and then gradually at the
+// full rate again.
 func TestPacer(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		p := New(16<<20, nil)

@@ -5,13 +5,15 @@ import (
 	"time"
 )
 
-// returnTicks is the most ticks that a Ticker takes to return to the aligned instants. It lengthens each of them by that part of its period.
+// returnTicks is the most ticks that a Ticker takes to return to the aligned instants. It lengthens
+// each of them by that part of its period.
 const returnTicks = 16
 
-// Ticker is a time.Ticker whose ticks fall on the aligned instants (see the package comment). Like that, it keeps one tick for a
-// slow receiver and drops the rest. It belongs to one goroutine.
+// Ticker is a time.Ticker whose ticks fall on the aligned instants (see the package comment). Like
+// that, it keeps one tick for a slow receiver and drops the rest. It belongs to one goroutine.
 //
-// Some work must not happen on all nodes at once, such as asking for votes. For that a Ticker can shift its ticks for a while.
+// Some work must not happen on all nodes at once, such as asking for votes. For that a Ticker can
+// shift its ticks for a while.
 //
 // Invariants:
 //
@@ -56,13 +58,14 @@ func (t *Ticker) Advance() {
 	t.timer.Reset(time.Until(t.aligned) - t.early)
 }
 
-// Jitter keeps the next ticks, at least one, off the aligned instants. The caller draws share at random from [0, 1), and they
-// come early by that share of the period. A Ticker that is shifted already keeps its phase.
+// Jitter keeps the next ticks, at least one, off the aligned instants. The caller draws share at
+// random from [0, 1), and they come early by that share of the period. A Ticker that is shifted
+// already keeps its phase.
 func (t *Ticker) Jitter(ticks int, share float64) {
 	if t.jitterTicks == 0 {
 		t.early = max(t.early, time.Duration(share*float64(t.period)))
-		// Subtracting early could put the next tick in the past, and nodes that shift their ticks for the same reason would
-		// all tick now. So the remaining wait is shortened in proportion.
+		// Subtracting early could put the next tick in the past, and nodes that shift their ticks
+		// for the same reason would all tick now. So the remaining wait is shortened in proportion.
 		left := float64(time.Until(t.aligned))
 		t.timer.Reset(time.Duration(left - left*float64(t.early)/float64(t.period)))
 	}

@@ -1,8 +1,10 @@
 // Package ticks makes periodic work happen at common instants.
 //
-// Waking an idle process costs far more than what a poll does once it is awake. So all periodic work falls on aligned instants, which are
-// the tenths of a second of the wall clock. Nodes whose clocks agree have the same instants, and get each other's heartbeats while they are
-// awake anyway. Only the cost depends on that. The wall clock is read once, when the process starts, so setting it moves nothing.
+// Waking an idle process costs far more than what a poll does once it is awake. So all periodic
+// work falls on aligned instants, which are the tenths of a second of the wall clock. Nodes whose
+// clocks agree have the same instants, and get each other's heartbeats while they are awake anyway.
+// Only the cost depends on that. The wall clock is read once, when the process starts, so setting
+// it moves nothing.
 package ticks
 
 import (
@@ -18,7 +20,8 @@ const Interval = 100 * time.Millisecond
 // origin ties the monotonic clock to the wall clock.
 var origin = time.Now()
 
-// last returns the last aligned instant up to t. A period that is no multiple of Interval is aligned to its own multiples.
+// last returns the last aligned instant up to t. A period that is no multiple of Interval is
+// aligned to its own multiples.
 func last(t time.Time, period time.Duration) time.Time {
 	if period%Interval == 0 {
 		period = Interval
@@ -27,8 +30,9 @@ func last(t time.Time, period time.Duration) time.Time {
 	return t.Add(wall.Truncate(period).Sub(wall))
 }
 
-// Sleep is syncutil.Sleep in a loop that polls. It ends at the last aligned instant within period, so it is never
-// longer. If that instant is too close, it lasts half the period instead, and the next Sleep is aligned again.
+// Sleep is syncutil.Sleep in a loop that polls. It ends at the last aligned instant within period,
+// so it is never longer. If that instant is too close, it lasts half the period instead, and the
+// next Sleep is aligned again.
 func Sleep(ctx context.Context, period time.Duration) error {
 	return syncutil.Sleep(ctx, max(time.Until(last(time.Now().Add(period), period)), period/2))
 }

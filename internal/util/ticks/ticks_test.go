@@ -64,7 +64,8 @@ func TestJitterNeitherAddsNorDelaysATick(t *testing.T) {
 	})
 }
 
-// Some loops act on what they find twice in a row, which means nothing if the second poll follows at once.
+// Some loops act on what they find twice in a row, which means nothing if the second poll follows
+// at once.
 func TestSleepJustBeforeAnAlignedInstantStillSleeps(t *testing.T) {
 	for _, period := range []time.Duration{Interval, 750 * ms} {
 		testenv.Bubble(t, func(t *testing.T) {

@@ -7,14 +7,16 @@ import (
 	"strings"
 )
 
-// The parser builds a whole document before it returns any of it, and a node takes about 170 bytes. So 16 MiB of "{a,a,a" would take
-// almost 3 GiB. These limits are checked on the text, before the parser sees it.
+// The parser builds a whole document before it returns any of it, and a node takes about 170 bytes.
+// So 16 MiB of "{a,a,a" would take almost 3 GiB. These limits are checked on the text, before the
+// parser sees it.
 const (
-	// maxIndicators bounds the characters that begin an entry or a comment. None of them makes more than two nodes. The JSON of
-	// the 20,000 keyspaces that a cluster can have, with all their fields, has about half as many.
+	// maxIndicators bounds the characters that begin an entry or a comment. None of them makes more
+	// than two nodes. The JSON of the 20,000 keyspaces that a cluster can have, with all their
+	// fields, has about half as many.
 	maxIndicators = 1 << 20
-	// maxTagDirectives bounds the number of %TAG directives. The parser checks each one against all earlier ones, so its time grows
-	// with the square of their number.
+	// maxTagDirectives bounds the number of %TAG directives. The parser checks each one against all
+	// earlier ones, so its time grows with the square of their number.
 	maxTagDirectives = 16
 )
 
@@ -23,8 +25,8 @@ var longTagDirective = regexp.MustCompile(`%TAG[^\n]{80}`)
 
 var errTooComplex = errors.New("it is too complex to read")
 
-// checkComplexity refuses a text for which the parser might need more than about 400 MiB. It also counts indicators within quotes and
-// comments, because only the parser knows where these are.
+// checkComplexity refuses a text for which the parser might need more than about 400 MiB. It also
+// counts indicators within quotes and comments, because only the parser knows where these are.
 func checkComplexity(text string) error {
 	indicators := 0
 	for i := range len(text) {

@@ -1,4 +1,5 @@
-// Package yamlflags reads a YAML or JSON mapping as the values of flags. A list becomes "a,b", and a mapping "k=a,l=b".
+// Package yamlflags reads a YAML or JSON mapping as the values of flags. A list becomes "a,b", and
+// a mapping "k=a,l=b".
 package yamlflags
 
 import (
@@ -50,7 +51,8 @@ func Parse(name, text string) ([]Entry, error) {
 	return r.entries, nil
 }
 
-// Documents returns the body of each document of text, for a reader with a structure of its own. Errors begin with name.
+// Documents returns the body of each document of text, for a reader with a structure of its own.
+// Errors begin with name.
 func Documents(name, text string) ([]*yaml.Node, error) {
 	documents, err := parse(name, text)
 	if err == nil || errors.Is(err, errTooComplex) {
@@ -68,7 +70,8 @@ func changesValues(n *yaml.Node) bool {
 	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, changesValues)
 }
 
-// sanitize replaces what the parser refuses even in a comment. strings.Map does the same to bytes that are not UTF-8.
+// sanitize replaces what the parser refuses even in a comment. strings.Map does the same to bytes
+// that are not UTF-8.
 func sanitize(r rune) rune {
 	if unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r) {
 		return utf8.RuneError
@@ -76,7 +79,8 @@ func sanitize(r rune) rune {
 	return r
 }
 
-// quotedOrList matches a quoted scalar with the indicator before it, or a list or mapping in brackets without quotes.
+// quotedOrList matches a quoted scalar with the indicator before it, or a list or mapping in
+// brackets without quotes.
 var quotedOrList = regexp.MustCompile(`(?:[\[,{]|[:-]\s)\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|\[[^\[\]"'#]*\]|\{[^{}"'#]*\}`)
 
 var (
@@ -85,8 +89,8 @@ var (
 	documentEnd = regexp.MustCompile(`(?m)^\.\.\.(\s)`)
 )
 
-// respell rewrites the forms of YAML 1.2 that the parser refuses: \/ in double quotes, [:7400], a tab after a dash, and a document
-// that follows "..." without "---".
+// respell rewrites the forms of YAML 1.2 that the parser refuses: \/ in double quotes, [:7400], a
+// tab after a dash, and a document that follows "..." without "---".
 func respell(text string) string {
 	text = documentEnd.ReplaceAllString(dashAndTab.ReplaceAllString(text, "$1 "), "---$1")
 	slashes := strings.NewReplacer(`\\`, `\\`, `\/`, `/`)
@@ -129,7 +133,8 @@ var (
 	versionDirective = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
 )
 
-// normalize rewrites what the parser does not know: the directive of YAML 1.2, and JSON's \/ and surrogate pairs.
+// normalize rewrites what the parser does not know: the directive of YAML 1.2, and JSON's \/ and
+// surrogate pairs.
 func normalize(text string) string {
 	if !json.Valid([]byte(text)) || !utf8.ValidString(text) {
 		return versionDirective.ReplaceAllString(text, "%YAML 1.1")
@@ -182,7 +187,8 @@ func explain(name, text string, err error) error {
 		name, failingLine(text, err), m)
 }
 
-// brokenBlock matches the errors for which the parser names the beginning of a list or mapping, and not the line that breaks it.
+// brokenBlock matches the errors for which the parser names the beginning of a list or mapping, and
+// not the line that breaks it.
 var brokenBlock = regexp.MustCompile(`did not find expected (key|'-' indicator)$`)
 
 // failingLine returns the smallest number of lines of text that fail with err.

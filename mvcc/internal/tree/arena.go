@@ -6,8 +6,8 @@ import (
 	"unsafe"
 )
 
-// address names a word in an arena: the number of its chunk, counted from 1, and its offset there. Addresses rise in the order of
-// allocation. 0 stands for none.
+// address names a word in an arena: the number of its chunk, counted from 1, and its offset there.
+// Addresses rise in the order of allocation. 0 stands for none.
 type address uint32
 
 const (
@@ -18,14 +18,17 @@ const (
 	maxChunks  = 1<<(32-offsetBits) - 2 // so an arena holds about 16 GiB besides its blobs
 	sliceBytes = int64(unsafe.Sizeof([]byte{}))
 
-	// chunkShare is how many times larger an arena is than its next chunk. It bounds the share that is allocated and not yet used.
+	// chunkShare is how many times larger an arena is than its next chunk. It bounds the share that
+	// is allocated and not yet used.
 	chunkShare = 16
 )
 
-// arena is memory that one goroutine allocates and many read. It has no pointers for the collector to follow, except one to each
-// chunk. Nothing in it is moved, freed or used again, so a slice of it stays valid. It is collected as a whole.
+// arena is memory that one goroutine allocates and many read. It has no pointers for the collector
+// to follow, except one to each chunk. Nothing in it is moved, freed or used again, so a slice of
+// it stays valid. It is collected as a whole.
 //
-// A reader must learn of an address through an atomic word or a lock. Then it also finds the chunk, which was listed before.
+// A reader must learn of an address through an atomic word or a lock. Then it also finds the chunk,
+// which was listed before.
 type arena struct {
 	allocations atomic.Pointer[allocations]
 
@@ -48,7 +51,8 @@ func (a *arena) from(at address) []byte {
 	return a.allocations.Load().chunks[at>>offsetBits-1][at%(1<<offsetBits)*wordBytes:]
 }
 
-// word returns a word that can be used atomically. It is aligned because a chunk is, even on 32-bit systems.
+// word returns a word that can be used atomically. It is aligned because a chunk is, even on 32-bit
+// systems.
 func (a *arena) word(at address) *uint32 {
 	return (*uint32)(unsafe.Pointer((*[wordBytes]byte)(a.from(at))))
 }
@@ -81,7 +85,8 @@ func (a *arena) addChunk(minBytes int) {
 	a.allocations.Store(p)
 }
 
-// wantsBlob reports whether a value is better kept apart, because the chunks would have large ends that nothing fits in.
+// wantsBlob reports whether a value is better kept apart, because the chunks would have large ends
+// that nothing fits in.
 func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBytes()/8, minChunk) }
 
 // addBlob stores a copy of value, and returns its number.

@@ -30,13 +30,14 @@ func (c *cache) get(r ref) node {
 
 func (n node) memory() int64 { return int64(cap(n)) + cacheOverhead }
 
-// CacheHasSpace reports whether another node can be cached without pushing one out. It is false for a nil File.
+// CacheHasSpace reports whether another node can be cached without pushing one out. It is false for
+// a nil File.
 func (f *File) CacheHasSpace() bool {
 	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
 }
 
-// addToCache caches n. If the caches are full, it evicts random nodes from the larger of c and a random cache. So a large keyspace
-// cannot push the small ones out.
+// addToCache caches n. If the caches are full, it evicts random nodes from the larger of c and a
+// random cache. So a large keyspace cannot push the small ones out.
 func (p *Pool) addToCache(c *cache, r ref, n node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -70,7 +70,8 @@ func TestTheCacheIsBoundedFairAndReleased(t *testing.T) {
 	}
 }
 
-// Each file has a reader of its first version, while its writer merges, reverts and so uses the same offsets again.
+// Each file has a reader of its first version, while its writer merges, reverts and so uses the
+// same offsets again.
 func TestFilesThatShareACacheReadWhatWasWritten(t *testing.T) {
 	p := hotPool()
 	p.MaxCached, p.Sync = 64<<10, func(*os.File) error { return nil }

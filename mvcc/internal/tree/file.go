@@ -16,8 +16,9 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// A file begins with two headers, which commits write alternately. Each has a page to itself, so that a torn write leaves the other
-// intact. A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's metadata.
+// A file begins with two headers, which commits write alternately. Each has a page to itself, so
+// that a torn write leaves the other intact. A header is a checksum of the rest, magic, commit
+// number, root, live bytes, and the length and bytes of the caller's metadata.
 const (
 	magic       = "FLKT\x01" // the last byte is the format
 	magicNewer  = "FLKT\x02" // see CommitNewer
@@ -31,18 +32,24 @@ var ErrDamaged = errors.New("damaged file")
 
 // File is one tree file. A reader or writer must hold it. One goroutine at a time may write.
 //
-// A crash may lose any write that was not synced, and may tear the page that was being written. The file must still open at a
-// commit, without repair. These invariants see to that:
+// A crash may lose any write that was not synced, and may tear the page that was being written. The
+// file must still open at a commit, without repair. These invariants see to that:
 //
-//   - Nodes are only appended, and the first after a commit begins a new page. So no write touches a page of a committed node.
-//   - A header is written only after the nodes that it refers to are synced, and it is synced before Commit returns.
-//   - A commit overwrites the older of the two headers. If that write is torn, its checksum fails and the other header remains.
+//   - Nodes are only appended, and the first after a commit begins a new page. So no write touches
+//     a page of a committed node.
+//   - A header is written only after the nodes that it refers to are synced, and it is synced
+//     before Commit returns.
+//   - A commit overwrites the older of the two headers. If that write is torn, its checksum fails
+//     and the other header remains.
 //
-// So Load finds the last commit that returned, or the one that was under way. Nodes after that are garbage, which nothing refers to.
+// So Load finds the last commit that returned, or the one that was under way. Nodes after that are
+// garbage, which nothing refers to.
 type File struct {
-	// BeginRead, if not nil, is called before the file is opened or read, and end afterwards. It is set before the file is shared.
+	// BeginRead, if not nil, is called before the file is opened or read, and end afterwards. It is
+	// set before the file is shared.
 	BeginRead func() (end func())
-	// Advanced, if not nil, is called for each node that a merge has built. It is set before the file is shared.
+	// Advanced, if not nil, is called for each node that a merge has built. It is set before the
+	// file is shared.
 	Advanced func()
 
 	pool     *Pool
@@ -69,7 +76,8 @@ type Version struct {
 	root ref
 }
 
-// Garbage returns how many bytes of the file do not belong to v. Only the file's writer may call it.
+// Garbage returns how many bytes of the file do not belong to v. Only the file's writer may
+// call it.
 func (v Version) Garbage() int64 {
 	if v.File == nil {
 		return 0
@@ -87,7 +95,8 @@ func (p *Pool) Create(path string) (Version, error) {
 	return Version{File: &File{pool: p, path: path, fd: fd, holders: 1, end: firstNode, kept: firstNode}}, nil
 }
 
-// Load returns the newest commit of a file whose header is intact, with its metadata. It leaves the file closed.
+// Load returns the newest commit of a file whose header is intact, with its metadata. It leaves the
+// file closed.
 func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 	fd, err := os.Open(path)
 	if err != nil {
@@ -141,7 +150,8 @@ func decodeHeader(body []byte) (commit uint64, v Version, metadata []byte) {
 // Commit makes v the durable content of its file, together with metadata of up to 4,000 bytes.
 func (v Version) Commit(metadata []byte) error { return v.commit(magic, metadata) }
 
-// CommitNewer is Commit for content that version 0.2 would misread. The file gets format 2, which differs only in that 0.2 refuses it.
+// CommitNewer is Commit for content that version 0.2 would misread. The file gets format 2, which
+// differs only in that 0.2 refuses it.
 func (v Version) CommitNewer(metadata []byte) error { return v.commit(magicNewer, metadata) }
 
 func (v Version) commit(magic string, metadata []byte) error {
@@ -168,7 +178,8 @@ func (v Version) commit(magic string, metadata []byte) error {
 	return nil
 }
 
-// Sync waits until the disk has what was written. If it fails, it calls Revert, because no later sync writes those pages.
+// Sync waits until the disk has what was written. If it fails, it calls Revert, because no later
+// sync writes those pages.
 func (f *File) Sync() error {
 	err := f.pool.Sync(f.fd)
 	if err != nil {
@@ -187,7 +198,8 @@ func (f *File) Revert() {
 	f.pool.forgetAll(&f.cache)
 }
 
-// next returns where a merge begins. After a commit that is a new page, so that a torn write cannot damage the committed nodes.
+// next returns where a merge begins. After a commit that is a new page, so that a torn write cannot
+// damage the committed nodes.
 func (f *File) next() int64 {
 	if f.end > f.kept {
 		return f.end
@@ -206,7 +218,8 @@ func (f *File) Rename(path string) error {
 	return err
 }
 
-// Hold takes a reference, which keeps the file open until Release. Like Release, CloseIfIdle and Retire, it does nothing to a nil File.
+// Hold takes a reference, which keeps the file open until Release. Like Release, CloseIfIdle and
+// Retire, it does nothing to a nil File.
 func (f *File) Hold() error {
 	if f == nil {
 		return nil
@@ -237,7 +250,8 @@ func (f *File) Release() {
 	})
 }
 
-// CloseIfIdle closes the file and empties its cache unless it is held, and reports whether it is closed.
+// CloseIfIdle closes the file and empties its cache unless it is held, and reports whether it
+// is closed.
 func (f *File) CloseIfIdle() bool {
 	closed := f.closeIf(func() bool { return true })
 	if closed && f != nil {
@@ -271,7 +285,8 @@ func (f *File) closeIf(wanted func() bool) (closed bool) {
 	return f.fd == nil
 }
 
-// read returns a verified node. If buffer is not nil, a node that is not in the cache goes there instead.
+// read returns a verified node. If buffer is not nil, a node that is not in the cache goes there
+// instead.
 func (f *File) read(r ref, buffer *window) (node, error) {
 	if n := f.cache.get(r); n != nil {
 		return n, nil
@@ -292,8 +307,8 @@ func (f *File) beginRead() (end func()) {
 
 var errChecksum = errors.New("the checksum differs")
 
-// fetch reads a node into buffer and verifies it. After a failure it reads the node once more, and alone: the error may be
-// transient, or may belong to the bytes that were read ahead.
+// fetch reads a node into buffer and verifies it. After a failure it reads the node once more, and
+// alone: the error may be transient, or may belong to the bytes that were read ahead.
 func (f *File) fetch(r ref, buffer *window) (n node, err error) {
 	defer f.beginRead()()
 	for range 2 {
@@ -330,7 +345,8 @@ func (d *damage) Error() string {
 	return fmt.Sprintf("%v: %s at byte %d: %v", ErrDamaged, d.path, d.at.offset, d.cause)
 }
 
-// Is matches ErrDamaged, and syscall.EIO if that is the cause. It hides io.EOF, which callers would take for a regular end.
+// Is matches ErrDamaged, and syscall.EIO if that is the cause. It hides io.EOF, which callers would
+// take for a regular end.
 func (d *damage) Is(target error) bool {
 	return target == ErrDamaged || target == syscall.EIO && errors.Is(d.cause, target)
 }

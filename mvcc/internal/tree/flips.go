@@ -8,11 +8,13 @@ import (
 	"os"
 )
 
-// A checksum can locate flipped bits, because each bit changes it in a way of its own. But n bits of garbage look like one flip
-// with odds of n in 2^32, and like two with odds of n*n in 2^33. So whoever uses a correction needs further evidence for it.
+// A checksum can locate flipped bits, because each bit changes it in a way of its own. But n bits
+// of garbage look like one flip with odds of n in 2^32, and like two with odds of n*n in 2^33. So
+// whoever uses a correction needs further evidence for it.
 
 const (
-	// maxFlipped is the size of the largest node in which flipped bits are looked for. The search takes some 200 times that memory.
+	// maxFlipped is the size of the largest node in which flipped bits are looked for. The search
+	// takes some 200 times that memory.
 	maxFlipped = 16 << 10
 	// metadataAt is where a header's metadata begins, after its length.
 	metadataAt = 4 + len(magic) + 34
@@ -20,7 +22,8 @@ const (
 	maxCorrectedMetadata = 600
 )
 
-// bitSyndromes maps each change of the checksum of size bytes that one flip in the first of them can cause to the number of that bit.
+// bitSyndromes maps each change of the checksum of size bytes that one flip in the first of them
+// can cause to the number of that bit.
 func bitSyndromes(size, first int) map[uint32]int {
 	bits, effect := make(map[uint32]int, 8*first), uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
@@ -59,7 +62,8 @@ func flipped(b []byte, bits []int) []byte {
 	return b
 }
 
-// corrections yields the well-formed nodes with the checksum sum that differ from n in one or two bits, and those bits.
+// corrections yields the well-formed nodes with the checksum sum that differ from n in one or two
+// bits, and those bits.
 func (n node) corrections(sum uint32) iter.Seq2[node, []int] {
 	return func(yield func(node, []int) bool) {
 		if len(n) > maxFlipped {
@@ -79,8 +83,9 @@ func hasMagic(h []byte) bool {
 	return bytes.HasPrefix(h[4:], []byte(magic)) || bytes.HasPrefix(h[4:], []byte(magicNewer))
 }
 
-// correctHeader returns the header that h was, or nil. It undoes any damage after the metadata, where a header has zeros, and two
-// flipped bits in the rest. That rest lies in one sector, so garbage has no magic.
+// correctHeader returns the header that h was, or nil. It undoes any damage after the metadata,
+// where a header has zeros, and two flipped bits in the rest. That rest lies in one sector, so
+// garbage has no magic.
 func correctHeader(h []byte) []byte {
 	if order.Uint64(h[4:]) == 0 { // a file's first commit leaves one header unwritten
 		return nil
@@ -126,9 +131,9 @@ func readHeader(fd *os.File, offset int64) (h []byte, corrected bool, err error)
 	return h, h != nil, nil
 }
 
-// RepairHeaders corrects flipped bits in the headers of a file that nobody writes, and reports whether there were any. Load would
-// take such a header for a torn one and go back to the commit before, and the next commit would overwrite it.
-// A file that cannot be read is left to Load.
+// RepairHeaders corrects flipped bits in the headers of a file that nobody writes, and reports
+// whether there were any. Load would take such a header for a torn one and go back to the commit
+// before, and the next commit would overwrite it. A file that cannot be read is left to Load.
 func (p *Pool) RepairHeaders(path string) (repaired bool, _ error) {
 	fd, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

@@ -5,7 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// A key is an item in the arena. These are its words. The key's bytes follow them, and then those of its first value.
+// A key is an item in the arena. These are its words. The key's bytes follow them, and then those
+// of its first value.
 const (
 	itemValue  = iota // the first value; see valueDeleted
 	itemNewest        // the newest change: the item itself, an update, or 0 if all were undone
@@ -22,21 +23,25 @@ const (
 	updateWords
 )
 
-// The word of a value is valueDeleted, or valueBlob plus the number of a blob, or else the length of the bytes that follow.
+// The word of a value is valueDeleted, or valueBlob plus the number of a blob, or else the length
+// of the bytes that follow.
 const (
 	valueBlob    = 1 << 31
 	valueDeleted = 1<<32 - 1
 )
 
-// memory has every change that was made to some keys. One goroutine writes it while any number read it, without a lock. A reader
-// has a watermark, which is the arena's next address at the time of its snapshot, and ignores all that lies at or above it.
+// memory has every change that was made to some keys. One goroutine writes it while any number read
+// it, without a lock. A reader has a watermark, which is the arena's next address at the time of
+// its snapshot, and ignores all that lies at or above it.
 //
 // The invariants:
 //
-//   - An item or update is complete before an atomic store makes it reachable. After that, only itemNewest changes.
-//   - The changes of a key form a chain with falling addresses. Only its newest can be taken off, and only if no reader's watermark
-//     includes it.
-//   - Jumps have the spans of skew binary numbers. So a reader passes n changes that are too new in about log n steps.
+//   - An item or update is complete before an atomic store makes it reachable. After that, only
+//     itemNewest changes.
+//   - The changes of a key form a chain with falling addresses. Only its newest can be taken off,
+//     and only if no reader's watermark includes it.
+//   - Jumps have the spans of skew binary numbers. So a reader passes n changes that are too new in
+//     about log n steps.
 //   - Each key has one item, which is in the table of the key's first byte and never leaves it.
 type memory struct {
 	arena

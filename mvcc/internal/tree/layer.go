@@ -5,11 +5,14 @@ import (
 	"sync/atomic"
 )
 
-// Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key names one of a few tables.
+// Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key
+// names one of a few tables.
 //
-// Apply makes a new state with each batch, and readers keep old ones for as long as they like. Copying anything for that would cost
-// more than the batch. So a Layer is only an address watermark in a memory that all its copies share, and that keeps every change. Set adds to
-// the memory and moves this copy's watermark on. The other copies stay as they are, and may be read meanwhile without a lock.
+// Apply makes a new state with each batch, and readers keep old ones for as long as they like.
+// Copying anything for that would cost more than the batch. So a Layer is only an address watermark
+// in a memory that all its copies share, and that keeps every change. Set adds to the memory and
+// moves this copy's watermark on. The other copies stay as they are, and may be read meanwhile
+// without a lock.
 //
 // One goroutine at a time may call Set, Undo or Trim on any of the copies.
 type Layer struct {
@@ -33,11 +36,12 @@ func (l *Layer) Set(key, value []byte) Undo {
 	return Undo{item}
 }
 
-// Undo rolls back the latest change that is not undone yet. No other copy that has this change may be used afterwards.
+// Undo rolls back the latest change that is not undone yet. No other copy that has this change may
+// be used afterwards.
 func (l *Layer) Undo(u Undo) { l.memory.undo(u.item) }
 
-// Trim detaches l from the changes that were made to a copy of it, if there are any. It does so by copying its content, so those
-// changes no longer take memory once the other copies are gone.
+// Trim detaches l from the changes that were made to a copy of it, if there are any. It does so by
+// copying its content, so those changes no longer take memory once the other copies are gone.
 func (l *Layer) Trim() {
 	if l.memory != nil && l.watermark != l.memory.next {
 		*l = l.rebuilt()
@@ -51,11 +55,12 @@ func (l Layer) rebuilt() (own Layer) {
 	return own
 }
 
-// Since returns a new layer with the changes of l that earlier lacks. On top of earlier, that reads as l does.
+// Since returns a new layer with the changes of l that earlier lacks. On top of earlier, that reads
+// as l does.
 func (l Layer) Since(earlier Layer) Layer { return l.AddSince(earlier, Layer{}) }
 
-// AddSince is Since, but adds the changes to later. Apply waits meanwhile, so it sorts nothing, and looks up only the keys that may
-// have changed.
+// AddSince is Since, but adds the changes to later. Apply waits meanwhile, so it sorts nothing, and
+// looks up only the keys that may have changed.
 func (l Layer) AddSince(earlier, later Layer) Layer {
 	if l == earlier || l.memory == nil {
 		return later

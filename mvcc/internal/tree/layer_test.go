@@ -34,8 +34,9 @@ func (m model) between(from, to string) (entries []Entry) {
 
 const modelKeys = 4000
 
-// someKey returns one of a few hot keys or of many others, in a few tables. Some differ only late or only in their length, and those
-// of one table rise with the number of keys. Rarely a key is empty, or longer than a chunk.
+// someKey returns one of a few hot keys or of many others, in a few tables. Some differ only late
+// or only in their length, and those of one table rise with the number of keys. Rarely a key is
+// empty, or longer than a chunk.
 func (m model) someKey(rng *rand.Rand) string {
 	switch n := rng.IntN(2000); {
 	case n == 0:
@@ -87,7 +88,8 @@ func (m model) differs(l Layer, rng *rand.Rand) error {
 	return nil
 }
 
-// change makes the changes of one command to l. It rolls some commands back, and makes the others to m as well.
+// change makes the changes of one command to l. It rolls some commands back, and makes the others
+// to m as well.
 func (m model) change(l *Layer, rng *rand.Rand) {
 	var undo []Undo
 	refused := rng.IntN(4) == 0
@@ -107,7 +109,8 @@ func (m model) change(l *Layer, rng *rand.Rand) {
 	}
 }
 
-// Each published copy is read by a goroutine of its own while the writer goes on, and once more at the end.
+// Each published copy is read by a goroutine of its own while the writer goes on, and once more at
+// the end.
 func TestCopiesOfALayerNeverChange(t *testing.T) {
 	for seed := range uint64(2) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -204,8 +207,9 @@ func TestLayerKnowsItsMemory(t *testing.T) {
 	}
 }
 
-// Each key is the beginning of all that came before it, so a prefix of them tells only one from the rest. Sorting by prefixes alone takes
-// hundreds of times as long as storing them, and the flushes of all keyspaces would wait for that.
+// Each key is the beginning of all that came before it, so a prefix of them tells only one from the
+// rest. Sorting by prefixes alone takes hundreds of times as long as storing them, and the flushes
+// of all keyspaces would wait for that.
 func TestNestedKeysAreSortedQuickly(t *testing.T) {
 	const keys, step = 3000, prefixBytes + 1
 	spent := func() time.Duration {

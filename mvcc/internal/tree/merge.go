@@ -11,22 +11,23 @@ import (
 
 const (
 	writeBytes = 256 << 10
-	// maxPending is the size from which the entries of a level are cut. Half a node is then left over, so that an insertion into a
-	// full node leaves no tiny one.
+	// maxPending is the size from which the entries of a level are cut. Half a node is then left
+	// over, so that an insertion into a full node leaves no tiny one.
 	maxPending = nodeBytes * 3 / 2
 
-	// A leaf that a merge writes for at most fewChanges is split into leaves of smallLeafBytes. With still smaller leaves, the larger
-	// branches would cost more than the leaves save.
+	// A leaf that a merge writes for at most fewChanges is split into leaves of smallLeafBytes.
+	// With still smaller leaves, the larger branches would cost more than the leaves save.
 	smallLeafBytes = 512
 	fewChanges     = 8
-	// minLeafEntries keeps small leaves of long keys from doubling the index, since a branch repeats the first key of each.
+	// minLeafEntries keeps small leaves of long keys from doubling the index, since a branch
+	// repeats the first key of each.
 	minLeafEntries = 8
 )
 
 var builders = sync.Pool{New: func() any { return &builder{out: make([]byte, 0, writeBytes+4*nodeBytes)} }}
 
-// Merge appends the nodes that changes alter, and returns the new version. The keys of changes must rise. Nothing is durable
-// before Commit.
+// Merge appends the nodes that changes alter, and returns the new version. The keys of changes must
+// rise. Nothing is durable before Commit.
 func (v Version) Merge(changes []Entry) (Version, error) {
 	if len(changes) == 0 {
 		return v, nil
@@ -37,8 +38,8 @@ func (v Version) Merge(changes []Entry) (Version, error) {
 	return b.result(v)
 }
 
-// Append is Merge for entries whose keys are above all of v. It is done with each entry before it asks for the next, so they need
-// not be gathered first.
+// Append is Merge for entries whose keys are above all of v. It is done with each entry before it
+// asks for the next, so they need not be gathered first.
 func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 	b, begun := v.newBuilder(), false
 	defer b.release()
@@ -196,8 +197,9 @@ func (b *builder) mergeLeaf(n node, changes []Entry) {
 	b.keep(n, i, n.count())
 }
 
-// leafBytes returns the size of the leaves that replace n. A leaf that is written for a few changes is mostly rewritten unchanged,
-// and probably will be again, so it is cut into small ones. Those join again when many changes meet them, and in a rewrite.
+// leafBytes returns the size of the leaves that replace n. A leaf that is written for a few changes
+// is mostly rewritten unchanged, and probably will be again, so it is cut into small ones. Those
+// join again when many changes meet them, and in a rewrite.
 func (b *builder) leafBytes(n node, changes int) int {
 	p := b.file.pool
 	if changes > fewChanges || b.live <= p.LargeFile || p.Scattered == nil || !p.Scattered(n.key(0)) {
@@ -235,8 +237,9 @@ func (b *builder) add(level int, e Entry) {
 	}
 }
 
-// cut is called after an addition, and makes nodes while too much is pending. A branch gets at least two entries however long their
-// keys are, so that each level has fewer nodes than the one below.
+// cut is called after an addition, and makes nodes while too much is pending. A branch gets at
+// least two entries however long their keys are, so that each level has fewer nodes than the
+// one below.
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
 	p := &b.levels[level].pending
@@ -281,8 +284,8 @@ func (b *builder) addToParent(start int) {
 	b.cut(above)
 }
 
-// cacheIfHot saves the next writes a read of what this merge has just written. Of a large file it caches only what replaces cached
-// nodes, because restoring or rewriting that would fill the cache.
+// cacheIfHot saves the next writes a read of what this merge has just written. Of a large file it
+// caches only what replaces cached nodes, because restoring or rewriting that would fill the cache.
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
 	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))
@@ -322,7 +325,8 @@ type Batch struct {
 	bytes  int
 }
 
-// batchChunk is the size of a Batch's chunks. Its first ones are smaller, and a larger entry gets one of its own.
+// batchChunk is the size of a Batch's chunks. Its first ones are smaller, and a larger entry gets
+// one of its own.
 const batchChunk = 256 << 10
 
 // Add appends an entry, whose key must be above the last.
@@ -354,7 +358,8 @@ const entryOverhead = 64
 // Bytes returns about the memory that the entries take.
 func (b *Batch) Bytes() int64 { return int64(b.bytes + entryOverhead*len(b.Entries)) }
 
-// Reset empties the batch. It lets go of chunks that were made for one large entry, which would add up.
+// Reset empties the batch. It lets go of chunks that were made for one large entry, which would
+// add up.
 func (b *Batch) Reset() {
 	clear(b.Entries)
 	b.Entries, b.used, b.bytes = b.Entries[:0], 0, 0

@@ -1,7 +1,9 @@
-// Package tree is an ordered map of bytes: a B+tree in an append-only file, under layers of recent changes in memory.
+// Package tree is an ordered map of bytes: a B+tree in an append-only file, under layers of recent
+// changes in memory.
 //
-// Nothing in a file but its header ever changes, so a Version stays readable while later ones are written. Each reference to a
-// node has the node's checksum, and the header has its own. So a read returns what was written, or ErrDamaged.
+// Nothing in a file but its header ever changes, so a Version stays readable while later ones are
+// written. Each reference to a node has the node's checksum, and the header has its own. So a read
+// returns what was written, or ErrDamaged.
 //
 // # Files
 //
@@ -73,8 +75,9 @@ func readRef(b []byte) ref {
 	return ref{int64(order.Uint64(b)), order.Uint32(b[8:]), order.Uint32(b[12:])}
 }
 
-// node is a level (0 for a leaf), a count, count+1 offsets, and the entries between those. An entry is the key's length, the key
-// and the value. In a branch, it has a child's first key and ref. A node is decoded only after its checksum has matched.
+// node is a level (0 for a leaf), a count, count+1 offsets, and the entries between those. An entry
+// is the key's length, the key and the value. In a branch, it has a child's first key and ref. A
+// node is decoded only after its checksum has matched.
 type node []byte
 
 const nodeHead = 3
@@ -92,7 +95,8 @@ func appendEntry(b []byte, e Entry) []byte {
 	return append(append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...), e.Value...)
 }
 
-// run is a list of entries, encoded as in a node. So those of an old node get into a new one without being decoded.
+// run is a list of entries, encoded as in a node. So those of an old node get into a new one
+// without being decoded.
 type run struct {
 	data []byte
 	ends []int // of each entry in data
@@ -155,7 +159,8 @@ func (n node) child(i int) ref {
 	return readRef(value)
 }
 
-// search returns the position of the first key that is not below key. In a branch, it returns the child that covers key.
+// search returns the position of the first key that is not below key. In a branch, it returns the
+// child that covers key.
 func (n node) search(key []byte) (i int, found bool) { return n.searchFrom(0, key) }
 
 // searchFrom is search among the entries from first on.

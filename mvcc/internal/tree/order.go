@@ -9,8 +9,9 @@ import (
 
 // runs has the first items of a table in the order of their keys, in two lists that never change.
 //
-// A scan that misses items sorts those, and leaves new runs for the next scan. It waits for nobody: two scans may do the same work,
-// and then one result is kept. New items go to the short run, so that a scan after each write does not copy the long one each time.
+// A scan that misses items sorts those, and leaves new runs for the next scan. It waits for nobody:
+// two scans may do the same work, and then one result is kept. New items go to the short run, so
+// that a scan after each write does not copy the long one each time.
 type runs struct{ long, short []address }
 
 // ordered returns runs with at least those items of t that a watermark includes.
@@ -50,17 +51,20 @@ func (m *memory) join(a, b []address) []address {
 	return append(both, a...)
 }
 
-// sortable is an item with a prefix of the rest of its key, so that a comparison need not fetch the key.
+// sortable is an item with a prefix of the rest of its key, so that a comparison need not fetch
+// the key.
 type sortable struct {
-	// prefixBytes of the key, and in the last byte how many it has from there on, up to one more than that
+	// prefixBytes of the key, and in the last byte how many it has from there on, up to one more
+	// than that
 	prefix uint64
 	item   address
 }
 
 const (
 	prefixBytes = 7
-	// maxPrefixPasses bounds the passes that sort by the next prefixBytes of the keys; after those, whole keys are compared. Without it, keys
-	// of which each is a prefix of the next would take one pass per key, and a client can choose such keys.
+	// maxPrefixPasses bounds the passes that sort by the next prefixBytes of the keys; after those,
+	// whole keys are compared. Without it, keys of which each is a prefix of the next would take
+	// one pass per key, and a client can choose such keys.
 	maxPrefixPasses = 8
 )
 

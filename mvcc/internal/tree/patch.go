@@ -13,23 +13,28 @@ import (
 const (
 	// maxPatchBytes bounds the repaired nodes in memory.
 	maxPatchBytes = 16 << 20
-	// maxUnrepairedLeaves is the number of failed leaf repairs after which no more donors are asked. Such a file is better rebuilt.
+	// maxUnrepairedLeaves is the number of failed leaf repairs after which no more donors are
+	// asked. Such a file is better rebuilt.
 	maxUnrepairedLeaves = 256
 )
 
-// Donors are other files with much the same entries. Their data is never trusted without a checksum.
+// Donors are other files with much the same entries. Their data is never trusted without a
+// checksum.
 type Donors struct {
-	// Fetch yields, for one donor after the other, what it has from from on and below to. About size bytes are expected.
+	// Fetch yields, for one donor after the other, what it has from from on and below to. About
+	// size bytes are expected.
 	Fetch func(from, to []byte, size int) iter.Seq[[]Entry]
-	// Payload returns how many bytes at the end of a value are equal in all files that have the key. They are never guessed.
+	// Payload returns how many bytes at the end of a value are equal in all files that have the
+	// key. They are never guessed.
 	Payload func(Entry) int
 	// Wait is called with the size of each node. Its error ends the work.
 	Wait func(bytes int) error
 }
 
-// Patch reads all nodes, and restores the original bytes of the damaged ones. It returns how many it has repaired, and how many
-// are left. With a nil sync it repairs them in memory, for Scan. Otherwise it writes them to the file, and reads them back from
-// the disk. A patch has the checksum that the node's parent asks for, so a crash leaves the node repaired or still damaged.
+// Patch reads all nodes, and restores the original bytes of the damaged ones. It returns how many
+// it has repaired, and how many are left. With a nil sync it repairs them in memory, for Scan.
+// Otherwise it writes them to the file, and reads them back from the disk. A patch has the checksum
+// that the node's parent asks for, so a crash leaves the node repaired or still damaged.
 func (r *Salvager) Patch(w Donors, sync func(*os.File) error) (repaired, left int, err error) {
 	p := patcher{
 		Salvager: r,
@@ -89,7 +94,8 @@ func (p *patcher) visit(at nodeRange) error {
 	return nil
 }
 
-// fetch is Salvager.read. If the file is to serve again, a node that only the page cache has intact becomes a patch.
+// fetch is Salvager.read. If the file is to serve again, a node that only the page cache has intact
+// becomes a patch.
 func (p *patcher) fetch(at ref) (n node, intact bool) {
 	if p.sync == nil || at.size == 0 {
 		return p.read(at, &p.leaves)

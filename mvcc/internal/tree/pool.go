@@ -16,7 +16,8 @@ type Pool struct {
 	Sync     func(*os.File) error // (*os.File).Sync, except in tests
 	ReadBack bool                 // see Version.SyncAndVerify
 
-	// In a file with more than LargeFile live bytes, Merge may split a leaf into small ones if Scattered is true of its first key.
+	// In a file with more than LargeFile live bytes, Merge may split a leaf into small ones if
+	// Scattered is true of its first key.
 	LargeFile int64
 	Scattered func(key []byte) bool // may be nil
 

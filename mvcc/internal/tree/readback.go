@@ -8,9 +8,11 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// SyncAndVerify syncs the file, and reads back from the disk the nodes of v that were written since the last call. Commit does that first,
-// because older copies are deleted after it: the log, a snapshot, or the file that this one replaces. A large write calls SyncAndVerify as
-// it goes, which keeps the commit short. After a failure SyncAndVerify calls Revert. Only the file's writer may call it.
+// SyncAndVerify syncs the file, and reads back from the disk the nodes of v that were written since
+// the last call. Commit does that first, because older copies are deleted after it: the log, a
+// snapshot, or the file that this one replaces. A large write calls SyncAndVerify as it goes, which
+// keeps the commit short. After a failure SyncAndVerify calls Revert. Only the file's writer may
+// call it.
 func (v Version) SyncAndVerify() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
@@ -61,7 +63,8 @@ func (c *check) readBack(at ref, buffer *window) error {
 	return err
 }
 
-// readRun fetches the new leaves of branch that follow each other in the file from i on, since each read waits for the disk.
+// readRun fetches the new leaves of branch that follow each other in the file from i on, since each
+// read waits for the disk.
 func (c *check) readRun(branch node, i int) {
 	const maxRun = 1 << 20
 	run, w := branch.child(i), &c.leaves

@@ -12,8 +12,9 @@ type Map struct {
 	Stored Version
 }
 
-// Reader reads a Map for one goroutine, which holds its file. What it returns must not be changed, and stays valid unless a comment
-// says otherwise. If Err is set, the results so far are incomplete.
+// Reader reads a Map for one goroutine, which holds its file. What it returns must not be changed,
+// and stays valid unless a comment says otherwise. If Err is set, the results so far are
+// incomplete.
 type Reader struct {
 	Map
 	Once bool // scans leave the cache alone, and what they yield is valid only during the call
@@ -26,11 +27,13 @@ type Reader struct {
 
 type visit = func(key, value []byte) bool
 
-// largeBuffers has the buffers into which Readers have read large values. Allocating one costs more than the read. They are not
-// passed on with a Reader, because small reads would then keep them from being collected.
+// largeBuffers has the buffers into which Readers have read large values. Allocating one costs more
+// than the read. They are not passed on with a Reader, because small reads would then keep them
+// from being collected.
 var largeBuffers sync.Pool
 
-// Emptied returns an empty Reader that takes over r's buffer, if that is small. What r has returned from its buffer is invalid then.
+// Emptied returns an empty Reader that takes over r's buffer, if that is small. What r has returned
+// from its buffer is invalid then.
 func (r *Reader) Emptied() (next Reader) {
 	if cap(r.buffer.data) <= maxReadAhead {
 		next.buffer.data = r.buffer.data[:0]
@@ -43,7 +46,8 @@ func (r *Reader) Emptied() (next Reader) {
 // Get returns the value of key, or nil.
 func (r *Reader) Get(key []byte) []byte { return r.find(key, cacheAlways) }
 
-// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next GetUncached or GetSparingly.
+// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next
+// GetUncached or GetSparingly.
 func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, cacheNever) }
 
 // GetSparingly is GetUncached, but caches the leaf once that is likely to pay (admission.go).
@@ -99,7 +103,8 @@ func (r *Reader) find(key []byte, how caching) []byte {
 	return nil
 }
 
-// admittedLeaf returns the leaf that covers key. If that is neither in the cache nor admitted to it, it goes to r's buffer.
+// admittedLeaf returns the leaf that covers key. If that is neither in the cache nor admitted to
+// it, it goes to r's buffer.
 func (r *Reader) admittedLeaf(at ref, key []byte) node {
 	if n := r.Stored.File.cache.get(at); n != nil && r.Err == nil {
 		return n
@@ -114,7 +119,8 @@ func (n node) covers(key []byte) bool {
 	return n != nil && bytes.Compare(key, n.key(n.count()-1)) <= 0 && bytes.Compare(key, n.key(0)) >= 0
 }
 
-// Scan yields the entries with from <= key < to in order, until yield returns false. The Map must not change meanwhile.
+// Scan yields the entries with from <= key < to in order, until yield returns false. The Map must
+// not change meanwhile.
 func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	var buffer *window
 	if r.Once {

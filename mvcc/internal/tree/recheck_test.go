@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A file whose nodes are intact may still lack a record. Reading it again proves nothing, so it must not count as intact.
+// A file whose nodes are intact may still lack a record. Reading it again proves nothing, so it
+// must not count as intact.
 func TestAMissingRecordStaysDamageAfterARecheck(t *testing.T) {
 	err := Recheck("1.tree", fmt.Errorf("%w: record 5.0 is missing", ErrDamaged))
 	if !errors.Is(err, ErrDamaged) {

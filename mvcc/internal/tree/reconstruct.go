@@ -7,19 +7,23 @@ import (
 	"slices"
 )
 
-// A damaged leaf is put together from its own entries and those of donors. Any of them may be damaged too, or be of an earlier or
-// later state. So each key has a few candidate values, and the leaf's size and checksum tell which choice is the right one.
+// A damaged leaf is put together from its own entries and those of donors. Any of them may be
+// damaged too, or be of an earlier or later state. So each key has a few candidate values, and the
+// leaf's size and checksum tell which choice is the right one.
 
 const (
-	// maxUncertainKeys is for how many keys of a leaf another candidate than the likeliest is tried.
+	// maxUncertainKeys is for how many keys of a leaf another candidate than the likeliest
+	// is tried.
 	maxUncertainKeys = 10
 	// maxTrials bounds the checksums of one search. A wrong leaf passes one with odds of 1 in 2^32.
 	maxTrials = 256
-	// maxSteps bounds the combinations of candidates that one search tries. Most give a leaf of the wrong size, and cost no checksum.
+	// maxSteps bounds the combinations of candidates that one search tries. Most give a leaf of the
+	// wrong size, and cost no checksum.
 	maxSteps = 1 << 16
 )
 
-// reconstructLeaf returns the leaf that belongs at p, or nil. damaged is what is there now, and nil if that cannot be read.
+// reconstructLeaf returns the leaf that belongs at p, or nil. damaged is what is there now, and nil
+// if that cannot be read.
 func reconstructLeaf(p nodeRange, damaged node, w Donors) node {
 	own := map[string][]byte{}
 	donated := map[string][][]byte{}
@@ -50,9 +54,9 @@ func reconstructLeaf(p nodeRange, damaged node, w Donors) node {
 	return nil
 }
 
-// plausible reports whether there is evidence that bits were flipped in the leaf n. For a flip in the offsets, it is enough that n is well
-// formed. A flip in an entry must be confirmed by a donor. Bytes outside the payload may exist in this file alone, so one bit there needs
-// no confirmation.
+// plausible reports whether there is evidence that bits were flipped in the leaf n. For a flip in
+// the offsets, it is enough that n is well formed. A flip in an entry must be confirmed by a donor.
+// Bytes outside the payload may exist in this file alone, so one bit there needs no confirmation.
 func (n node) plausible(bits []int, donated map[string][][]byte, payload func(Entry) int) bool {
 	guessed := 0
 	for _, bit := range bits {
@@ -87,7 +91,8 @@ const (
 	preferDonors              // for a leaf that is mostly garbage
 )
 
-// slot is a key with its candidate values, the likeliest first. A nil candidate says that the leaf lacks the key.
+// slot is a key with its candidate values, the likeliest first. A nil candidate says that the leaf
+// lacks the key.
 type slot struct {
 	key        []byte
 	candidates [][]byte
@@ -160,7 +165,8 @@ func majority(a []byte, others [][]byte) []byte {
 	return voted
 }
 
-// blends returns the values that take some bytes from a and some from b, if those are small and differ in two or three.
+// blends returns the values that take some bytes from a and some from b, if those are small and
+// differ in two or three.
 func blends(a, b []byte) (all [][]byte) {
 	if len(a) != len(b) || len(a) > maxFlipped {
 		return nil

@@ -19,13 +19,15 @@ const (
 	unknownLevel = -1
 )
 
-// Salvager reads what is left of one commit of a file that may be damaged. Unlike a Reader, it goes on after a bad node, and
-// reports which keys that hides. It serves one goroutine. The file may be appended to meanwhile.
+// Salvager reads what is left of one commit of a file that may be damaged. Unlike a Reader, it goes
+// on after a bad node, and reports which keys that hides. It serves one goroutine. The file may be
+// appended to meanwhile.
 type Salvager struct {
 	// Metadata and Live are those of the commit.
 	Metadata []byte
 	Live     int64
-	// ReadErr is the last error of the disk. What it has hidden is not damaged, and may be read another time.
+	// ReadErr is the last error of the disk. What it has hidden is not damaged, and may be read
+	// another time.
 	ReadErr error
 
 	file        *File
@@ -37,8 +39,8 @@ type Salvager struct {
 	patches     map[ref]node // nodes that are repaired in memory
 }
 
-// nodeRange is a node with the keys from first on and below end. A nil bound is not known. A nodeRange with a zero ref stands for children
-// of a damaged branch that cannot be found.
+// nodeRange is a node with the keys from first on and below end. A nil bound is not known. A
+// nodeRange with a zero ref stands for children of a damaged branch that cannot be found.
 type nodeRange struct {
 	ref
 	level      int
@@ -47,8 +49,8 @@ type nodeRange struct {
 	hint ref
 }
 
-// OpenSalvagers returns a Salvager for each of the commits of a file whose headers are intact or can be corrected, the newest first. They
-// read from fd.
+// OpenSalvagers returns a Salvager for each of the commits of a file whose headers are intact or
+// can be corrected, the newest first. They read from fd.
 func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 	f := &File{path: fd.Name(), fd: fd}
 	for _, offset := range []int64{0, headerBytes} {
@@ -82,9 +84,10 @@ func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 	return all, nil
 }
 
-// Scan yields the verified entries with from <= key < to, which are valid during the call. It stops at the first damage, or before
-// an entry for which yield returns false. It has then yielded all entries below reached. If resume is above that, the keys between
-// the two are hidden by damage. yield may call Scan.
+// Scan yields the verified entries with from <= key < to, which are valid during the call. It stops
+// at the first damage, or before an entry for which yield returns false. It has then yielded all
+// entries below reached. If resume is above that, the keys between the two are hidden by damage.
+// yield may call Scan.
 func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (reached, resume []byte) {
 	buffer := r.leaves
 	r.leaves = window{}
@@ -124,8 +127,9 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 	return reached, resume
 }
 
-// ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
-// is verified. It is good for Patch, which has a checksum to check it by.
+// ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves,
+// until yield returns false. Nothing of it is verified. It is good for Patch, which has a checksum
+// to check it by.
 func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
 	r.eachLeaf(from, to, &r.leaves, func(p nodeRange, n node, _ bool) bool {
 		if n == nil {
@@ -141,7 +145,8 @@ func (e Entry) within(from, to []byte) bool {
 	return len(e.Key) > 0 && bytes.Compare(e.Key, from) >= 0 && bytes.Compare(e.Key, to) < 0
 }
 
-// eachLeaf visits the leaves that may have keys from from on and below to, and the nodes below which nothing can be found.
+// eachLeaf visits the leaves that may have keys from from on and below to, and the nodes below
+// which nothing can be found.
 func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p nodeRange, n node, intact bool) bool) {
 	var descend func(nodeRange) bool
 	descend = func(p nodeRange) bool {
@@ -173,7 +178,8 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p nodeRa
 	}
 }
 
-// read returns the bytes of a node as they are, or nil if the disk does not give them. Like File.fetch, it tries twice.
+// read returns the bytes of a node as they are, or nil if the disk does not give them. Like
+// File.fetch, it tries twice.
 func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 	if n := r.patches[at]; n != nil || at.size == 0 {
 		return n, n != nil
@@ -233,8 +239,9 @@ func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) 
 	return all
 }
 
-// provenChildren returns the children of a damaged branch, and how many it has found. An entry is right if the node that it points
-// to has its checksum and its key. Each other entry gives a nodeRange without a ref.
+// provenChildren returns the children of a damaged branch, and how many it has found. An entry is
+// right if the node that it points to has its checksum and its key. Each other entry gives a
+// nodeRange without a ref.
 func (r *Salvager) provenChildren(p nodeRange, n node) (all []nodeRange, found int) {
 	var buffer window
 	var last []byte
@@ -266,8 +273,9 @@ func (p nodeRange) mayHave(child ref) bool {
 	return child.offset >= firstNode && child.size <= maxNode && child.offset <= p.offset-int64(child.size)
 }
 
-// correctEntries repairs those entries of the damaged branch n that lead to an intact child, as they are or with one bit of the
-// ref flipped. That leaves fewer flips for the branch's checksum to locate.
+// correctEntries repairs those entries of the damaged branch n that lead to an intact child, as
+// they are or with one bit of the ref flipped. That leaves fewer flips for the branch's checksum
+// to locate.
 func (r *Salvager) correctEntries(p nodeRange, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {
@@ -289,9 +297,10 @@ func (r *Salvager) correctEntries(p nodeRange, n node) {
 	}
 }
 
-// correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is how many intact children n points to
-// as it is. A wrong correction can match the checksum by chance, but then it breaks a pointer. So a correction of one bit must not
-// lose a child, and each further bit must gain one.
+// correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is how
+// many intact children n points to as it is. A wrong correction can match the checksum by chance,
+// but then it breaks a pointer. So a correction of one bit must not lose a child, and each further
+// bit must gain one.
 func (r *Salvager) correctBranch(p nodeRange, n node, found int) node {
 	for c, bits := range n.corrections(p.sum) {
 		if _, now := r.provenChildren(p, c); c.level() > 0 && now >= found+len(bits)-1 {
@@ -301,8 +310,9 @@ func (r *Salvager) correctBranch(p nodeRange, n node, found int) node {
 	return nil
 }
 
-// guessEntries decodes a node that may be damaged. An entry that makes no sense is left zero. Both the count and the first offset
-// say how many there are, and the last offset shows which of them is right.
+// guessEntries decodes a node that may be damaged. An entry that makes no sense is left zero. Both
+// the count and the first offset say how many there are, and the last offset shows which of them
+// is right.
 func (n node) guessEntries() []Entry {
 	if len(n) < nodeHead+8 {
 		return nil

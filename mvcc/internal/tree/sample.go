@@ -6,15 +6,18 @@ import (
 )
 
 const (
-	// sampleReadBytes bounds the leaves that a sample is expected to read. A leaf with a large value must be read whole for its checksum.
+	// sampleReadBytes bounds the leaves that a sample is expected to read. A leaf with a large
+	// value must be read whole for its checksum.
 	sampleReadBytes = 256 << 20
-	// maxFullBranchScan is the size of a map up to which a sample reads all lowest branches, which are about 1 % of it.
+	// maxFullBranchScan is the size of a map up to which a sample reads all lowest branches, which
+	// are about 1 % of it.
 	maxFullBranchScan = 8 << 30
 )
 
-// Sample yields at most about count random entries of a table, which is the keys with that first byte. An entry's chance grows with
-// its size, and weight is the number of entries that it stands for. So a weighted sum is an unbiased estimate of the sum over the
-// table. Key and value are valid only during the call. Sample calls pause between its steps, and ends once r.Err is set.
+// Sample yields at most about count random entries of a table, which is the keys with that first
+// byte. An entry's chance grows with its size, and weight is the number of entries that it stands
+// for. So a weighted sum is an unbiased estimate of the sum over the table. Key and value are valid
+// only during the call. Sample calls pause between its steps, and ends once r.Err is set.
 //
 // The table's entries must never be changed by a layer, only added.
 func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
@@ -44,7 +47,8 @@ func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, val
 	})
 }
 
-// sampler is the state of one Sample. A branch has the sizes of its leaves, so they can be drawn by size without being read.
+// sampler is the state of one Sample. A branch has the sizes of its leaves, so they can be drawn by
+// size without being read.
 type sampler struct {
 	*Reader
 	from, to []byte
@@ -97,8 +101,9 @@ func (s *sampler) pick(leaf node, weight float64) {
 	}
 }
 
-// stratifier does stratified sampling: the chances of the items are laid end to end, and one random point wins in each unit of that
-// line. That spreads the winners evenly, and unlike a fixed stride it cannot fall into step with a client that writes in a pattern.
+// stratifier does stratified sampling: the chances of the items are laid end to end, and one random
+// point wins in each unit of that line. That spreads the winners evenly, and unlike a fixed stride
+// it cannot fall into step with a client that writes in a pattern.
 type stratifier struct {
 	rng          *rand.Rand
 	passed, next float64

@@ -10,19 +10,21 @@ import (
 
 // table has the items whose keys begin with the same byte, in the order in which they came.
 //
-// Putting each key in its place would be most of the cost of a change, and is mostly wasted. Some tables get their keys in rising order,
-// some are only read by key, and some are hardly read before the flush. So the writer only appends. As long as each new key is greater
-// than the last, the list is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash index for
-// lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
+// Putting each key in its place would be most of the cost of a change, and is mostly wasted. Some
+// tables get their keys in rising order, some are only read by key, and some are hardly read before
+// the flush. So the writer only appends. As long as each new key is greater than the last, the list
+// is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash
+// index for lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
 //
-// A table that is full or needs an index is replaced by a copy. A reader of the old one finds all there that its watermark includes.
+// A table that is full or needs an index is replaced by a copy. A reader of the old one finds all
+// there that its watermark includes.
 type table struct {
 	name  byte
 	count atomic.Int32
 	items []address // the first count are set; the length is a power of two
 
-	// index is an open hash table with two slots for each of items, or nil. A slot is 0, or has 1 + a position in items in the bits
-	// that number the slots, and the key's hash in the others.
+	// index is an open hash table with two slots for each of items, or nil. A slot is 0, or has 1 +
+	// a position in items in the bits that number the slots, and the key's hash in the others.
 	index []uint32
 	order atomic.Pointer[runs]
 }

@@ -46,7 +46,8 @@ func liveBytes(r *Reader, at ref) int64 {
 	return sum
 }
 
-// The tree grows to several levels and shrinks to nothing, with keys longer than a node among the others.
+// The tree grows to several levels and shrinks to nothing, with keys longer than a node among
+// the others.
 func TestTreeIsAnOrderedMap(t *testing.T) {
 	const keys = 700
 	key := func(i int) string {

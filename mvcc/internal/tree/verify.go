@@ -10,8 +10,8 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Inspect returns the newest commit of a file that nobody writes, with its metadata. It needs no permission to write. The caller holds the
-// file, and must Retire and Release it.
+// Inspect returns the newest commit of a file that nobody writes, with its metadata. It needs no
+// permission to write. The caller holds the file, and must Retire and Release it.
 func Inspect(path string) (Version, []byte, error) {
 	pool := new(Pool)
 	v, metadata, err := pool.Load(path)
@@ -41,10 +41,11 @@ func (f *File) CompareHeaders() (err error) {
 	return f.readError(ref{}, err)
 }
 
-// Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes. It reads the disk, and neither
-// uses nor fills a cache. A node that has become corrupt on the disk below the page cache is written again from there; see
-// Refreshed. In a file that Inspect has opened, it is damage instead. next is the key to go on with, or nil at the end. The
-// caller holds the file.
+// Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes.
+// It reads the disk, and neither uses nor fills a cache. A node that has become corrupt on the disk
+// below the page cache is written again from there; see Refreshed. In a file that Inspect has
+// opened, it is damage instead. next is the key to go on with, or nil at the end. The caller holds
+// the file.
 func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
 	c := check{file: v.File, limit: limit}
 	if v.root.size > 0 {
@@ -116,7 +117,8 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		return nil, err
 	}
 	defer c.file.beginRead()()
-	// A sector that the disk cannot read even after it was written again is damage, whatever the cache has.
+	// A sector that the disk cannot read even after it was written again is damage, whatever the
+	// cache has.
 	return n, c.file.readError(at, c.file.recordRefresh(c.disk.Refresh(at.offset, len(n))))
 }
 
@@ -127,10 +129,12 @@ func (f *File) recordRefresh(rewritten bool, err error) error {
 	return err
 }
 
-// Refreshed reports whether, since the last call, Check or CheckHeader has repaired the disk from the page cache.
+// Refreshed reports whether, since the last call, Check or CheckHeader has repaired the disk from
+// the page cache.
 func (f *File) Refreshed() bool { return f != nil && f.refreshed.Swap(false) }
 
-// CheckHeader verifies that a start would find v, the last commit, at the file's path. Only the file's writer may call it.
+// CheckHeader verifies that a start would find v, the last commit, at the file's path. Only the
+// file's writer may call it.
 func (v Version) CheckHeader() error {
 	f := v.File
 	defer f.beginRead()()
@@ -146,22 +150,23 @@ func (v Version) CheckHeader() error {
 	return f.RefreshHeaders()
 }
 
-// RefreshHeaders makes sure that the disk has the headers, and not only the page cache. If writing them again does not help, the
-// file is damaged. Nobody may commit meanwhile.
+// RefreshHeaders makes sure that the disk has the headers, and not only the page cache. If writing
+// them again does not help, the file is damaged. Nobody may commit meanwhile.
 func (f *File) RefreshHeaders() error {
 	return f.readError(ref{}, f.recordRefresh(pagecache.RefreshFile(f.path, firstNode, nil, func(int) error {
 		return nil
 	})))
 }
 
-// Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum shows it.
+// Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum
+// shows it.
 func Incoherent(err error) bool {
 	return errors.Is(err, ErrDamaged) && !errors.As(err, new(*damage)) && !errors.Is(err, errGone)
 }
 
-// Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It returns nil if that node is intact
-// now, or if earlier is about what Load checks and the disk has the headers.
-// Damage that a caller has found in intact nodes, such as a missing entry, stands.
+// Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It
+// returns nil if that node is intact now, or if earlier is about what Load checks and the disk has
+// the headers. Damage that a caller has found in intact nodes, such as a missing entry, stands.
 func Recheck(path string, earlier error) error {
 	d, ok := errors.AsType[*damage](earlier)
 	if Incoherent(earlier) {

@@ -8,14 +8,17 @@ import (
 const (
 	maxReadAhead = 64 << 10
 	maxSkip      = nodeBytes // copying more than this costs more than another read
-	// maxParked is how many more segments a window keeps. The small leaves of a table come from several merges, each of which has written
-	// its own in order. So a scan goes back and forth between a few regions of the file, and moves forward in each.
+	// maxParked is how many more segments a window keeps. The small leaves of a table come from
+	// several merges, each of which has written its own in order. So a scan goes back and forth
+	// between a few regions of the file, and moves forward in each.
 	maxParked = 7
-	// smallReadAhead is maxReadAhead after a small leaf. It is less because there are several segments then.
+	// smallReadAhead is maxReadAhead after a small leaf. It is less because there are several
+	// segments then.
 	smallReadAhead = 12 << 10
 )
 
-// window is a segment of a file in memory, for one Version. While reads follow each other in the file, it grows.
+// window is a segment of a file in memory, for one Version. While reads follow each other in the
+// file, it grows.
 type window struct {
 	segment
 	parked []segment // earlier ones, the latest first
@@ -38,7 +41,8 @@ func (p *segment) leadsTo(r ref) bool { return r.offset >= p.offset && r.offset 
 // empty makes the next read go to the file.
 func (w *window) empty() { w.data, w.parked = w.data[:0], nil }
 
-// switchTo parks the current segment, and takes one that leads to r, or else the one that has waited longest.
+// switchTo parks the current segment, and takes one that leads to r, or else the one that has
+// waited longest.
 func (w *window) switchTo(r ref) {
 	i := slices.IndexFunc(w.parked, func(p segment) bool { return p.leadsTo(r) })
 	if i < 0 {

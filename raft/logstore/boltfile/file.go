@@ -8,7 +8,8 @@ import (
 	"os"
 )
 
-// PageSize is the only page size that Open supports. Fixing it locates the second meta page even if the first is damaged.
+// PageSize is the only page size that Open supports. Fixing it locates the second meta page even if
+// the first is damaged.
 const PageSize = 4096
 
 const (
@@ -52,8 +53,8 @@ func (d *Damage) Error() string {
 	return fmt.Sprintf("bbolt file %s at %s: %s", d.Path, d.Key, d.Detail)
 }
 
-// Open reads the meta pages of f and checks f's length against them. On success the File owns f. path is only for messages.
-// Errors: *Damage and I/O errors.
+// Open reads the meta pages of f and checks f's length against them. On success the File owns f.
+// path is only for messages. Errors: *Damage and I/O errors.
 func Open(f *os.File, path string) (*File, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -74,8 +75,8 @@ type Source interface {
 	io.Closer
 }
 
-// OpenForeign is Open for a file of size bytes that another program wrote, with pages of pageSize, from 1 KiB to 1 MiB.
-// A page that is longer than maxPage with its overflow counts as damage.
+// OpenForeign is Open for a file of size bytes that another program wrote, with pages of pageSize,
+// from 1 KiB to 1 MiB. A page that is longer than maxPage with its overflow counts as damage.
 func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
 	return loaded(&File{
 		file:     f,
@@ -93,7 +94,8 @@ func loaded(p *File) (*File, error) {
 	return p, nil
 }
 
-// LastTx is the number of the last transaction in the file. The meta page that says so has a checksum.
+// LastTx is the number of the last transaction in the file. The meta page that says so has a
+// checksum.
 func (p *File) LastTx() uint64 { return p.meta.Tx }
 
 // MetaAt returns the file offset of the meta page of LastTx.
@@ -102,7 +104,8 @@ func (p *File) MetaAt() int64 { return int64(p.meta.Tx%2) * p.pageSize }
 // Bytes is how much of the file is in use.
 func (p *File) Bytes() int64 { return int64(p.meta.Pages) * p.pageSize }
 
-// LostMeta reports whether one of the two meta pages is invalid. If it was the newer one, the last transaction is missing.
+// LostMeta reports whether one of the two meta pages is invalid. If it was the newer one, the last
+// transaction is missing.
 func (p *File) LostMeta() bool { return p.lostMeta }
 
 // Path returns the path given to Open.

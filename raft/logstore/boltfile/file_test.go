@@ -14,7 +14,8 @@ import (
 
 var own = []byte("own")
 
-// writeTestFile makes a bbolt file with n values in bucket "j", of all sizes, the larger ones in buckets of their own.
+// writeTestFile makes a bbolt file with n values in bucket "j", of all sizes, the larger ones in
+// buckets of their own.
 func writeTestFile(t testing.TB, n int) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "seed.db")
@@ -56,8 +57,8 @@ func open(path string) (*File, error) {
 	return p, nil
 }
 
-// TestWalk reads what bbolt wrote: in order, complete, and each value again by its location. From an empty
-// bucket on, through inline ones, to trees of several levels.
+// TestWalk reads what bbolt wrote: in order, complete, and each value again by its location. From
+// an empty bucket on, through inline ones, to trees of several levels.
 func TestWalk(t *testing.T) {
 	for _, n := range []int{1, 2, 5, 40, 700} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -98,7 +99,8 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// TestShortFile: whatever the length, a file shorter than its meta pages say is damage, not a SIGBUS.
+// TestShortFile: whatever the length, a file shorter than its meta pages say is damage, not
+// a SIGBUS.
 func TestShortFile(t *testing.T) {
 	path := writeTestFile(t, 40)
 	p, err := open(path)

@@ -7,8 +7,9 @@ import (
 	"io"
 )
 
-// MetaBytes is how much of a meta page is used. After the page header come magic, version, page size, flags, root page, sequence,
-// freelist page, page count, transaction, and an FNV-64a sum of these. Numbers are in the machine's byte order.
+// MetaBytes is how much of a meta page is used. After the page header come magic, version, page
+// size, flags, root page, sequence, freelist page, page count, transaction, and an FNV-64a sum of
+// these. Numbers are in the machine's byte order.
 const MetaBytes = pageHeader + 64
 
 // ErrBadMeta means that a meta page is damaged, or that the file is no bbolt file.
@@ -23,7 +24,8 @@ type Meta struct {
 	Tx       uint64 // number of the last transaction
 }
 
-// ReadMeta reads and verifies the meta page at off. Errors: ErrBadMeta, io.EOF if the file is too short, and those of r.
+// ReadMeta reads and verifies the meta page at off. Errors: ErrBadMeta, io.EOF if the file is too
+// short, and those of r.
 func ReadMeta(r io.ReaderAt, off int64) (Meta, error) {
 	var page [MetaBytes]byte
 	if _, err := r.ReadAt(page[:], off); err != nil {

@@ -6,7 +6,8 @@ import (
 	"fmt"
 )
 
-// Page is one page with its overflow, or the inline page of a small bucket. buf holds at least its beginning.
+// Page is one page with its overflow, or the inline page of a small bucket. buf holds at least its
+// beginning.
 type Page struct {
 	p      *File
 	id     uint64
@@ -211,7 +212,8 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 	return inline, inline.header()
 }
 
-// blob locates the value of element e of pg. If e is a bucket, the value is under the key own in that bucket.
+// blob locates the value of element e of pg. If e is a bucket, the value is under the key own in
+// that bucket.
 func (pg Page) blob(e element, own []byte) (Page, element, error) {
 	if !e.bucket {
 		return pg, e, nil

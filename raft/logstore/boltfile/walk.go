@@ -9,15 +9,19 @@ type Place struct {
 
 // Walker visits all keys of a tree in order.
 type Walker struct {
-	// Own is the key of the only value in a nested bucket. Such a bucket is visited as if it were that value.
+	// Own is the key of the only value in a nested bucket. Such a bucket is visited as if it were
+	// that value.
 	Own []byte
 	// buf holds the leaf being visited, inner the page of a blob that has one of its own.
 	buf, inner []byte
-	// Use gets each key and its value, both valid during the call, and the value's location. Its error ends the walk.
+	// Use gets each key and its value, both valid during the call, and the value's location. Its
+	// error ends the walk.
 	Use func(key, value []byte, at Place) error
-	// Note is called if Use is nil. It gets only the locations, so no value is read. The key is valid during the call.
+	// Note is called if Use is nil. It gets only the locations, so no value is read. The key is
+	// valid during the call.
 	Note func(key []byte, at Place)
-	// Bad is called for each damaged location; the subtree below is skipped. Its error ends the walk.
+	// Bad is called for each damaged location; the subtree below is skipped. Its error ends
+	// the walk.
 	Bad func(*Damage) error
 
 	seen map[uint64]struct{}

@@ -39,7 +39,8 @@ func newFixture(t testing.TB) *fixture {
 	return r
 }
 
-// wrappedFixture returns a fixture that has gone round its file with n records of one block, of which two are live.
+// wrappedFixture returns a fixture that has gone round its file with n records of one block, of
+// which two are live.
 func wrappedFixture(t testing.TB, n int) *fixture {
 	r := newFixture(t)
 	for range n {
@@ -88,7 +89,8 @@ func (r *fixture) want(image []byte, n int) {
 	}
 }
 
-// TestTornWrite cuts a record after every byte, and loses any of its sectors: over older records, and where the ring wraps.
+// TestTornWrite cuts a record after every byte, and loses any of its sectors: over older records,
+// and where the ring wraps.
 func TestTornWrite(t *testing.T) {
 	for _, n := range []int{10, 13} {
 		r := wrappedFixture(t, n)
@@ -107,7 +109,8 @@ func TestTornWrite(t *testing.T) {
 	}
 }
 
-// TestRing appends and releases at random, at times on a full disk. No live record is ever overwritten.
+// TestRing appends and releases at random, at times on a full disk. No live record is ever
+// overwritten.
 func TestRing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 30 {
@@ -127,7 +130,8 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// TestTrace bypasses the journal at every position of the ring, and then appends a record that may wrap.
+// TestTrace bypasses the journal at every position of the ring, and then appends a record that
+// may wrap.
 func TestTrace(t *testing.T) {
 	for n := range 16 {
 		r := wrappedFixture(t, n)
@@ -166,7 +170,8 @@ func TestTrace(t *testing.T) {
 	}
 }
 
-// TestCorruptionIsNoTornTail: whatever is corrupted, Scan returns every record, for the caller's checksums to judge, or an error.
+// TestCorruptionIsNoTornTail: whatever is corrupted, Scan returns every record, for the caller's
+// checksums to judge, or an error.
 func TestCorruptionIsNoTornTail(t *testing.T) {
 	for _, n := range []int{8, 10} {
 		r := wrappedFixture(t, n)
@@ -206,7 +211,8 @@ func TestCorruptionIsNoTornTail(t *testing.T) {
 	}
 }
 
-// TestLostWrite: the disk has dropped a synced sector. The record looks torn, but a later one proves that it was acknowledged.
+// TestLostWrite: the disk has dropped a synced sector. The record looks torn, but a later one
+// proves that it was acknowledged.
 func TestLostWrite(t *testing.T) {
 	image, r := wrappedFixture(t, 8).durable(), wrappedFixture(t, 10)
 	now := r.durable()

@@ -46,9 +46,11 @@ func (m Image) newest() (seq, record uint64) {
 	return seq, record
 }
 
-// Scan returns the records from sequence next on, which follow the cursor after. It leaves out a torn last record.
+// Scan returns the records from sequence next on, which follow the cursor after. It leaves out a
+// torn last record.
 //
-// An error means that acknowledged records may be missing after those returned. A crash never causes it.
+// An error means that acknowledged records may be missing after those returned. A crash never
+// causes it.
 func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	var records []Record
 	for end := after.End; ; next++ {
@@ -92,7 +94,8 @@ func (m Image) find(seq uint64, end int64) (_ Record, whole bool, err error) {
 
 var errTruncated = errors.New("the journal is truncated")
 
-// check reports whether the record at off was written to its end. Only an intact trailer of another record proves that it was not.
+// check reports whether the record at off was written to its end. Only an intact trailer of another
+// record proves that it was not.
 func (m Image) check(off int64, want trailer) (_ Record, whole bool, err error) {
 	size := int64(len(m.Bytes))
 	if int64(want.length) > size {

@@ -9,7 +9,8 @@ import (
 const (
 	// SectorBytes is the unit that a disk may lose or reorder at a power cut.
 	SectorBytes = 512
-	// BlockBytes is the alignment of records. No two share a page, so no write touches an acknowledged record.
+	// BlockBytes is the alignment of records. No two share a page, so no write touches an
+	// acknowledged record.
 	BlockBytes = 4096
 
 	trailerBytes = 16

@@ -12,7 +12,8 @@ import (
 const (
 	// firstBytes is the size of a new file. It is small, so that opening a store is cheap.
 	firstBytes = 4 * BlockBytes
-	// maxStepBytes bounds how much more a file grows than a record needs, because that record waits meanwhile.
+	// maxStepBytes bounds how much more a file grows than a record needs, because that record waits
+	// meanwhile.
 	maxStepBytes = 1 << 20
 )
 
@@ -23,7 +24,8 @@ type File interface {
 	Sync() error
 }
 
-// ErrFull says that a record was not written for lack of space: the file is at its limit, or the disk is full.
+// ErrFull says that a record was not written for lack of space: the file is at its limit, or the
+// disk is full.
 var ErrFull = errors.New("journal is full")
 
 // Cursor is the position after a record. The zero value is the start of a new file.
@@ -36,7 +38,8 @@ type Cursor struct {
 type Writer struct {
 	file File
 	id   uint32
-	// size is how much of the file has trailers and is durable. Its last block stays unused, so that Scan finds trailers after any record.
+	// size is how much of the file has trailers and is durable. Its last block stays unused, so
+	// that Scan finds trailers after any record.
 	size, limit int64
 	cursor      Cursor
 	live        []Record // not released, oldest first
@@ -44,7 +47,8 @@ type Writer struct {
 	err         error
 }
 
-// Create begins a journal in the empty file f, which will grow up to limit bytes. id tells it from other journals.
+// Create begins a journal in the empty file f, which will grow up to limit bytes. id tells it from
+// other journals.
 func Create(f File, id uint32, limit int64) (*Writer, error) {
 	w := &Writer{file: f, id: id, limit: max(firstBytes, limit/BlockBytes*BlockBytes)}
 	if err := w.grow(firstBytes); err != nil {
@@ -53,9 +57,11 @@ func Create(f File, id uint32, limit int64) (*Writer, error) {
 	return w, nil
 }
 
-// Append makes data durable as record seq. Sequences start above 0 and rise. They may skip numbers that the caller has stored itself (Trace).
+// Append makes data durable as record seq. Sequences start above 0 and rise. They may skip numbers
+// that the caller has stored itself (Trace).
 //
-// After ErrFull the Writer remains usable. After any other error the record's outcome is unknown, and every later Append fails.
+// After ErrFull the Writer remains usable. After any other error the record's outcome is unknown,
+// and every later Append fails.
 func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	if w.err != nil {
 		return Cursor{}, w.err
@@ -79,12 +85,14 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	return w.cursor, nil
 }
 
-// Trace says that the caller's own store has made all records up to seq durable, though seq was never appended. It releases them,
-// and leaves a trace, by which Scan fails if it is asked for seq: that shows that the caller's store has lost its end.
+// Trace says that the caller's own store has made all records up to seq durable, though seq was
+// never appended. It releases them, and leaves a trace, by which Scan fails if it is asked for seq:
+// that shows that the caller's store has lost its end.
 //
-// The trace is one sector of a record seq+1, and so looks like what a torn write leaves. It lies where that record cannot begin,
-// so that Scan does not take it for the record if the real one is corrupt. The record seq is durable without the trace, which is
-// therefore not synced, and whose failure is no error.
+// The trace is one sector of a record seq+1, and so looks like what a torn write leaves. It lies
+// where that record cannot begin, so that Scan does not take it for the record if the real one is
+// corrupt. The record seq is durable without the trace, which is therefore not synced, and whose
+// failure is no error.
 func (w *Writer) Trace(seq uint64) {
 	if w.err != nil {
 		return
@@ -142,9 +150,11 @@ func (w *Writer) allocate(n int64) (int64, error) {
 	return 0, ErrFull
 }
 
-// grow writes unused sectors up to size. A record then overwrites allocated blocks, and its sync has no metadata to write.
+// grow writes unused sectors up to size. A record then overwrites allocated blocks, and its sync
+// has no metadata to write.
 //
-// It writes block by block. After one large write Linux would cache the range in large folios, which make each small sync more costly.
+// It writes block by block. After one large write Linux would cache the range in large folios,
+// which make each small sync more costly.
 func (w *Writer) grow(size int64) error {
 	for off := w.size; off < size; off += BlockBytes {
 		if err := w.write(off, 0, nil); err != nil {

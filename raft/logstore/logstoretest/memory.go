@@ -21,8 +21,8 @@ const (
 	Kept
 )
 
-// Memory is a multiraft.LogStore without a disk. A successful Commit survives Crash, unless HoldSyncs is in effect. It is
-// deterministic: it starts no goroutine and reads no clock.
+// Memory is a multiraft.LogStore without a disk. A successful Commit survives Crash, unless
+// HoldSyncs is in effect. It is deterministic: it starts no goroutine and reads no clock.
 type Memory struct {
 	mu struct {
 		sync.RWMutex
@@ -40,7 +40,8 @@ type failure struct {
 	fate Fate
 }
 
-// logs are the groups of a store. A memLog is never changed in place, so copies of the map share them.
+// logs are the groups of a store. A memLog is never changed in place, so copies of the map
+// share them.
 type logs map[wire.GroupID]*memLog
 
 type memLog struct {
@@ -249,14 +250,16 @@ func (m *Memory) Close() error {
 	return nil
 }
 
-// FailNext makes the next commit fail with err and halts the store; fate says what a restart will find of it.
+// FailNext makes the next commit fail with err and halts the store; fate says what a restart will
+// find of it.
 func (m *Memory) FailNext(err error, fate Fate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.failure = &failure{err, fate}
 }
 
-// HoldSyncs simulates a disk that ignores syncs. Commits succeed and are visible, but until Sync a crash loses them.
+// HoldSyncs simulates a disk that ignores syncs. Commits succeed and are visible, but until Sync a
+// crash loses them.
 func (m *Memory) HoldSyncs() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -279,8 +282,8 @@ func (m *Memory) Unsynced() int {
 	return m.mu.unsynced
 }
 
-// Crash returns what a restart after a crash at this moment finds, and takes the old store out of service. A
-// commit in progress is lost.
+// Crash returns what a restart after a crash at this moment finds, and takes the old store out of
+// service. A commit in progress is lost.
 func (m *Memory) Crash() *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()

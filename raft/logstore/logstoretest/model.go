@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Model is a naive reference store: each log is a map from index to entry. It also generates random batches, which depend only on
-// the seed.
+// Model is a naive reference store: each log is a map from index to entry. It also generates random
+// batches, which depend only on the seed.
 type Model struct {
 	rng    *rand.Rand
 	groups map[wire.GroupID]*modelGroup
@@ -147,7 +147,8 @@ func (m *Model) reset(u *wire.LogUpdate, g *modelGroup) {
 	g.last = u.ResetTo
 }
 
-// entries puts entries into u: mostly after the last one, sometimes in place of some that are not committed.
+// entries puts entries into u: mostly after the last one, sometimes in place of some that are not
+// committed.
 func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	from := g.last + 1
 	if lo := max(g.first, g.hard.Commit+1); lo <= g.last && m.rng.IntN(4) == 0 {
@@ -316,7 +317,8 @@ func (m *Model) compareSome(t testing.TB, s Store) {
 	}
 }
 
-// sameEntries reports the first difference; go-cmp takes minutes over two long slices of large entries.
+// sameEntries reports the first difference; go-cmp takes minutes over two long slices of large
+// entries.
 func sameEntries(want, got []wire.Entry) error {
 	if len(got) != len(want) {
 		return fmt.Errorf("%d entries, want %d", len(got), len(want))

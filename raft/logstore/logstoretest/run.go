@@ -161,7 +161,8 @@ func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
 	}
 }
 
-// testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not halt.
+// testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does
+// not halt.
 func testRules(t *testing.T, s *storeUnderTest) {
 	s.commit(
 		create,
@@ -428,8 +429,9 @@ func resetUpdate(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate
 	}
 }
 
-// testReset: log, commit index and membership move to a snapshot together, whether it lies beyond the log or in the
-// middle of one that another leader made; the next entry follows it, and a later snapshot follows.
+// testReset: log, commit index and membership move to a snapshot together, whether it lies beyond
+// the log or in the middle of one that another leader made; the next entry follows it, and a later
+// snapshot follows.
 func testReset(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4)...))
 	for _, u := range []wire.LogUpdate{
@@ -471,7 +473,8 @@ func checkReset(t *testing.T, s Store, u *wire.LogUpdate) {
 	}
 }
 
-// testResetRules: a reset alone, backwards, or to what contradicts it is refused and changes nothing.
+// testResetRules: a reset alone, backwards, or to what contradicts it is refused and changes
+// nothing.
 func testResetRules(t *testing.T, s *storeUnderTest) {
 	known := put(1, entries(1, 1, 1, 2, 3, 4)...)
 	known.HardState.Commit = 2
@@ -607,8 +610,8 @@ func testManyGroups(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// testConcurrentReaders: readers see a prefix-consistent log while the writer appends, supersedes and compacts.
-// An entry's data names index and term; the race detector does the rest.
+// testConcurrentReaders: readers see a prefix-consistent log while the writer appends, supersedes
+// and compacts. An entry's data names index and term; the race detector does the rest.
 func testConcurrentReaders(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	done := make(chan struct{})

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkSameLog checks that results and snapshot bytes do not depend on how a log is cut into batches.
+// checkSameLog checks that results and snapshot bytes do not depend on how a log is cut into
+// batches.
 func checkSameLog(t *checkRun) {
 	cmds := t.next(historyCommands)
 	one, other := t.machine(nil), t.machine(nil)
@@ -26,8 +27,9 @@ func checkSameLog(t *checkRun) {
 	t.wantState(other, state, "the same log in other batches")
 }
 
-// checkSharedIndex checks that every command of an entry counts. A machine that takes the index for a command's identity keeps only the
-// first or the last. It does so on all replicas alike, so no comparison of replicas shows it.
+// checkSharedIndex checks that every command of an entry counts. A machine that takes the index for
+// a command's identity keeps only the first or the last. It does so on all replicas alike, so no
+// comparison of replicas shows it.
 func checkSharedIndex(t *checkRun) {
 	for _, kept := range []int{0, perEntry - 1} {
 		one := t.next(probedEntries * perEntry)
@@ -46,7 +48,8 @@ func checkSharedIndex(t *checkRun) {
 	}
 }
 
-// distinguishes reports whether two lists of commands ever lead to different states, if each entry holds packed of them.
+// distinguishes reports whether two lists of commands ever lead to different states, if each entry
+// holds packed of them.
 func (t *checkRun) distinguishes(one, other []multiraft.Command, packed int) bool {
 	a, b := t.machine(nil), t.machine(nil)
 	for i := range one {
@@ -63,8 +66,9 @@ func (t *checkRun) distinguishes(one, other []multiraft.Command, packed int) boo
 	return false
 }
 
-// checkRestoreAtLaterIndex checks a snapshot whose index is above that of its last command, as after an election. The machine must take the
-// index from the argument of Restore, and not from the state.
+// checkRestoreAtLaterIndex checks a snapshot whose index is above that of its last command, as
+// after an election. The machine must take the index from the argument of Restore, and not from
+// the state.
 func checkRestoreAtLaterIndex(t *checkRun) {
 	m := t.machine(t.next(followUpCommands))
 	t.last += 2
@@ -81,8 +85,9 @@ func checkRestoreAtLaterIndex(t *checkRun) {
 	t.must(sameResults(t.apply(m, rest), t.apply(replica, rest)), "restored and gone on")
 }
 
-// checkComparable checks that correct replicas of a Comparable machine give the same bytes and format, whether they have applied the log
-// in other batches or were restored, and however far they have gone on since. Otherwise a cluster would discard one of them.
+// checkComparable checks that correct replicas of a Comparable machine give the same bytes and
+// format, whether they have applied the log in other batches or were restored, and however far they
+// have gone on since. Otherwise a cluster would discard one of them.
 func checkComparable(t *checkRun) {
 	first := t.next(historyCommands)
 	one := t.machine(first)
@@ -138,8 +143,8 @@ func checkQueries(t *checkRun) {
 	t.wantState(m, state, "after queries")
 }
 
-// checkFrozenStays checks that Apply neither changes a frozen state nor waits while another goroutine writes it. With -race it also
-// finds memory that the two share.
+// checkFrozenStays checks that Apply neither changes a frozen state nor waits while another
+// goroutine writes it. With -race it also finds memory that the two share.
 func checkFrozenStays(t *checkRun) {
 	m := t.machine(nil)
 	for round := range 5 {
@@ -200,7 +205,8 @@ func (g *gate) Write(b []byte) (int, error) {
 	return g.Writer.Write(b)
 }
 
-// checkRestoredContinues checks that Restore gives an empty or lagging machine the exact state of the source, and the same later results.
+// checkRestoredContinues checks that Restore gives an empty or lagging machine the exact state of
+// the source, and the same later results.
 func checkRestoredContinues(t *checkRun) {
 	first := t.next(historyCommands)
 	m, behind := t.machine(first), t.machine(first)
@@ -224,8 +230,8 @@ func checkRestoredContinues(t *checkRun) {
 // errStream is the read error of a damaged stream.
 var errStream = errors.New("the stream cannot be trusted")
 
-// checkRestoreIsAtomic checks that Restore fails and changes nothing if the state is truncated, has trailing bytes or ends in a read
-// error.
+// checkRestoreIsAtomic checks that Restore fails and changes nothing if the state is truncated, has
+// trailing bytes or ends in a read error.
 func checkRestoreIsAtomic(t *checkRun) {
 	first := t.next(followUpCommands)
 	m, ahead := t.machine(first), t.machine(first)
@@ -266,8 +272,8 @@ func sampleOffsets(n int) []int {
 	return at
 }
 
-// checkDamagedState checks that a flipped bit causes no panic, and that a refused state changes nothing. The machine need not detect the
-// damage, because the snapshot store does.
+// checkDamagedState checks that a flipped bit causes no panic, and that a refused state changes
+// nothing. The machine need not detect the damage, because the snapshot store does.
 func checkDamagedState(t *checkRun) {
 	m := t.machine(t.next(historyCommands))
 	state := t.stateOf(m)

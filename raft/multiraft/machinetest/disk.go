@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkReopen checks that a reopened machine has the same state and index and continues from there, also right after a Restore.
+// checkReopen checks that a reopened machine has the same state and index and continues from there,
+// also right after a Restore.
 func checkReopen(t *checkRun) {
 	m, replica := t.machine(nil), t.machine(nil)
 	m, at := t.Reopen(t.TB, m)
@@ -37,8 +38,8 @@ func checkReopen(t *checkRun) {
 	}
 }
 
-// checkCrashes checks that a crash leaves an earlier state with the matching index, from which the log can be replayed. Nothing before
-// a Freeze or a Restore may be lost.
+// checkCrashes checks that a crash leaves an earlier state with the matching index, from which the
+// log can be replayed. Nothing before a Freeze or a Restore may be lost.
 func checkCrashes(t *checkRun) {
 	m, reference := t.machine(nil), t.machine(nil)
 	was := map[wire.Index][]byte{0: t.stateOf(reference)} // what the state is after each batch

@@ -17,17 +17,17 @@ import (
 type Harness struct {
 	// New returns an empty machine, the same each time. It registers any cleanup with t.
 	New func(t testing.TB) multiraft.Snapshotter
-	// Command returns a random command. The checks cover only what the commands reach, so they should add, replace, delete,
-	// repeat, and sometimes be refused.
+	// Command returns a random command. The checks cover only what the commands reach, so they
+	// should add, replace, delete, repeat, and sometimes be refused.
 	Command func(rng *rand.Rand) []byte
 	// Query returns a random request. Leave it nil if the machine has no queries.
 	Query func(rng *rand.Rand) []byte
 
-	// Reopen closes m's files and opens them again. It returns the new machine and its applied index; m is not used afterwards.
-	// Leave it nil for a machine in memory.
+	// Reopen closes m's files and opens them again. It returns the new machine and its applied
+	// index; m is not used afterwards. Leave it nil for a machine in memory.
 	Reopen func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
-	// Crash is like Reopen, but opens what a crash at this moment would leave on disk. m stays in use. Leave it nil for a machine
-	// in memory.
+	// Crash is like Reopen, but opens what a crash at this moment would leave on disk. m stays in
+	// use. Leave it nil for a machine in memory.
 	Crash func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
 }
 
@@ -68,7 +68,8 @@ func checks() []check {
 	}
 }
 
-// checkRun is one run of a check. It generates commands at rising indexes, and ends at the first violation.
+// checkRun is one run of a check. It generates commands at rising indexes, and ends at the first
+// violation.
 type checkRun struct {
 	testing.TB
 	*Harness
@@ -120,8 +121,8 @@ func (t *checkRun) freeze(m multiraft.Snapshotter) multiraft.Frozen {
 	return f
 }
 
-// next returns n commands. Those of one entry share its index. Indexes have gaps, as entries without a command are in the log
-// too, and terms rise.
+// next returns n commands. Those of one entry share its index. Indexes have gaps, as entries
+// without a command are in the log too, and terms rise.
 func (t *checkRun) next(n int) []multiraft.Command {
 	batch := make([]multiraft.Command, n)
 	for i := range batch {
@@ -140,7 +141,8 @@ func (t *checkRun) next(n int) []multiraft.Command {
 // command returns a copy of a random command. As on a node, an empty one is not nil.
 func (t *checkRun) command() []byte { return append([]byte{}, t.Command(t.rng)...) }
 
-// applyBatch calls Apply as the engine does: the batch is cleared afterwards, and the data still belongs to the log.
+// applyBatch calls Apply as the engine does: the batch is cleared afterwards, and the data still
+// belongs to the log.
 func applyBatch(m multiraft.StateMachine, cmds []multiraft.Command) ([][]byte, error) {
 	passed := slices.Clone(cmds)
 	data := make([][]byte, len(cmds))
@@ -167,7 +169,8 @@ func query(m multiraft.StateMachine, request []byte) ([]byte, error) {
 	return bytes.Clone(answer), err
 }
 
-// apply applies cmds and returns all results. A batch ends with the entry in which it reaches maxCommands commands.
+// apply applies cmds and returns all results. A batch ends with the entry in which it reaches
+// maxCommands commands.
 func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) ([][]byte, error) {
 	var all [][]byte
 	for len(cmds) > 0 {

@@ -2,7 +2,8 @@ package machinetest
 
 import "time"
 
-// Sizes of the checks: large enough for about a hundred commands of each kind, small enough for a machine on disk.
+// Sizes of the checks: large enough for about a hundred commands of each kind, small enough for a
+// machine on disk.
 const (
 	// historyCommands is how many commands make a state.
 	historyCommands = 600
@@ -14,6 +15,7 @@ const (
 	probedEntries, perEntry = 50, 4
 	// damageOffsets is the number of offsets at which a state is truncated or damaged.
 	damageOffsets = 100
-	// timeout is how long Apply may take while a frozen state is written. It only has to detect a deadlock.
+	// timeout is how long Apply may take while a frozen state is written. It only has to detect a
+	// deadlock.
 	timeout = 20 * time.Second
 )

@@ -18,8 +18,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// cells is the machine that the suite is tested with. It has 256 numbers: a command's first byte picks one, and its second byte is the new
-// value, where zero means none. With a disk, state and index are stored at every Apply. Each fault is a bug that a real machine may have.
+// cells is the machine that the suite is tested with. It has 256 numbers: a command's first byte
+// picks one, and its second byte is the new value, where zero means none. With a disk, state and
+// index are stored at every Apply. Each fault is a bug that a real machine may have.
 type cells struct {
 	fault string
 	set   map[byte]byte

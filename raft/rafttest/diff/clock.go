@@ -8,9 +8,10 @@ import (
 	"flotilla/raft"
 )
 
-// Election timeouts are drawn at random: ours from the seed, the reference's from the system's entropy, with no way to
-// give it another. So that a schedule replays and both sides campaign at the same tick, the reference's timeout is set to
-// ours, and our clock is read, through these fields. Nothing is ever written into our core.
+// Election timeouts are drawn at random: ours from the seed, the reference's from the system's
+// entropy, with no way to give it another. So that a schedule replays and both sides campaign at
+// the same tick, the reference's timeout is set to ours, and our clock is read, through these
+// fields. Nothing is ever written into our core.
 var (
 	ourElapsed   = fieldOf[raft.Core, int]("elapsed")
 	ourTimeout   = fieldOf[raft.Core, int]("electionTimeout")
@@ -40,8 +41,8 @@ func (f field[S, T]) in(s *S) *T {
 	return (*T)(reflect.ValueOf(s).Elem().FieldByIndex(f).Addr().UnsafePointer())
 }
 
-// alignClock makes both halves of p campaign at the same tick. Where our clock differs, other than after one of the
-// steps that are listed, the run fails.
+// alignClock makes both halves of p campaign at the same tick. Where our clock differs, other than
+// after one of the steps that are listed, the run fails.
 func (w *simulation) alignClock(p *pair, c *stimulus) {
 	if !p.alive {
 		return

@@ -135,8 +135,8 @@ func (w *simulation) compareReads(p *pair, c *stimulus) {
 	}
 }
 
-// batched reports whether reads shared a round in the leadership that answers p. Then the first heartbeat of the
-// reference confirms one of them, and of ours all.
+// batched reports whether reads shared a round in the leadership that answers p. Then the first
+// heartbeat of the reference confirms one of them, and of ours all.
 func (w *simulation) batched(p *pair) bool {
 	if p.now.lead == wire.NoNode {
 		return false

@@ -18,8 +18,8 @@ func addDeparture(id, what, why string) departure {
 	return departure(len(departures) - 1)
 }
 
-// The departures. "here: ..." says what the harness does to keep both sides comparable. The byte limits of appends and
-// windows are not compared; they are unlimited on both sides.
+// The departures. "here: ..." says what the harness does to keep both sides comparable. The byte
+// limits of appends and windows are not compared; they are unlimited on both sides.
 var (
 	depCommitAdvice = addDeparture(
 		"commit-advice",

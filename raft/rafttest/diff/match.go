@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareMessages pairs the messages of the two sides. A message that only one side sends must be a departure, or
-// wait for the disk on the other one.
+// compareMessages pairs the messages of the two sides. A message that only one side sends must be a
+// departure, or wait for the disk on the other one.
 func (w *simulation) compareMessages(p *pair, c *stimulus) {
 	if c.kind == doDeliver && c.m.typ == wire.MsgAppend {
 		p.verifyAppend(c.m)
@@ -135,7 +135,8 @@ func (w *simulation) explain(p *pair, c *stimulus, side int, m *unmatchedMessage
 	return 0, false
 }
 
-// explainReadReply: ours refuses reads, and may know earlier that one is confirmed. Index and read must be right all the same.
+// explainReadReply: ours refuses reads, and may know earlier that one is confirmed. Index and read
+// must be right all the same.
 func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure, bool) {
 	if side == sideTheirs {
 		if d, ok := p.endedEarly[m.read]; ok {
@@ -170,8 +171,8 @@ func (p *pair) takeOther(side int, match func(unmatchedMessage) bool) bool {
 	return i >= 0
 }
 
-// explainAppend allows appends to be sent at other times, if what they say is right: it is the leader's log and
-// commit index.
+// explainAppend allows appends to be sent at other times, if what they say is right: it is the
+// leader's log and commit index.
 func (w *simulation) explainAppend(p *pair, c *stimulus, side int, m *message) (departure, bool) {
 	log := p.ours.log
 	right := m.term == p.now.term &&
@@ -239,7 +240,8 @@ func explainAppendReply(p *pair, side int, m *unmatchedMessage) (departure, bool
 	return 0, false
 }
 
-// takeNotice reports whether a stale request for a vote, or a stale snapshot, has not been answered with term yet, and counts the answer.
+// takeNotice reports whether a stale request for a vote, or a stale snapshot, has not been answered
+// with term yet, and counts the answer.
 func (p *pair) takeNotice(to wire.NodeID, term wire.Term) bool {
 	n := &p.noticed[to]
 	if n.term != term || n.count == 0 {

@@ -30,7 +30,8 @@ type message struct {
 	round       uint64 // heartbeats and replies: our number of the read round
 	position    uint64 // heartbeats and replies: the reference's
 	entries     []wire.Entry
-	// commitHint and commitHintTerm are the commit index and its term in our election messages (departure commit-advice).
+	// commitHint and commitHintTerm are the commit index and its term in our election messages
+	// (departure commit-advice).
 	commitHint     wire.Index
 	commitHintTerm wire.Term
 	// snap goes with a MsgSnapshot.
@@ -161,7 +162,8 @@ func fromOurs(m *wire.Message) message {
 	return c
 }
 
-// toOurs is what our core is given for a message. context is that of a read, commit the sender's commit index.
+// toOurs is what our core is given for a message. context is that of a read, commit the sender's
+// commit index.
 func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 	m := wire.Message{
 		Group:    group,
@@ -341,8 +343,8 @@ var theirChanges = [...]pb.ConfChangeType{
 	wire.ChangeRemove: pb.ConfChangeRemoveNode, wire.ChangeDemote: pb.ConfChangeAddLearnerNode,
 }
 
-// changeToTheirs translates the data of a change entry of ours, which travels along: theirs has no base and no word for
-// demoting.
+// changeToTheirs translates the data of a change entry of ours, which travels along: theirs has no
+// base and no word for demoting.
 func changeToTheirs(data []byte) *pb.ConfChangeV2 {
 	set := wire.ReadChangeSet(wire.NewReader(data))
 	cc := &pb.ConfChangeV2{}
@@ -374,7 +376,8 @@ func snapshotToTheirs(s *wire.Snapshot) *pb.Snapshot {
 		AutoLeave:      new(m.Joint()),
 	}
 	return &pb.Snapshot{
-		// The data is only the index of the change that made the membership, which the reference does not know.
+		// The data is only the index of the change that made the membership, which the reference
+		// does not know.
 		Data: readContext(uint64(m.Index)),
 		Metadata: &pb.SnapshotMetadata{
 			Index:     new(uint64(s.Index)),

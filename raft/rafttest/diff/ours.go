@@ -22,7 +22,8 @@ type ours struct {
 	installed wire.Snapshot // the last one
 }
 
-// maxTurns bounds how often in a row a core may have something ready without being called: beyond it, it spins.
+// maxTurns bounds how often in a row a core may have something ready without being called: beyond
+// it, it spins.
 const maxTurns = 1000
 
 // ourWrite is one update on its way to the disk.

@@ -17,7 +17,8 @@ type pair struct {
 	unmatched   [2][]unmatchedMessage // by side: sent by this side, and not (yet) by the other one
 	out         [2]output
 
-	// verified is what the harness believes of the core's field of the same name: the log equals the present leader's up to here.
+	// verified is what the harness believes of the core's field of the same name: the log equals
+	// the present leader's up to here.
 	verified wire.Index
 	rounds   map[wire.Term][]roundMapping // of this node's leaderships
 	// our number of a forwarded read -> its number in the schedule
@@ -63,8 +64,8 @@ type unmatchedMessage struct {
 	stepNum int
 }
 
-// roundMapping pairs the two sides' numbers of read rounds: our round, and the reference's position at the end of the step
-// in which it began.
+// roundMapping pairs the two sides' numbers of read rounds: our round, and the reference's position
+// at the end of the step in which it began.
 type roundMapping struct{ round, position uint64 }
 
 // read is one read of the schedule at the node that asked.
@@ -130,7 +131,8 @@ func (p *pair) oldest() int {
 	return min(p.ours.pending[0].stepNum, p.theirs.pending[0].stepNum)
 }
 
-// recordRounds remembers what the heartbeats of this step say about rounds, then gives each the other side's number.
+// recordRounds remembers what the heartbeats of this step say about rounds, then gives each the
+// other side's number.
 func (p *pair) recordRounds() {
 	for side := range p.out {
 		for i := range p.out[side].messages {
@@ -141,7 +143,8 @@ func (p *pair) recordRounds() {
 	}
 }
 
-// recordRound records one heartbeat. Ours come first: the reference's position in the same step belongs to our round.
+// recordRound records one heartbeat. Ours come first: the reference's position in the same step
+// belongs to our round.
 func (p *pair) recordRound(term wire.Term, m *message) {
 	list := p.rounds[term]
 	last := roundMapping{}

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file recognises the departures asker-counts and read-commits, by the harness' own record of the messages.
+// This file recognises the departures asker-counts and read-commits, by the harness' own record of
+// the messages.
 
 // recordReadMessage records what m, which is about to be delivered to p, means for reads.
 func (p *pair) recordReadMessage(m *message) {
@@ -30,8 +31,8 @@ func (p *pair) recordReadMessage(m *message) {
 	}
 }
 
-// confirmedWithAsker reports whether the read that m answers has a majority: leader p, the asker, and those that have answered a round
-// which began after the request came.
+// confirmedWithAsker reports whether the read that m answers has a majority: leader p, the asker,
+// and those that have answered a round which began after the request came.
 func (p *pair) confirmedWithAsker(m *message) bool {
 	arrival, counts := p.arrivals[m.read]
 	inTerm := setOf([]wire.NodeID{p.id, m.to})
@@ -46,7 +47,8 @@ func (p *pair) confirmedWithAsker(m *message) bool {
 	return counts && majority(p.now.voters) && majority(p.now.outgoing)
 }
 
-// applyReadIndex gives the reference the commit index that our core has taken from a read index, after both were given m.
+// applyReadIndex gives the reference the commit index that our core has taken from a read index,
+// after both were given m.
 func (w *simulation) applyReadIndex(p *pair, m *message) {
 	if m.term != p.now.term || m.typ != wire.MsgReadIndexReply && m.typ != wire.MsgAppend {
 		return

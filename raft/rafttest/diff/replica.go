@@ -14,8 +14,8 @@ const maxNodes = 5
 // group is the only one of a schedule.
 const group wire.GroupID = 1
 
-// electionTicks is the base election timeout of all nodes; heartbeats go out every tick, so that the two sides' ways of
-// counting to the next one are the same.
+// electionTicks is the base election timeout of all nodes; heartbeats go out every tick, so that
+// the two sides' ways of counting to the next one are the same.
 const electionTicks = 10
 
 // state is what is compared of a replica after each step.
@@ -26,11 +26,12 @@ type state struct {
 	commit, applied  wire.Index
 	transferee       wire.NodeID
 	voters, learners nodeSet
-	// outgoing is not empty in a joint configuration; demoted are those of them that become learners.
+	// outgoing is not empty in a joint configuration; demoted are those of them that become
+	// learners.
 	outgoing, demoted nodeSet
 	match             [maxNodes + 1]wire.Index // a leader's followers
-	// next is the leader's next index for followers in state replicate, 0 for others. The sides may enter that state at different
-	// steps, but once both have, they must send the same.
+	// next is the leader's next index for followers in state replicate, 0 for others. The sides may
+	// enter that state at different steps, but once both have, they must send the same.
 	next [maxNodes + 1]wire.Index
 }
 
@@ -80,18 +81,20 @@ func (s *state) String() string {
 	return b.String()
 }
 
-// replicaLog is the log of a replica: as it has handed it out, and as much of it as is durable. Entry i is at [i-1].
+// replicaLog is the log of a replica: as it has handed it out, and as much of it as is durable.
+// Entry i is at [i-1].
 type replicaLog struct {
 	log, durable []wire.Entry
 	hard         wire.HardState // durable
 	// firstChanged is the lowest index that was written since it was last looked at, 0 for none.
 	firstChanged wire.Index
-	// first is where the durable log begins for those who read it; entries below are kept here, to compare.
+	// first is where the durable log begins for those who read it; entries below are kept here, to
+	// compare.
 	first wire.Index
 	// snap is the newest snapshot stored, with an Index of 0 for none.
 	snap wire.Snapshot
-	// pendingResets are snapshots that have replaced the log and are not durable; before is what the machine had applied
-	// before the first of them.
+	// pendingResets are snapshots that have replaced the log and are not durable; before is what
+	// the machine had applied before the first of them.
 	pendingResets int
 	before        wire.Index
 	// committedUpTo returns what is committed up to an index, on this side.

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// safety watches the invariants of one cluster (thesis figure 3.2), whichever side it is made of. It sees each
-// replica after each step, and each message that one sends.
+// safety watches the invariants of one cluster (thesis figure 3.2), whichever side it is made of.
+// It sees each replica after each step, and each message that one sends.
 type safety struct {
 	leaders         map[wire.Term]incarnationOf
 	entries         map[entryID]history
@@ -31,7 +31,8 @@ type (
 	}
 )
 
-// history is what log matching says of an entry: the same index and term, the same content and the same entry before it.
+// history is what log matching says of an entry: the same index and term, the same content and the
+// same entry before it.
 type history struct {
 	before wire.Term
 	kind   wire.EntryKind
@@ -131,7 +132,8 @@ func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Inde
 	return nil
 }
 
-// elected is election safety and leader completeness. A late winner of an old term need not hold what was committed after it.
+// elected is election safety and leader completeness. A late winner of an old term need not hold
+// what was committed after it.
 func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
 	now := incarnationOf{uint64(id), uint64(incarnation)}
 	if old, ok := f.leaders[s.term]; ok && old != now {

@@ -69,8 +69,8 @@ var base = [kinds]int{
 	doLag:         5,
 }
 
-// draw makes a plan. Rates differ widely between seeds, so that each fault has schedules in which it is rare, frequent, or
-// the only one.
+// draw makes a plan. Rates differ widely between seeds, so that each fault has schedules in which
+// it is rare, frequent, or the only one.
 func draw(rng *rand.Rand) plan {
 	p := plan{
 		nodes:   1 + rng.IntN(maxNodes),
@@ -195,8 +195,8 @@ func (w *simulation) play(k kind) {
 	}
 }
 
-// drawChanges draws a set of changes, n's among them: one, or several that go together; mostly sensible ones, and now
-// and then for one membership only.
+// drawChanges draws a set of changes, n's among them: one, or several that go together; mostly
+// sensible ones, and now and then for one membership only.
 func (w *simulation) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 	var set wire.ChangeSet
 	for {
@@ -276,7 +276,8 @@ func (w *simulation) transmit() {
 	w.deliver(f)
 }
 
-// quiesce delivers everything in order, but to a node that is cut off, and syncs, until nothing is left.
+// quiesce delivers everything in order, but to a node that is cut off, and syncs, until nothing
+// is left.
 func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 	for n := 0; n < limit && w.failure == nil; n++ {
 		for _, p := range w.pairs() {
@@ -305,7 +306,8 @@ const (
 	proposeAtTicks = 3
 )
 
-// converge ends all faults and requires that the cluster elects, commits and agrees by the carrier's messages alone.
+// converge ends all faults and requires that the cluster elects, commits and agrees by the
+// carrier's messages alone.
 func (w *simulation) converge() {
 	w.blocked = [maxNodes + 1]nodeSet{}
 	for _, p := range w.pairs() {
@@ -343,8 +345,8 @@ func (w *simulation) convergesInTime() bool {
 	return false
 }
 
-// changeNotHeardOf reports whether somebody holds a change and does not know that it is committed, and somebody else
-// knows it.
+// changeNotHeardOf reports whether somebody holds a change and does not know that it is committed,
+// and somebody else knows it.
 func (w *simulation) changeNotHeardOf() bool {
 	for _, p := range w.pairs() {
 		for _, e := range p.ours.log[p.now.commit:] {

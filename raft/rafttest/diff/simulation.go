@@ -113,7 +113,8 @@ func tail(log []wire.Entry) string {
 	return fmt.Sprintf("%d entries, the last %s", len(log), entriesString(log[max(0, len(log)-shown):]))
 }
 
-// settle lets both halves of p hand out what the stimulus has made ready, compares, and takes the carrier's messages.
+// settle lets both halves of p hand out what the stimulus has made ready, compares, and takes the
+// carrier's messages.
 func (w *simulation) settle(p *pair, c *stimulus) {
 	w.steps++
 	p.currentStep = w.steps
@@ -217,11 +218,12 @@ func (w *simulation) checkSafety(p *pair) {
 	}
 }
 
-// sync makes writes of p durable, in the order in which they were handed out: at most so many, or all and those that
-// follow from them.
+// sync makes writes of p durable, in the order in which they were handed out: at most so many, or
+// all and those that follow from them.
 func (w *simulation) sync(p *pair, maxWrites int) {
 	for ; maxWrites != 0 && p.alive && p.pending() && w.failure == nil; maxWrites-- {
-		// One write is one step: the reference moves its commit index with each, ours once for all that are reported durable together.
+		// One write is one step: the reference moves its commit index with each, ours once for all
+		// that are reported durable together.
 		stepNum := p.oldest()
 		w.tracef("%5d sync %d to the write of step %d\n", w.steps, p.id, stepNum)
 		w.guard(p, func() {
@@ -303,7 +305,8 @@ func (w *simulation) restart(p *pair) {
 	w.start(p)
 }
 
-// start makes both halves of p from their disks. They know the same commit index then: that which ours has on disk.
+// start makes both halves of p from their disks. They know the same commit index then: that which
+// ours has on disk.
 func (w *simulation) start(p *pair) {
 	w.guard(p, func() {
 		p.ours.start()

@@ -22,7 +22,8 @@ func (w *simulation) snapshot(p *pair) {
 	w.tracef("%5d %d stores snapshot %d\n", w.steps, p.id, s.Index)
 }
 
-// compact discards part of p's log below its snapshot. Our core chooses how much, and the reference's storage follows.
+// compact discards part of p's log below its snapshot. Our core chooses how much, and the
+// reference's storage follows.
 func (w *simulation) compact(p *pair) {
 	w.sync(p, all)
 	if !p.alive || w.failure != nil {
@@ -64,8 +65,8 @@ func (w *simulation) reportSnapshotLost(m *message) {
 	}
 }
 
-// reportSnapshotFailed tells one half of p that a snapshot which it sent in this term will not arrive. It has no consequences in this
-// step.
+// reportSnapshotFailed tells one half of p that a snapshot which it sent in this term will not
+// arrive. It has no consequences in this step.
 func (w *simulation) reportSnapshotFailed(p *pair, side int, m *message) {
 	if !p.alive || p.now.role != raft.Leader || p.now.term != m.term {
 		return
@@ -87,8 +88,8 @@ func (w *simulation) reportSnapshotSent(m *message) {
 	p.theirs.node.ReportSnapshot(uint64(m.to), etcd.SnapshotFinish)
 }
 
-// isValidSnapshot reports whether a snapshot is committed and has the membership of its index. Its sender must lead, or have
-// led until this step removed it from the voters.
+// isValidSnapshot reports whether a snapshot is committed and has the membership of its index. Its
+// sender must lead, or have led until this step removed it from the voters.
 func (w *simulation) isValidSnapshot(p *pair, m *message) bool {
 	isLeader := leads(&p.now) || leads(&p.before) && !p.now.voting().has(p.id)
 	return isLeader && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&

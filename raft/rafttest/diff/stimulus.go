@@ -67,7 +67,8 @@ func (w *simulation) context(m *message) uint64 {
 	case wire.MsgReadIndexReply:
 		return w.nodes[m.to].numbers[m.read]
 	case wire.MsgAppendReply:
-		// Replicas are never rebuilt here, so an answer counts whatever the follower's incarnation is, as in the reference.
+		// Replicas are never rebuilt here, so an answer counts whatever the follower's incarnation
+		// is, as in the reference.
 		for _, f := range w.nodes[m.to].ours.core.Status().Followers {
 			if f.Node == m.from {
 				return f.Life
@@ -77,7 +78,8 @@ func (w *simulation) context(m *message) uint64 {
 	return 0
 }
 
-// deliverTheirs gives the reference m as it has to read it, so that the departures have no consequences.
+// deliverTheirs gives the reference m as it has to read it, so that the departures have no
+// consequences.
 func (w *simulation) deliverTheirs(p *pair, m *message) {
 	s := &p.now
 	switch {
@@ -109,7 +111,8 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	p.theirs.step(m.toTheirs())
 }
 
-// heartbeatCommit is what a heartbeat may move the commit index to: what is known to equal the leader's log.
+// heartbeatCommit is what a heartbeat may move the commit index to: what is known to equal the
+// leader's log.
 func (w *simulation) heartbeatCommit(p *pair, m *message) wire.Index {
 	s, verified := &p.now, p.verified
 	if m.term > s.term || s.lead != m.from {
@@ -155,7 +158,8 @@ func (w *simulation) tick(p *pair) {
 	})
 }
 
-// campaign lets p campaign. While its disk is busy one half may have applied what the other has not; then it has to wait.
+// campaign lets p campaign. While its disk is busy one half may have applied what the other has
+// not; then it has to wait.
 func (w *simulation) campaign(p *pair) {
 	w.equalizeApplied(p)
 	w.describe("campaign %d", p.id)
@@ -165,7 +169,8 @@ func (w *simulation) campaign(p *pair) {
 	})
 }
 
-// equalizeApplied completes the writes of p if one half has applied more than the other, because that decides whether it may campaign.
+// equalizeApplied completes the writes of p if one half has applied more than the other, because
+// that decides whether it may campaign.
 func (w *simulation) equalizeApplied(p *pair) {
 	if p.ours.applied != p.theirs.applied || p.ours.pendingResets > 0 || p.theirs.pendingResets > 0 {
 		w.sync(p, all)
@@ -245,8 +250,9 @@ func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	})
 }
 
-// applyCommitHint tells the reference what ours has learned from the commit hint in an election message, if that was right. It reports
-// whether the message itself is not to be delivered: the vote is won, but ours knows now that it must not campaign.
+// applyCommitHint tells the reference what ours has learned from the commit hint in an election
+// message, if that was right. It reports whether the message itself is not to be delivered: the
+// vote is won, but ours knows now that it must not campaign.
 func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 	if m.commitHint == 0 {
 		return false
@@ -271,7 +277,8 @@ func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 	return true
 }
 
-// loseElection lets the reference lose the election that it holds: all who have not answered refuse.
+// loseElection lets the reference lose the election that it holds: all who have not
+// answered refuse.
 func (w *simulation) loseElection(p *pair) {
 	for _, n := range p.now.voting().list() {
 		s := p.theirs.state()
@@ -311,7 +318,8 @@ func (w *simulation) recount(p *pair) {
 	p.theirs.step(m)
 }
 
-// alignState brings the reference in line where ours departs from it on purpose and a state follows from that.
+// alignState brings the reference in line where ours departs from it on purpose and a state follows
+// from that.
 func (w *simulation) alignState(p *pair, c *stimulus) {
 	was := &p.before
 	theirs := p.theirs.state()
@@ -372,7 +380,8 @@ func (w *simulation) alignQuorumClock(p *pair) {
 	}
 }
 
-// alignLeave asks the reference to leave its joint configuration when ours has done so and it has not.
+// alignLeave asks the reference to leave its joint configuration when ours has done so and it
+// has not.
 func (w *simulation) alignLeave(p *pair) {
 	ours, theirs := p.ours.log, p.theirs.log
 	if !leads(&p.now) ||
@@ -396,7 +405,8 @@ func (w *simulation) alignLeave(p *pair) {
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
 }
 
-// transferCannotSucceed reports whether a transfer to n cannot succeed: n declines, cannot be reached, or needs a snapshot.
+// transferCannotSucceed reports whether a transfer to n cannot succeed: n declines, cannot be
+// reached, or needs a snapshot.
 func transferCannotSucceed(p *pair, c *stimulus, n wire.NodeID) bool {
 	if c.kind == doUnreachable || c.kind == doDeliver && c.m.reject {
 		return true

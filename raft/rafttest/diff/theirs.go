@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// theirs is one RawNode of the reference with its disk, driven by asynchronous storage writes, which is the way
-// our core works. It is also the RawNode's Storage.
+// theirs is one RawNode of the reference with its disk, driven by asynchronous storage writes,
+// which is the way our core works. It is also the RawNode's Storage.
 type theirs struct {
 	replicaLog
 	id      wire.NodeID
@@ -34,7 +34,8 @@ type theirWrite struct {
 	stepNum int
 	message *pb.Message
 	entries []wire.Entry // the same in our types
-	// held are requests for votes: we let them leave when the vote for oneself is durable (departure vote-request-held).
+	// held are requests for votes: we let them leave when the vote for oneself is durable
+	// (departure vote-request-held).
 	held []*pb.Message
 }
 
@@ -181,8 +182,8 @@ func (t *theirs) hold(votes []*pb.Message, out *output) {
 	}
 }
 
-// write handles a MsgStorageAppend. Pre-votes, the own among them, promise nothing and wait for no disk
-// (departure pre-vote-not-held).
+// write handles a MsgStorageAppend. Pre-votes, the own among them, promise nothing and wait for no
+// disk (departure pre-vote-not-held).
 func (t *theirs) write(stepNum int, m *pb.Message, out *output) {
 	if s := m.GetSnapshot(); s != nil {
 		snap := snapshotFromTheirs(s)
@@ -219,8 +220,9 @@ func (t *theirs) apply(m *pb.Message) {
 	}
 }
 
-// applyChange makes a change take effect. The reference enters a joint configuration for every set of more than one
-// change; where one voter moves at most we do without (departure simple-set), so it is given the changes one by one.
+// applyChange makes a change take effect. The reference enters a joint configuration for every set
+// of more than one change; where one voter moves at most we do without (departure simple-set), so
+// it is given the changes one by one.
 func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 	changes := cc.GetChanges()
 	moved := 0
@@ -273,7 +275,8 @@ func (t *theirs) sync(stepNum int, out *output) {
 	}
 }
 
-// step gives the node a message. Answers of nodes that it does not know are refused, as ours are ignored.
+// step gives the node a message. Answers of nodes that it does not know are refused, as ours are
+// ignored.
 func (t *theirs) step(m *pb.Message) {
 	if err := t.node.Step(m); err != nil && err != etcd.ErrStepPeerNotFound {
 		panic(fmt.Errorf("the reference refuses %s: %w", m, err))

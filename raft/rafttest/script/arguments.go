@@ -53,7 +53,8 @@ func (a arguments) text(key, def string) string {
 	return def
 }
 
-// number returns the value of key, or def; a value that is no number panics into the transcript's output.
+// number returns the value of key, or def; a value that is no number panics into the
+// transcript's output.
 func (a arguments) number(key string, def uint64) uint64 {
 	v, ok := a.values(key)
 	if !ok {
@@ -101,8 +102,8 @@ func parseNumber(s string) uint64 {
 	return n
 }
 
-// matcher returns the test that a selection of packets passes: words like 1->2, and from, to, type, term,
-// index, id.
+// matcher returns the test that a selection of packets passes: words like 1->2, and from, to, type,
+// term, index, id.
 func (a arguments) matcher() func(*packet) bool {
 	return func(p *packet) bool {
 		m := &p.m
@@ -123,7 +124,8 @@ func (a arguments) is(key string, v uint64) bool {
 	return !ok || slices.Contains(vals, strconv.FormatUint(v, 10))
 }
 
-// changes returns the set of changes in words: kind, node, kind, node; "if" and an index name its base.
+// changes returns the set of changes in words: kind, node, kind, node; "if" and an index name
+// its base.
 func changes(words []string) (wire.ChangeSet, error) {
 	var set wire.ChangeSet
 	for i := 0; i+1 < len(words); i += 2 {

@@ -17,8 +17,8 @@ type command struct {
 	shows level
 }
 
-// commands is the language. N, M are node ids; a selection is any of: N->M from=N to=M type=append term=T
-// index=I context=C id=P n=COUNT, and means all packets when empty.
+// commands is the language. N, M are node ids; a selection is any of: N->M from=N to=M type=append
+// term=T index=I context=C id=P n=COUNT, and means all packets when empty.
 //
 //	nodes 3 [voters=(1,2)] [learners=(3)] [disk=auto] [election=10] [heartbeat=1] [max-append=B]
 //	        [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT]     a cluster of nodes 1 to 3

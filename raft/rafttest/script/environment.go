@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands that control the environment of the cores: network, disks, state machines, and inspection.
+// The commands that control the environment of the cores: network, disks, state machines, and
+// inspection.
 
 // selected takes the packets of a selection out of the network.
 func (s *Script) selected(a arguments) []packet {

@@ -10,12 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// settleLimit bounds the rounds of one settle: a group that does not become idle in so many is livelocked.
+// settleLimit bounds the rounds of one settle: a group that does not become idle in so many is
+// livelocked.
 const settleLimit = 2000
 
-// Script runs the commands of one transcript. Nothing moves unless a command says so: messages wait in the
-// network, writes wait at the disks, and only committed entries are applied at once unless a node is told to
-// hold them. The table of commands is in commands.go.
+// Script runs the commands of one transcript. Nothing moves unless a command says so: messages wait
+// in the network, writes wait at the disks, and only committed entries are applied at once unless a
+// node is told to hold them. The table of commands is in commands.go.
 type Script struct {
 	cluster *rafttest.Cluster
 	config  raft.Config
@@ -69,8 +70,8 @@ func New() *Script {
 	}
 }
 
-// Run carries out one command and returns its output. A broken invariant is reported once, in a line that
-// begins with VIOLATION.
+// Run carries out one command and returns its output. A broken invariant is reported once, in a
+// line that begins with VIOLATION.
 func (s *Script) Run(name string, args []Arg) string {
 	s.out.Reset()
 	cmd, ok := commands[name]
@@ -134,7 +135,8 @@ func abridge(text string) string {
 	return b.String()
 }
 
-// Violation returns the first broken invariant of the script so far that it did not ask for, or nil.
+// Violation returns the first broken invariant of the script so far that it did not ask for,
+// or nil.
 func (s *Script) Violation() error {
 	if s.cluster == nil || s.expected {
 		return nil
@@ -148,7 +150,8 @@ func (s *Script) send(m wire.Message) {
 	s.net = append(s.net, packet{number: s.sent, m: m})
 }
 
-// observe takes the messages that the cores send, and shows the events. A snapshot does not travel in the network.
+// observe takes the messages that the cores send, and shows the events. A snapshot does not travel
+// in the network.
 func (s *Script) observe(e *rafttest.Event) {
 	if e.Kind == rafttest.EventSend && e.Message.Type != wire.MsgSnapshot {
 		s.send(e.Message)
@@ -201,7 +204,8 @@ func (s *Script) runAutomatic() bool {
 	return moved
 }
 
-// settle delivers, persists and applies until nothing is left to do but what is held back or cut off.
+// settle delivers, persists and applies until nothing is left to do but what is held back or
+// cut off.
 func (s *Script) settle() {
 	for range settleLimit {
 		moved := s.runAutomatic()

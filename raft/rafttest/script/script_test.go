@@ -18,8 +18,8 @@ func words(line string) []Arg {
 	return args
 }
 
-// A broken invariant shows in the transcript, once, and in Violation: here two forged votes make a leader that
-// nobody has voted for.
+// A broken invariant shows in the transcript, once, and in Violation: here two forged votes make a
+// leader that nobody has voted for.
 func TestViolationShows(t *testing.T) {
 	s := New()
 	s.Run("nodes", words("3 disk=auto"))

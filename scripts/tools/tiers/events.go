@@ -17,7 +17,8 @@ type event struct {
 	Elapsed                       float64
 }
 
-// readEvents calls f for each line. A line that is no event, such as a message of the go command, is output without a package.
+// readEvents calls f for each line. A line that is no event, such as a message of the go command,
+// is output without a package.
 func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 64<<20)
@@ -33,7 +34,8 @@ func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 	return lines.Err()
 }
 
-// printEvents prints the result of each package, and the output of each test that has failed or never ended. It copies results to keep.
+// printEvents prints the result of each package, and the output of each test that has failed or
+// never ended. It copies results to keep.
 func printEvents(in io.Reader, keep, out io.Writer) error {
 	// the output of each package, without that of the tests that have passed
 	pending := map[string][]event{}
@@ -68,8 +70,8 @@ func printEvents(in io.Reader, keep, out io.Writer) error {
 // allTiers has the build tags of all tiers. Only the tier manual is never run by the gate.
 var allTiers = []string{"integration", "e2e", "programs", "upgrade", "long", "manual"}
 
-// report prints the ten slowest tests and the totals. If tags are given, every test that they select must have passed, and no test
-// may be outside all tiers.
+// report prints the ten slowest tests and the totals. If tags are given, every test that they
+// select must have passed, and no test may be outside all tiers.
 func report(events io.Reader, tests []test, tags []string, out io.Writer) error {
 	passed := map[string]float64{}
 	failed := map[string]bool{}

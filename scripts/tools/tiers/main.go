@@ -1,4 +1,5 @@
-// Command tiers is what the gate (.ci/run) knows about tests. It runs in the root of the repository.
+// Command tiers is what the gate (.ci/run) knows about tests. It runs in the root of the
+// repository.
 //
 //	tiers list TAG...   prints "PACKAGE TEST" for each test of the main module that needs the first tag, given the others, or no tag
 //	tiers turn N        passes on those lines of stdin, each "PACKAGE NAME", whose turn it is: changed packages, and one in N of the rest

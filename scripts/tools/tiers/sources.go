@@ -28,7 +28,8 @@ func (t test) builtWith(tags ...string) bool {
 	return match && err == nil
 }
 
-// inTiers reports whether a run of these tiers compiles the test, with the race detector or without.
+// inTiers reports whether a run of these tiers compiles the test, with the race detector or
+// without.
 func (t test) inTiers(tags ...string) bool {
 	return t.builtWith(tags...) || t.builtWith(slices.Concat(tags, []string{"race", "invariants"})...)
 }

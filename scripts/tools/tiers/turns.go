@@ -14,17 +14,20 @@ import (
 	"time"
 )
 
-// recent is how far back from HEAD a commit counts as a part of the change. A fresh clone has no other branch to compare with.
+// recent is how far back from HEAD a commit counts as a part of the change. A fresh clone has no
+// other branch to compare with.
 const recent = 4 * time.Hour
 
-// turns chooses the searches of one run. The choice depends only on the commit and the working tree, so a failure can be repeated.
+// turns chooses the searches of one run. The choice depends only on the commit and the working
+// tree, so a failure can be repeated.
 type turns struct {
 	commit  string
 	changed map[string]bool // folders
 	oneIn   uint64
 }
 
-// turnsFromGit compares the working tree with $GATE_BASE, or with the last commit that is not recent.
+// turnsFromGit compares the working tree with $GATE_BASE, or with the last commit that is
+// not recent.
 func turnsFromGit(oneIn uint64) (turns, error) {
 	head, err := git("log", "-1", "--format=%H %ct")
 	if err != nil {
@@ -62,8 +65,9 @@ func git(args ...string) ([]string, error) {
 	return strings.Fields(string(out)), err
 }
 
-// filter passes on the lines of changed packages, and a share of the others. A change that touches everything must not multiply the
-// gate's time, so all together are limited to twice that share of all lines. Changed packages come first, and then take turns too.
+// filter passes on the lines of changed packages, and a share of the others. A change that touches
+// everything must not multiply the gate's time, so all together are limited to twice that share of
+// all lines. Changed packages come first, and then take turns too.
 func (t turns) filter(in io.Reader, out io.Writer) error {
 	text, err := io.ReadAll(in)
 	if err != nil {

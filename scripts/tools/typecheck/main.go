@@ -1,5 +1,6 @@
-// Command typecheck checks the types of the packages that `go list -deps -json` describes on stdin, for the GOARCH in its argument.
-// Unlike go build and go vet it compiles no dependency and reads only their declarations, so it is fast without a build cache.
+// Command typecheck checks the types of the packages that `go list -deps -json` describes on stdin,
+// for the GOARCH in its argument. Unlike go build and go vet it compiles no dependency and reads
+// only their declarations, so it is fast without a build cache.
 package main
 
 import (

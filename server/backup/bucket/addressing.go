@@ -10,14 +10,17 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// addressingStyleEnv is the variable that says where a request names the bucket. Its values are those of addressing_style in Amazon's tools.
+// addressingStyleEnv is the variable that says where a request names the bucket. Its values are
+// those of addressing_style in Amazon's tools.
 const addressingStyleEnv = "AWS_S3_ADDRESSING_STYLE"
 
-// demandsHost matches the code or message with which a server refuses a bucket's name in the path. S3 has no standard code for that.
+// demandsHost matches the code or message with which a server refuses a bucket's name in the path.
+// S3 has no standard code for that.
 var demandsHost = regexp.MustCompile(`(?i)path.?style|virtual.?host|SecondLevelDomain|InvalidPathAccess`)
 
-// addressing decides between HOST/BUCKET and BUCKET.HOST. It never tries the second on a guess, because that name may be someone else's:
-// the operator or the server must ask for it, or the client must know the provider.
+// addressing decides between HOST/BUCKET and BUCKET.HOST. It never tries the second on a guess,
+// because that name may be someone else's: the operator or the server must ask for it, or the
+// client must know the provider.
 type addressing struct {
 	style    minio.BucketLookupType
 	demanded atomic.Bool
@@ -44,7 +47,8 @@ func (a *addressing) lookup(url.URL, string) minio.BucketLookupType {
 	return a.style
 }
 
-// do makes a call. If the server demands the name in the host, do repeats the call so, and all later ones begin so.
+// do makes a call. If the server demands the name in the host, do repeats the call so, and all
+// later ones begin so.
 func (a *addressing) do(call func() error) error {
 	settled := a.style != minio.BucketLookupAuto || a.demanded.Load()
 	err := call()

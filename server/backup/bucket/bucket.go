@@ -1,6 +1,8 @@
-// Package bucket stores named objects in a directory or in an S3-compatible bucket. It is where package backup ships to.
+// Package bucket stores named objects in a directory or in an S3-compatible bucket. It is where
+// package backup ships to.
 //
-// An object appears whole or not at all, and is durable when Put returns. Keys are paths with slashes, and no key is the folder of another.
+// An object appears whole or not at all, and is durable when Put returns. Keys are paths with
+// slashes, and no key is the folder of another.
 package bucket
 
 import (
@@ -31,12 +33,14 @@ type Object struct {
 
 // Bucket holds objects. It is safe for concurrent use.
 type Bucket interface {
-	// Put stores all of r under key. If r fails, nothing is stored. After another error the object may be there, whole.
+	// Put stores all of r under key. If r fails, nothing is stored. After another error the object
+	// may be there, whole.
 	Put(ctx context.Context, key string, r io.Reader) error
-	// Get returns length > 0 bytes of an object from offset on. If the object ends earlier, so does the reader.
+	// Get returns length > 0 bytes of an object from offset on. If the object ends earlier, so does
+	// the reader.
 	Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error)
-	// List yields the objects below a folder, whose name ends with a slash. Those of one folder come one after the other. If the
-	// listing is incomplete, its last element is an error.
+	// List yields the objects below a folder, whose name ends with a slash. Those of one folder
+	// come one after the other. If the listing is incomplete, its last element is an error.
 	List(ctx context.Context, folder string) iter.Seq2[Object, error]
 	// Delete removes objects. It is not an error if they are gone already.
 	Delete(ctx context.Context, keys []string) error
@@ -54,19 +58,23 @@ type readCloser struct {
 type Location struct {
 	// URL is an absolute directory, or s3://BUCKET/PREFIX. The other fields are for S3.
 	URL string
-	// Endpoint is the server's URL. The default is Amazon's. Without a Region, the server is asked for it.
+	// Endpoint is the server's URL. The default is Amazon's. Without a Region, the server is asked
+	// for it.
 	Endpoint, Region string
-	// Credentials is the path of a file with a key, or Metadata. If it is empty, the key is in the environment.
+	// Credentials is the path of a file with a key, or Metadata. If it is empty, the key is in the
+	// environment.
 	Credentials string
 }
 
-// Metadata is the Location.Credentials that lets a cloud's metadata service supply the key. Nothing else makes this package ask one.
+// Metadata is the Location.Credentials that lets a cloud's metadata service supply the key. Nothing
+// else makes this package ask one.
 const Metadata = "metadata"
 
 // IsS3 reports whether url names a bucket of S3.
 func IsS3(url string) bool { return strings.HasPrefix(strings.ToLower(url), "s3://") }
 
-// Open returns the bucket at l, and makes no request yet. It adds each request to requests, which may be nil.
+// Open returns the bucket at l, and makes no request yet. It adds each request to requests, which
+// may be nil.
 func Open(l Location, requests *atomic.Int64) (Bucket, error) {
 	return OpenWithNames(l, requests, dnscache.NewBucketCache())
 }

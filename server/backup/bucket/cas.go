@@ -16,8 +16,9 @@ const (
 	maxBundle = 4 << 20
 )
 
-// trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the file that caBundleEnv names. It adds to
-// system. If the system has none, as in an image with nothing but the program, the public ones take their place.
+// trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the
+// file that caBundleEnv names. It adds to system. If the system has none, as in an image with
+// nothing but the program, the public ones take their place.
 func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	pool = system
 	if pool == nil || pool.Equal(x509.NewCertPool()) {
@@ -44,7 +45,8 @@ func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	return pool, nil
 }
 
-// publicCAs returns Mozilla's list. Importing package fallback would parse it at the start of every command.
+// publicCAs returns Mozilla's list. Importing package fallback would parse it at the start of every
+// command.
 func publicCAs() (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	for root := range bundle.Roots() {

@@ -23,8 +23,8 @@ const (
 	idName, secretName, tokenName = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 )
 
-// assignment matches a line that sets a part of a key, also as sh, cmd and PowerShell do. If the value has no quotes, a comment may follow
-// it after a space.
+// assignment matches a line that sets a part of a key, also as sh, cmd and PowerShell do. If the
+// value has no quotes, a comment may follow it after a space.
 var assignment = regexp.MustCompile(
 	`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idName + `|` + secretName + `|` + tokenName + `)` +
 		`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`,
@@ -71,8 +71,9 @@ func (f *keyFile) RetrieveWithCredContext(*credentials.CredContext) (credentials
 	return f.Retrieve()
 }
 
-// readKey reads a file in the form of ~/.aws/credentials or of a shell's variables. Of several profiles it takes "default". The client has
-// a reader of the first form, but that one runs the programs which such a file names. No error quotes the file.
+// readKey reads a file in the form of ~/.aws/credentials or of a shell's variables. Of several
+// profiles it takes "default". The client has a reader of the first form, but that one runs the
+// programs which such a file names. No error quotes the file.
 func readKey(path string) (credentials.Value, error) {
 	text, err := textutil.ReadFile(path, maxCredentials)
 	if err != nil {

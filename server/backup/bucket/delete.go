@@ -15,7 +15,8 @@ import (
 const (
 	// deletesAtOnce is the most that S3 deletes in one request.
 	deletesAtOnce = 1000
-	// singleDeletes is how many requests are under way at a server without that request. The client keeps as many connections.
+	// singleDeletes is how many requests are under way at a server without that request. The client
+	// keeps as many connections.
 	singleDeletes = 16
 )
 
@@ -28,10 +29,11 @@ func (b *s3) Delete(ctx context.Context, keys []string) error {
 	return nil
 }
 
-// deleteSome deletes with one request if the server understands that. A refusal is not remembered, because status 400 also has transient
-// causes.
+// deleteSome deletes with one request if the server understands that. A refusal is not remembered,
+// because status 400 also has transient causes.
 func (b *s3) deleteSome(ctx context.Context, keys []string) error {
-	// At Google the client would delete one key after the other, and give no result for those that are gone.
+	// At Google the client would delete one key after the other, and give no result for those that
+	// are gone.
 	if s3utils.IsGoogleEndpoint(*b.client.EndpointURL()) {
 		return b.deleteEach(ctx, keys)
 	}
@@ -46,7 +48,8 @@ func (b *s3) deleteSome(ctx context.Context, keys []string) error {
 	return err
 }
 
-// deleteTogether looks at the result for each key, because S3 answers 200 even if it has deleted none.
+// deleteTogether looks at the result for each key, because S3 answers 200 even if it has
+// deleted none.
 func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 	objects := make([]minio.ObjectInfo, len(keys))
 	left := map[string]bool{} // the client drops some errors, so each key needs a result

@@ -18,14 +18,15 @@ import (
 )
 
 const (
-	// partialFolder has the objects that are being written. Only Prepare makes it. So if a volume is not mounted, Put fails instead of
-	// filling the empty directory below it.
+	// partialFolder has the objects that are being written. Only Prepare makes it. So if a volume
+	// is not mounted, Put fails instead of filling the empty directory below it.
 	partialFolder = ".partial"
 	// partialAge is the time after which such a file counts as left by a crash.
 	partialAge = 24 * time.Hour
 )
 
-// directory is a Bucket on a file system. Its calls do not end with their contexts while that hangs.
+// directory is a Bucket on a file system. Its calls do not end with their contexts while
+// that hangs.
 type directory struct {
 	root     string
 	requests *atomic.Int64
@@ -39,7 +40,8 @@ func Prepare(b Bucket) error {
 	return nil
 }
 
-// explainReadOnly names the usual cause, which an operator cannot see from a shell, where the directory can be written.
+// explainReadOnly names the usual cause, which an operator cannot see from a shell, where the
+// directory can be written.
 func explainReadOnly(err error) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w; under systemd, add the directory to the unit's ReadWritePaths, and in a container, mount a volume there",
@@ -64,8 +66,9 @@ func makeFolder(path string) error {
 	return fileutil.SyncDir(filepath.Dir(path))
 }
 
-// mounted fails if the root is missing or empty, as a mount point is without its volume. Then an object that is not found may well exist.
-// It does not look for partialFolder, which a copy of a backup may lack.
+// mounted fails if the root is missing or empty, as a mount point is without its volume. Then an
+// object that is not found may well exist. It does not look for partialFolder, which a copy of a
+// backup may lack.
 func (d directory) mounted() error {
 	f, err := os.Open(d.root)
 	if err != nil {

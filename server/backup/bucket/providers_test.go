@@ -31,7 +31,8 @@ func openAs(t *testing.T, s *s3test.Server, host string) bucket.Bucket {
 	return b
 }
 
-// byHost gives the requests with the bucket's name in the host to served, and all others to refused.
+// byHost gives the requests with the bucket's name in the host to served, and all others to
+// refused.
 func byHost(served, refused s3test.Fault) s3test.Fault {
 	return func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
 		if !strings.HasPrefix(r.Host, s3test.Bucket+".") {
@@ -86,7 +87,8 @@ func TestDemandForAHostThatDoesNotAnswerIsForgotten(t *testing.T) {
 	put(t, b, "f/a")
 }
 
-// withoutBulk refuses to delete several keys at once, and answers a request for the key "odd" with a fault.
+// withoutBulk refuses to delete several keys at once, and answers a request for the key "odd" with
+// a fault.
 func withoutBulk(refusal, odd s3test.Fault) s3test.Fault {
 	return func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
 		if strings.HasSuffix(r.URL.Path, "/odd") {

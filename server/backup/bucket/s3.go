@@ -21,7 +21,8 @@ import (
 
 const (
 	amazon = "https://s3.amazonaws.com"
-	// tries is how often a request is made that fails for a reason that may be transient. Callers try again later themselves.
+	// tries is how often a request is made that fails for a reason that may be transient. Callers
+	// try again later themselves.
 	tries = 4
 )
 
@@ -84,7 +85,8 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	if err != nil {
 		return nil, fmt.Errorf("the endpoint: %w", err)
 	}
-	// By default the client replaces a host of Amazon's by its twin for IPv6, which firewalls and private endpoints do not know.
+	// By default the client replaces a host of Amazon's by its twin for IPv6, which firewalls and
+	// private endpoints do not know.
 	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
 	return &s3{client, transport, addressing, name, prefix, partBytes, abortTimeout}, nil
 }
@@ -101,8 +103,8 @@ func explain(err error) error {
 	return err
 }
 
-// isGuessedNotFound reports whether the client has guessed that a key or a bucket is missing. It does so for any 404, such as that of a
-// proxy whose server is down.
+// isGuessedNotFound reports whether the client has guessed that a key or a bucket is missing. It
+// does so for any 404, such as that of a proxy whose server is down.
 func isGuessedNotFound(r minio.ErrorResponse) bool {
 	return r.StatusCode == http.StatusNotFound && r.XMLName.Local == ""
 }

@@ -22,7 +22,8 @@ import (
 // maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
 const maxPageBytes = 16 << 20
 
-// transport carries the requests. After a server was not trusted it reads the CAs again, so that a new one needs no restart.
+// transport carries the requests. After a server was not trusted it reads the CAs again, so that a
+// new one needs no restart.
 type transport struct {
 	secure  bool
 	current atomic.Pointer[http.Transport]
@@ -74,8 +75,8 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func untrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
 
-// proxyFor follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY, but not for a link-local address. A metadata service has one, and the proxy would
-// see its key or fetch that of another machine.
+// proxyFor follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY, but not for a link-local address. A
+// metadata service has one, and the proxy would see its key or fetch that of another machine.
 func proxyFor(r *http.Request) (*url.URL, error) {
 	if host, err := netip.ParseAddr(r.URL.Hostname()); err == nil && host.IsLinkLocalUnicast() {
 		return nil, nil
@@ -83,8 +84,8 @@ func proxyFor(r *http.Request) (*url.URL, error) {
 	return http.ProxyFromEnvironment(r)
 }
 
-// checkingTransport counts the requests that pass it, and checks the pages of listings. The client takes any XML or HTML for an empty last
-// page.
+// checkingTransport counts the requests that pass it, and checks the pages of listings. The client
+// takes any XML or HTML for an empty last page.
 type checkingTransport struct {
 	http.RoundTripper
 	requests *atomic.Int64

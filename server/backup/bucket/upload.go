@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// partBytes is the size of the parts of a large object. An upload reads and sends one at a time.
+	// partBytes is the size of the parts of a large object. An upload reads and sends one at
+	// a time.
 	partBytes = 32 << 20
 	// maxParts is S3's limit, so an object may have 312 GiB.
 	maxParts = 10_000
@@ -21,7 +22,8 @@ const (
 	abortTimeout = 3 * time.Second
 )
 
-// Each request carries an MD5 instead. The server checks it, and buckets with object lock demand it.
+// Each request carries an MD5 instead. The server checks it, and buckets with object lock
+// demand it.
 var putOptions = minio.PutObjectOptions{DisableContentSha256: true, ContentType: "application/octet-stream"}
 
 func md5Of(content []byte) string {
@@ -29,10 +31,12 @@ func md5Of(content []byte) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// Put needs one request if the object has less than partBytes. The client can upload in parts itself, but it refuses to at Google's
-// endpoint, takes io.ErrUnexpectedEOF for the end of the object, and may outlast its context by a minute.
+// Put needs one request if the object has less than partBytes. The client can upload in parts
+// itself, but it refuses to at Google's endpoint, takes io.ErrUnexpectedEOF for the end of the
+// object, and may outlast its context by a minute.
 //
-// If the abort fails or the process dies, parts stay at the server. No listing shows them. A lifecycle rule of the bucket can remove them.
+// If the abort fails or the process dies, parts stay at the server. No listing shows them. A
+// lifecycle rule of the bucket can remove them.
 func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 	core, key := minio.Core{Client: b.client}, b.prefix+key
 	part, err := io.ReadAll(io.LimitReader(r, b.partBytes))

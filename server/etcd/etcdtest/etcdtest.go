@@ -1,7 +1,8 @@
 // Package etcdtest runs a cluster that serves etcd's API inside a test.
 //
-// Start uses real sockets on loopback, which any client and any other process can reach. Simulate uses a network in memory and the
-// clock of a testing/synctest bubble. There a wait for an election or a lease takes no real time, and a busy machine causes no timeout:
+// Start uses real sockets on loopback, which any client and any other process can reach. Simulate
+// uses a network in memory and the clock of a testing/synctest bubble. There a wait for an election
+// or a lease takes no real time, and a busy machine causes no timeout:
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
@@ -47,7 +48,8 @@ const Domain = "etcd.test"
 // timeout bounds every wait, generously enough for a starved machine.
 const timeout = 2 * time.Minute
 
-// electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector makes that take seconds of real time.
+// electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector
+// makes that take seconds of real time.
 func (c *Cluster) electionTimeout() time.Duration {
 	if c.network == (loopback{}) && testenv.Race() {
 		return 4 * time.Second
@@ -68,14 +70,16 @@ type Options struct {
 	FreeSpace func(dir string) (int64, error)
 	// Panics allows them. Otherwise a panic that a node has caught fails the test.
 	Panics bool
-	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP port and the backup.
-	// Simulate always does, except for the HTTP port.
+	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP
+	// port and the backup. Simulate always does, except for the HTTP port.
 	Complete bool
-	// DialSource, if set, makes the connections of a node to the sources of its links. It can refuse one, or call Cluster.DialTCP.
+	// DialSource, if set, makes the connections of a node to the sources of its links. It can
+	// refuse one, or call Cluster.DialTCP.
 	DialSource func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error)
 	// Validity is that of the nodes' certificates. The default is an hour.
 	Validity time.Duration
-	// Replaces, if set, is a cluster that no longer runs. Each node serves etcd's API where the node with its id did there.
+	// Replaces, if set, is a cluster that no longer runs. Each node serves etcd's API where the
+	// node with its id did there.
 	Replaces *Cluster
 }
 
@@ -90,13 +94,15 @@ type Node struct {
 	Addr string
 	// Dir is the data directory.
 	Dir string
-	// HTTPAddr is where a complete node on loopback serves its status page and metrics, without TLS. It changes with Restart.
+	// HTTPAddr is where a complete node on loopback serves its status page and metrics, without
+	// TLS. It changes with Restart.
 	HTTPAddr string
 
 	running *node.Node
 }
 
-// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on an error.
+// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on
+// an error.
 type Cluster struct {
 	// CA signs the certificates of the cluster "test".
 	CA *pki.Authority
@@ -105,7 +111,8 @@ type Cluster struct {
 	options Options
 	network network
 	dir     string
-	// peers and addrs have the UDP and the etcd address of every node that has ever run. founders is the initial part of peers.
+	// peers and addrs have the UDP and the etcd address of every node that has ever run. founders
+	// is the initial part of peers.
 	peers, addrs, founders map[flotilla.NodeID]string
 	nodes                  map[flotilla.NodeID]*Node
 }
@@ -116,8 +123,9 @@ func Start(t testing.TB, o Options) *Cluster {
 	return startOn(t, loopback{}, o)
 }
 
-// Simulate is Start on a simulated network. Call it inside a testing/synctest bubble, with the bubble's t.
-// The cluster's addresses look like those of loopback, but only Dial, DialTCP and HTTPClient reach them.
+// Simulate is Start on a simulated network. Call it inside a testing/synctest bubble, with the
+// bubble's t. The cluster's addresses look like those of loopback, but only Dial, DialTCP and
+// HTTPClient reach them.
 func Simulate(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	o.Complete = true
@@ -133,8 +141,9 @@ func startOn(t testing.TB, on network, o Options) *Cluster {
 	return c
 }
 
-// Beside returns another ready cluster with the network and the CA of c, and creates no keyspace in it. It can be the source of a link,
-// or replace c after a disaster: o.Host can restore a node's directory before its first start.
+// Beside returns another ready cluster with the network and the CA of c, and creates no keyspace in
+// it. It can be the source of a link, or replace c after a disaster: o.Host can restore a node's
+// directory before its first start.
 func (c *Cluster) Beside(o Options) *Cluster {
 	c.t.Helper()
 	o.Complete = o.Complete || c.options.Complete
@@ -206,8 +215,8 @@ func (c *Cluster) awaitReady(n *Node) {
 	case <-time.After(timeout):
 		c.t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
 	}
-	// Tasks of the node also wait for Ready, such as the one that records events. A simulated node commits a command in no time, so
-	// the test could overtake them.
+	// Tasks of the node also wait for Ready, such as the one that records events. A simulated node
+	// commits a command in no time, so the test could overtake them.
 	if _, inBubble := c.network.(*simulated); inBubble {
 		synctest.Wait()
 	}
@@ -311,7 +320,8 @@ func (c *Cluster) runningPeers() (addrs []string) {
 	return addrs
 }
 
-// Join starts a node with the next id and an empty directory, and waits until it is ready. Its replicas arrive later.
+// Join starts a node with the next id and an empty directory, and waits until it is ready. Its
+// replicas arrive later.
 func (c *Cluster) Join() flotilla.NodeID {
 	c.t.Helper()
 	id := flotilla.NodeID(len(c.peers) + 1)
@@ -410,7 +420,8 @@ func (c *Cluster) ClientTLS(rights pki.Rights) *tls.Config {
 	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{client.Certificate}}
 }
 
-// Dial returns a connection to a keyspace through a node, with all rights. The options override its own.
+// Dial returns a connection to a keyspace through a node, with all rights. The options override
+// its own.
 func (c *Cluster) Dial(node flotilla.NodeID, keyspace string, options ...grpc.DialOption) *grpc.ClientConn {
 	c.t.Helper()
 	security := insecure.NewCredentials()

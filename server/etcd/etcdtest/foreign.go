@@ -52,7 +52,8 @@ func (a *Authority) Intermediate(name string) *Authority {
 	return below
 }
 
-// Issue returns a certificate that has only a common name, unless edits add more. It comes with its intermediates.
+// Issue returns a certificate that has only a common name, unless edits add more. It comes with its
+// intermediates.
 func (a *Authority) Issue(commonName string, edits ...func(*x509.Certificate)) tls.Certificate {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -26,7 +26,8 @@ const anyPort = "127.0.0.1:0"
 
 // network is what a cluster and its clients run on.
 type network interface {
-	// ListenUDP opens the socket of a node or a client. An empty addr asks for a new port. Any goroutine may call it.
+	// ListenUDP opens the socket of a node or a client. An empty addr asks for a new port. Any
+	// goroutine may call it.
 	ListenUDP(t testing.TB, addr string) net.PacketConn
 	// Listen and Dial are those of TCP.
 	Listen(addr string) (net.Listener, error)
@@ -50,11 +51,13 @@ func (loopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 const (
-	// Clients are nearer to their node than the nodes to each other, so that a client's next request can overtake replication.
+	// Clients are nearer to their node than the nodes to each other, so that a client's next
+	// request can overtake replication.
 	clientDelay = 100 * time.Microsecond
 	peerDelay   = time.Millisecond
-	// linger lets goroutines end that only sleep, such as those with which net/http and gRPC delay the closing of a connection.
-	// A bubble's clock stops with its test, and then they would count as leaked.
+	// linger lets goroutines end that only sleep, such as those with which net/http and gRPC delay
+	// the closing of a connection. A bubble's clock stops with its test, and then they would count
+	// as leaked.
 	linger = 10 * time.Second
 )
 
@@ -94,13 +97,14 @@ func (c *Cluster) listen(addr string) net.Listener {
 	return l
 }
 
-// DialTCP connects to a port on the cluster's network. It fits grpc.WithContextDialer, and any goroutine may call it.
+// DialTCP connects to a port on the cluster's network. It fits grpc.WithContextDialer, and any
+// goroutine may call it.
 func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return c.network.Dial(ctx, addr)
 }
 
-// NativeConfig returns the configuration of a client of the native protocol at a running node of a complete cluster. It has a new
-// socket on the cluster's network, which the client closes.
+// NativeConfig returns the configuration of a client of the native protocol at a running node of a
+// complete cluster. It has a new socket on the cluster's network, which the client closes.
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
 	// package client pools channels, which must neither enter nor leave a bubble
 	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied {
@@ -122,7 +126,8 @@ func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Con
 	}
 }
 
-// Client returns a native client with all rights, whose endpoints are the running nodes of a complete cluster. It ends with the test.
+// Client returns a native client with all rights, whose endpoints are the running nodes of a
+// complete cluster. It ends with the test.
 func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	cfg := c.NativeConfig(0, pki.AllRights())
@@ -135,7 +140,8 @@ func (c *Cluster) Client() *client.Client {
 	return native
 }
 
-// HTTPClient returns a client on the cluster's network. conf is for https, and may be nil. Like curl, the client offers HTTP/1.1 and HTTP/2.
+// HTTPClient returns a client on the cluster's network. conf is for https, and may be nil. Like
+// curl, the client offers HTTP/1.1 and HTTP/2.
 func (c *Cluster) HTTPClient(conf *tls.Config) *http.Client {
 	transport := &http.Transport{
 		TLSClientConfig: conf.Clone(), ForceAttemptHTTP2: true,
@@ -150,8 +156,8 @@ func (c *Cluster) HTTPClient(conf *tls.Config) *http.Client {
 // Isolate cuts a node of a simulated cluster off from its peers. Its clients still reach it.
 func (c *Cluster) Isolate(id flotilla.NodeID) (heal func()) { return c.Partition(id) }
 
-// Partition cuts some nodes of a simulated cluster off from the others, but not from each other, from clients or from nodes that join
-// later. heal ends all partitions.
+// Partition cuts some nodes of a simulated cluster off from the others, but not from each other,
+// from clients or from nodes that join later. heal ends all partitions.
 func (c *Cluster) Partition(side ...flotilla.NodeID) (heal func()) {
 	udp := c.network.(*simulated).udp
 	for _, id := range side {

@@ -1,8 +1,9 @@
 // Package activity measures how the clients of each keyspace use one node.
 //
-// A request costs a few atomic additions to its keyspace's Meter. Every two seconds, Sampler.Run turns the totals of the meters that
-// are in use into one step of their history. A meter that has counted nothing for two minutes drops its history, and the sampler
-// no longer visits it. While no meter is in use, the sampler has no timer. All methods are safe for concurrent use.
+// A request costs a few atomic additions to its keyspace's Meter. Every two seconds, Sampler.Run
+// turns the totals of the meters that are in use into one step of their history. A meter that has
+// counted nothing for two minutes drops its history, and the sampler no longer visits it. While no
+// meter is in use, the sampler has no timer. All methods are safe for concurrent use.
 package activity
 
 import (
@@ -59,7 +60,8 @@ type Meter struct {
 	refusedAt map[Limit]time.Time
 	// sampled is what Total returned for the latest step.
 	sampled protocol.Load
-	// steps is nil unless the meter is in use. The oldest is first. idle counts the empty ones at the end.
+	// steps is nil unless the meter is in use. The oldest is first. idle counts the empty ones at
+	// the end.
 	steps *[Steps]step
 	idle  int
 }
@@ -252,7 +254,8 @@ func (s *Sampler) take() []*Meter {
 	return meters
 }
 
-// Run samples until ctx ends. Steps end at even seconds of the clock, so that those of different nodes can be added up.
+// Run samples until ctx ends. Steps end at even seconds of the clock, so that those of different
+// nodes can be added up.
 func (s *Sampler) Run(ctx context.Context) {
 	for ended := (time.Time{}); ; {
 		select {

@@ -1,5 +1,6 @@
-// Package dryrun is a node's side of `flotilla apply`. It describes keyspaces, and tries declared values on a copy of the catalog.
-// It proposes nothing, and wakes no keyspace whose nodes all run this version.
+// Package dryrun is a node's side of `flotilla apply`. It describes keyspaces, and tries declared
+// values on a copy of the catalog. It proposes nothing, and wakes no keyspace whose nodes all run
+// this version.
 //
 //	dryrun.go  answers ops.Describe, a page at a time
 //	settings.go   tries settings, and finds an order in which they can be set
@@ -77,7 +78,8 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	return d, nil
 }
 
-// keyspacesAfter returns one more than a page. It leaves out the keyspaces that a restore has set aside, which delete themselves.
+// keyspacesAfter returns one more than a page. It leaves out the keyspaces that a restore has set
+// aside, which delete themselves.
 func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) {
 	all := v.Keyspaces()
 	for i := sort.Search(len(all), func(i int) bool {

@@ -62,8 +62,9 @@ func Past(
 	return pasts, nil
 }
 
-// recordedPasts returns, by name, the missing keyspaces that the catalog knows without the backup. One kind was deleted, while the copy
-// that an earlier restore had set aside still exists. The other was left out by a restore of the cluster.
+// recordedPasts returns, by name, the missing keyspaces that the catalog knows without the backup.
+// One kind was deleted, while the copy that an earlier restore had set aside still exists. The
+// other was left out by a restore of the cluster.
 func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 	pasts := map[string]ops.PastKeyspace{}
 	for g := range v.Live() { // the ids rise, so the last copy of a name wins

@@ -32,8 +32,9 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 	return trials, &after
 }
 
-// tryExisting tries the settings of a keyspace that has data. Its own values come before those of the cluster, and a return to the
-// cluster's value comes after them. So it never has a value in between, such as a compaction that the file exempts it from.
+// tryExisting tries the settings of a keyspace that has data. Its own values come before those of
+// the cluster, and a return to the cluster's value comes after them. So it never has a value in
+// between, such as a compaction that the file exempts it from.
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool {
 		return retention.Inherits(s.Value)
@@ -47,8 +48,8 @@ func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting
 	return append(trials, tryAll(after, &g, wanted)...)
 }
 
-// tryAll gives g the wanted values. A refused one is tried again after the others, because fewer voters may free a node for a read
-// replica, and the other way round.
+// tryAll gives g the wanted values. A refused one is tried again after the others, because fewer
+// voters may free a node for a read replica, and the other way round.
 func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	for {
 		var refused []ops.Trial
@@ -76,7 +77,8 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 	}
 }
 
-// try also accepts durations like 2d, as the command line does, and false for off, which is what tools for YAML 1.1 make of it.
+// try also accepts durations like 2d, as the command line does, and false for off, which is what
+// tools for YAML 1.1 make of it.
 func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error) {
 	next, err := steward.TrySetting(v, g, s.Name, s.Value)
 	if wire.CodeOf(err) != wire.CodeBadRequest {

@@ -15,9 +15,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Site describes the cluster for a standby. If the digest is still known, the result has nothing else, which saves most of the work.
+// Site describes the cluster for a standby. If the digest is still known, the result has nothing
+// else, which saves most of the work.
 //
-// It fails without a quorum of group 0. An older catalog would have the standby take back a revocation or a suspension.
+// It fails without a quorum of group 0. An older catalog would have the standby take back a
+// revocation or a suspension.
 func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte) (*ops.Site, error) {
 	if _, err := host.Admin().Settings(ctx); err != nil {
 		return nil, err

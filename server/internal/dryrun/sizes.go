@@ -15,7 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// sizeTimeout bounds each of the two steps of measure. Together they stay below one try of a client.
+// sizeTimeout bounds each of the two steps of measure. Together they stay below one try of
+// a client.
 const sizeTimeout = 1500 * time.Millisecond
 
 // Size is what one replica holds in memory about its keyspace.
@@ -30,14 +31,15 @@ type Size struct {
 
 var codec record.Codec
 
-// SizesService asks a node about those of some keyspaces that it has a replica of. Package server/keyspaces serves it.
+// SizesService asks a node about those of some keyspaces that it has a replica of. Package
+// server/keyspaces serves it.
 var SizesService = peerrpc.NewService(
 	"keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec),
 )
 
-// measure fills in the quotas and sizes. A linearizable read would wake a keyspace, so it asks all replicas for their memory, and
-// trusts the one that has applied most. Only a keyspace whose leader is not among them is read: it is awake to elect one, or its
-// leader runs an older version.
+// measure fills in the quotas and sizes. A linearizable read would wake a keyspace, so it asks all
+// replicas for their memory, and trusts the one that has applied most. Only a keyspace whose leader
+// is not among them is read: it is awake to elect one, or its leader runs an older version.
 func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
 	sizes := gather(ctx, host, page)
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)

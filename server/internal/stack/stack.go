@@ -1,7 +1,7 @@
 // Package stack grows the stack of a new goroutine before it is deep.
 //
-// The runtime doubles a stack when it is full, and that costs time for each frame that is on it. So once and early is much cheaper
-// than twice and from deep inside a request.
+// The runtime doubles a stack when it is full, and that costs time for each frame that is on it. So
+// once and early is much cheaper than twice and from deep inside a request.
 package stack
 
 // Grow8KiB gives the goroutine a stack of that size at least.
@@ -10,7 +10,8 @@ func Grow8KiB() { frame[[4 << 10]byte](false) }
 // Grow16KiB gives the goroutine a stack of that size at least.
 func Grow16KiB() { frame[[8 << 10]byte](false) }
 
-// frame has space for a T. The compiler cannot know that it is never used, and unused it takes no time to clear.
+// frame has space for a T. The compiler cannot know that it is never used, and unused it takes no
+// time to clear.
 //
 //go:noinline
 func frame[T any](used bool) {

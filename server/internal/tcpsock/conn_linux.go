@@ -11,7 +11,8 @@ import (
 	"unsafe"
 )
 
-// maxCall bounds the bytes of one system call, because the collector cannot stop the goroutine meanwhile.
+// maxCall bounds the bytes of one system call, because the collector cannot stop the goroutine
+// meanwhile.
 const maxCall = 64 << 10
 
 // conn behaves like its TCPConn, and waits in Go's poller like it.
@@ -55,7 +56,8 @@ func (c *conn) Read(p []byte) (int, error) {
 
 func (c *conn) Write(p []byte) (int, error) { return c.run("write", &c.out, c.raw.Write, p) }
 
-// run has poll repeat t.try until that is done. The errors are those of package net, which net/http looks into.
+// run has poll repeat t.try until that is done. The errors are those of package net, which net/http
+// looks into.
 func (c *conn) run(op string, t *transfer, poll func(func(uintptr) bool) error, p []byte) (n int, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

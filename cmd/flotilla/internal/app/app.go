@@ -25,7 +25,8 @@ import (
 	"golang.org/x/term"
 )
 
-// Main runs the command line of this process, and returns its exit code. version is what the program reports as its own.
+// Main runs the command line of this process, and returns its exit code. version is what the
+// program reports as its own.
 func Main(version string) int {
 	// stderr of a command is for its error; a node sends the lines of libraries to its log
 	log.SetOutput(io.Discard)

@@ -17,7 +17,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// runInstead runs a command line with action in the place of every command's own. The action gets the command's path.
+// runInstead runs a command line with action in the place of every command's own. The action gets
+// the command's path.
 func runInstead(line string, action func(path string) cli.ActionFunc) error {
 	app := newApp(&shell.Shell{Out: io.Discard, Err: io.Discard})
 	cmdline.EachCommand(app.Commands, func(path string, c *cli.Command) { c.Action = action(path) })
@@ -64,7 +65,8 @@ func TestEveryCommandHasHelpAndManual(t *testing.T) {
 	})
 }
 
-// Every command has an example, and each example runs that command with flags that it has and the right number of arguments.
+// Every command has an example, and each example runs that command with flags that it has and the
+// right number of arguments.
 func TestExamples(t *testing.T) {
 	unused, redirection := maps.Clone(examples), regexp.MustCompile(` [<>] .*`)
 	cmdline.EachCommand(newApp(&shell.Shell{}).Commands, func(path string, _ *cli.Command) {

@@ -31,8 +31,8 @@ func printError(e *exit.Error, w io.Writer, asJSON bool) {
 	}
 }
 
-// errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for serve and dev they follow the
-// format of the log.
+// errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for
+// serve and dev they follow the format of the log.
 func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
 	setting := v.RawValue
 	if run := (*cmdline.RunError)(nil); errors.As(err, &run) {
@@ -44,16 +44,19 @@ func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
 	return shell.OutputMode(setting("output"), sh) == "json"
 }
 
-// refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the JSON form say the same.
+// refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the
+// JSON form say the same.
 var refusalPrefix = regexp.MustCompile(
 	`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `,
 )
 
-// prefixedCommands are those of versions 0.1 and 0.2 that ask a cluster. Scripts may match their messages, so these keep refusalPrefix.
+// prefixedCommands are those of versions 0.1 and 0.2 that ask a cluster. Scripts may match their
+// messages, so these keep refusalPrefix.
 var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +
 	`member (list|add|drain|remove|replace-address|token)|keyspace (create|list|delete|import|export|quota))$`)
 
-// withoutRefusalPrefix returns e without refusalPrefix, unless the command that has failed with err keeps that.
+// withoutRefusalPrefix returns e without refusalPrefix, unless the command that has failed with err
+// keeps that.
 func withoutRefusalPrefix(e *exit.Error, err error) *exit.Error {
 	run, ok := errors.AsType[*cmdline.RunError](err)
 	if !ok || prefixedCommands.MatchString(run.Settings.Command) {

@@ -76,8 +76,8 @@ func (f *fakeEtcd) start(t *testing.T) (addr string) {
 	return l.Addr().String()
 }
 
-// runEtcd runs "flotilla etcd" with these words against the given ports. Its callers must not be parallel, because urfave/cli
-// keeps its help flag in a global variable.
+// runEtcd runs "flotilla etcd" with these words against the given ports. Its callers must not be
+// parallel, because urfave/cli keeps its help flag in a global variable.
 func runEtcd(words string, addrs ...string) (code int, output string) {
 	var out strings.Builder
 	line := "flotilla etcd " + words + " --timeout 1m --etcd-endpoints http://" + strings.Join(addrs, ",http://")

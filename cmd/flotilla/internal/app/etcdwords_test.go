@@ -78,7 +78,8 @@ func TestWordsOfEtcdAreAnsweredWithOurs(t *testing.T) {
 	}
 }
 
-// The file has the flags that the help of etcd 3.7 lists. Each is ours too, or gets advice that names only what exists.
+// The file has the flags that the help of etcd 3.7 lists. Each is ours too, or gets advice that
+// names only what exists.
 func TestEveryFlagOfEtcdHasAnAnswer(t *testing.T) {
 	theirs, err := os.ReadFile("testdata/etcd-flags.txt")
 	if err != nil {

@@ -1,6 +1,7 @@
 package app
 
-// examples are shown by --help and in the manual page. Each command has at least one, and TestExamples checks them against its flags.
+// examples are shown by --help and in the manual page. Each command has at least one, and
+// TestExamples checks them against its flags.
 var examples = map[string][]string{
 	"serve": {
 		"flotilla serve --node-id 1 --bootstrap --tls-dir tls-1 --etcd-listen 127.0.0.1:2379",

@@ -21,7 +21,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestClassify holds the table of exit codes: whatever happens ends with one of them, however deep it is wrapped.
+// TestClassify holds the table of exit codes: whatever happens ends with one of them, however deep
+// it is wrapped.
 func TestClassify(t *testing.T) {
 	for _, tc := range []struct {
 		err  error
@@ -63,7 +64,8 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// The hint of `offline verify` is to start the node, so a start that has timed out waiting for its peers must not point back there.
+// The hint of `offline verify` is to start the node, so a start that has timed out waiting for its
+// peers must not point back there.
 func TestDamagedLogWithoutPeersPointsToThePeers(t *testing.T) {
 	e := exit.Classify(errors.Join(&logstore.CorruptionError{File: "x"}, context.DeadlineExceeded))
 	if e.Code != exit.Corrupt || !strings.Contains(e.Hint, "start the other nodes") {

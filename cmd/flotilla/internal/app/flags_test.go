@@ -145,7 +145,8 @@ func TestLaterAddressOfANodeWins(t *testing.T) {
 	}
 }
 
-// cert inspect prints both. A fingerprint that passed for a serial would be reported as revoked, and lock nobody out.
+// cert inspect prints both. A fingerprint that passed for a serial would be reported as revoked,
+// and lock nobody out.
 func TestFingerprintIsNoSerial(t *testing.T) {
 	if got, err := cert.ReadRevocations([]string{strings.Repeat("ab", 32)}); err == nil {
 		t.Errorf("a fingerprint revokes %v", got)

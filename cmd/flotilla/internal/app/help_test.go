@@ -32,7 +32,8 @@ func helpOf(t *testing.T, app *cli.App, line string) string {
 	return out.String()
 }
 
-// A list needs groups if it is long. If it has any, they name each of its entries once, and nothing else.
+// A list needs groups if it is long. If it has any, they name each of its entries once, and
+// nothing else.
 func TestEverythingHasAGroup(t *testing.T) {
 	check := func(path string, groups []cmdline.Group, names []string, long int) {
 		var listed []string

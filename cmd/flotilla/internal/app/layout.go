@@ -2,7 +2,8 @@ package app
 
 import "flotilla/cmd/flotilla/internal/cmdline"
 
-// layout groups the long lists of the help by task, with the everyday ones first. TestEverythingHasAGroup names what is missing.
+// layout groups the long lists of the help by task, with the everyday ones first.
+// TestEverythingHasAGroup names what is missing.
 var layout = cmdline.Layout{
 	Commands: map[string][]cmdline.Group{
 		"": {

@@ -17,13 +17,15 @@ import (
 
 var (
 	codeInPage = regexp.MustCompile("(?s)```(\\w*)[^\n]*(.*?)```|`([^`]+)`")
-	// invocation finds the program at the start of a command, also behind kubectl exec, and takes its words up to the command's end.
+	// invocation finds the program at the start of a command, also behind kubectl exec, and takes
+	// its words up to the command's end.
 	invocation  = regexp.MustCompile(`(?m)(?:^ *|[$|&;] |\(|-- |\./cmd/)flotilla ([^|;&#()\n]*)`)
 	commandWord = regexp.MustCompile(`^[a-z][a-z-]*$`)
 	flagWord    = regexp.MustCompile(`^\[?--?([a-z][a-z0-9-]*)`)
 )
 
-// Many commands in the manual cannot run in a test, because they have placeholders or need a bucket. They must at least exist.
+// Many commands in the manual cannot run in a test, because they have placeholders or need a
+// bucket. They must at least exist.
 func TestManualNamesRealCommands(t *testing.T) {
 	root := &cli.Command{Name: "flotilla", Subcommands: newApp(&shell.Shell{Out: io.Discard, Err: io.Discard}).Commands}
 	// the short forms
@@ -50,7 +52,8 @@ func TestManualNamesRealCommands(t *testing.T) {
 	}
 }
 
-// commandLinesIn returns what follows "flotilla" in a page's code. Running text may leave that word out, as in `keyspace restore --at`.
+// commandLinesIn returns what follows "flotilla" in a page's code. Running text may leave that word
+// out, as in `keyspace restore --at`.
 func commandLinesIn(page string, root *cli.Command) (lines []string) {
 	for _, m := range codeInPage.FindAllStringSubmatch(page, -1) {
 		code := strings.ReplaceAll(m[2], "\\\n", " ")

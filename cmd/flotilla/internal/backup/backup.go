@@ -31,7 +31,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// shippingTimeout is how long a command waits for the backup to get what a keyspace has now. That takes one round as a rule.
+// shippingTimeout is how long a command waits for the backup to get what a keyspace has now. That
+// takes one round as a rule.
 const shippingTimeout = 12 * time.Second
 
 // surveyTime allows for the age that the figures of a survey have when they arrive.
@@ -165,7 +166,8 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// newDirectoryWarning warns of a backup's directory that this machine did not see before. It may be a typo, or a mount that is missing.
+// newDirectoryWarning warns of a backup's directory that this machine did not see before. It may be
+// a typo, or a mount that is missing.
 func newDirectoryWarning(path string) string {
 	const check = "check that it is on the file system that you meant"
 	if _, err := os.Stat(path); err != nil {
@@ -253,7 +255,8 @@ func readOptionalName(s *cmdline.Settings) string {
 	return strings.Join(shell.ReadKeyspaceNames(s, len(s.Args)), "")
 }
 
-// runningKeyspaces returns the keyspaces of the cluster by group, or none if there is no cluster to ask.
+// runningKeyspaces returns the keyspaces of the cluster by group, or none if there is no cluster
+// to ask.
 func runningKeyspaces(c connect.Connection) map[wire.GroupID]protocol.KeyspaceStatus {
 	byGroup := map[wire.GroupID]protocol.KeyspaceStatus{}
 	if c.Client == nil {
@@ -268,7 +271,8 @@ func runningKeyspaces(c connect.Connection) map[wire.GroupID]protocol.KeyspaceSt
 	return byGroup
 }
 
-// listedSpan is the JSON form of a line of backup list. Behind is set for the last span of a keyspace that runs.
+// listedSpan is the JSON form of a line of backup list. Behind is set for the last span of a
+// keyspace that runs.
 type listedSpan struct {
 	backup.Span
 	Behind *float64 `json:"behind_seconds,omitempty"`
@@ -324,8 +328,8 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// notInBackup returns the error for a keyspace that the backup does not contain. If the keyspace is running, its first upload has
-// probably not finished, so the error says to try again.
+// notInBackup returns the error for a keyspace that the backup does not contain. If the keyspace is
+// running, its first upload has probably not finished, so the error says to try again.
 func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
 	for _, k := range running {
 		if k.Name == name {
@@ -336,7 +340,8 @@ func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) 
 	return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
 }
 
-// liveHashes returns the hashes of the running keyspaces, and waits a while for the backup to get as far.
+// liveHashes returns the hashes of the running keyspaces, and waits a while for the backup to get
+// as far.
 func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[wire.GroupID]flotilla.StateHash {
 	hashes := map[wire.GroupID]flotilla.StateHash{}
 	if c.Client == nil {
@@ -362,8 +367,8 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	return hashes
 }
 
-// awaitShipping waits until the backup has what the keyspace with that name, or each one, had at a time, for shippingTimeout at most.
-// It returns the keyspaces as it has seen them last.
+// awaitShipping waits until the backup has what the keyspace with that name, or each one, had at a
+// time, for shippingTimeout at most. It returns the keyspaces as it has seen them last.
 func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
 	for began := time.Now(); ; {
 		runningKeyspaces, waits := runningKeyspaces(c), false
@@ -384,7 +389,8 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	if k.Backup != nil {
 		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
 	}
-	// Its leader may not have heard of the backup yet. But a keyspace that a restore has replaced never reports one.
+	// Its leader may not have heard of the backup yet. But a keyspace that a restore has replaced
+	// never reports one.
 	return hasHealthyGroup(k) && !catalog.IsReplaced(k.Name, k.Group) && !restoringName.MatchString(k.Name)
 }
 
@@ -453,7 +459,8 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// missingObjects returns an error if the cluster has shipped more of a keyspace than the backup has. The backup alone cannot show that.
+// missingObjects returns an error if the cluster has shipped more of a keyspace than the backup
+// has. The backup alone cannot show that.
 func missingObjects(k protocol.KeyspaceStatus, reached int64) error {
 	if k.Backup == nil || k.Backup.Revision <= reached {
 		return nil
@@ -579,8 +586,8 @@ func backupCosts(was, next catalog.Backup) (costs []string) {
 	return costs
 }
 
-// LagUnknown reports whether only a replica without a leader says that nothing of k is left to ship. The replicas that are out
-// of reach may have acknowledged later writes.
+// LagUnknown reports whether only a replica without a leader says that nothing of k is left to
+// ship. The replicas that are out of reach may have acknowledged later writes.
 func LagUnknown(k protocol.KeyspaceStatus) bool {
 	leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupElecting
 	return leaderless && k.Backup != nil && k.Backup.BehindSeconds == 0

@@ -82,7 +82,8 @@ func clusterRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	return err
 }
 
-// RestoreCluster carries out q, and prints its plan or result as a table. The caller starts the nodes.
+// RestoreCluster carries out q, and prints its plan or result as a table. The caller starts
+// the nodes.
 func RestoreCluster(ctx context.Context, sh *shell.Shell, q clusterrestore.Request) (clusterrestore.Result, error) {
 	return restoreCluster(ctx, sh, "table", q, func(*clusterrestore.Result) []step {
 		return []step{{What: checkRestored}}

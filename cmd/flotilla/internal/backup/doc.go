@@ -1,4 +1,5 @@
-// Package backup has the commands that save and restore data: backup, keyspace restore, cluster restore, snapshot and offline.
+// Package backup has the commands that save and restore data: backup, keyspace restore, cluster
+// restore, snapshot and offline.
 //
 // # Files
 //

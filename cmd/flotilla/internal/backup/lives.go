@@ -15,7 +15,8 @@ import (
 	"flotilla/server/backup"
 )
 
-// currentLife returns the id of the life that the cluster ships to. A life is one incarnation of a cluster, with its own folder in the backup.
+// currentLife returns the id of the life that the cluster ships to. A life is one incarnation of a
+// cluster, with its own folder in the backup.
 func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
@@ -28,7 +29,8 @@ func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	return cmp.Or(b.Life, st.ClusterID), nil
 }
 
-// isOwnBackup reports whether r reads the cluster's present life. The groups of any other have only their numbers in common with the cluster's.
+// isOwnBackup reports whether r reads the cluster's present life. The groups of any other have only
+// their numbers in common with the cluster's.
 func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) bool {
 	if source.URL != "" || source.Cluster == "" && source.Life == "" {
 		return source.URL == ""
@@ -39,8 +41,9 @@ func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) b
 	return err == nil && own == r.Life()
 }
 
-// suggestOtherLives names the other lives at the backup location if err says that this one lacks a keyspace or a moment. After a rebuild, the
-// present life is the latest too, and what the user looks for is in the one before.
+// suggestOtherLives names the other lives at the backup location if err says that this one lacks a
+// keyspace or a moment. After a rebuild, the present life is the latest too, and what the user
+// looks for is in the one before.
 func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
 	if !errors.Is(err, backup.ErrNoMoment) || exit.HasCause[*backup.ObjectError](err) {
 		return err

@@ -51,7 +51,8 @@ const checkRestored = "Check the cluster. It has the saved users, passwords, tru
 // firstStartFlags say how a node enters a cluster. The restored node is in one already.
 var firstStartFlags = []string{"initial-cluster", "bootstrap", "join", "join-token-file"}
 
-// serveCommand returns the command line that starts the restored node with the settings that the restore was given.
+// serveCommand returns the command line that starts the restored node with the settings that the
+// restore was given.
 func serveCommand(s *cmdline.Settings) string {
 	words := []string{"flotilla serve"}
 	for _, f := range serve.Flags() {
@@ -68,8 +69,9 @@ func serveCommand(s *cmdline.Settings) string {
 	return strings.Join(words, " ") + withoutList(s)
 }
 
-// withoutList returns the flag that overrides an initial cluster which a file or the environment may have. A node refuses to start with
-// a list of members that its cluster does not have yet, and to join with any.
+// withoutList returns the flag that overrides an initial cluster which a file or the environment
+// may have. A node refuses to start with a list of members that its cluster does not have yet, and
+// to join with any.
 func withoutList(s *cmdline.Settings) string {
 	if s.Given("initial-cluster") && (s.FromEnvOrFile("initial-cluster") || s.Given("config")) {
 		return " --initial-cluster ''"
@@ -77,7 +79,8 @@ func withoutList(s *cmdline.Settings) string {
 	return ""
 }
 
-// joinCommands returns a command line for each node that the cluster needs to be as large as it was.
+// joinCommands returns a command line for each node that the cluster needs to be as large as
+// it was.
 func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) (commands []string) {
 	self, listed := node.Nodes[node.NodeID], shell.ReadInitialCluster(s)
 	others := slices.DeleteFunc(slices.Clone(r.Nodes), func(n catalog.Node) bool {

@@ -99,8 +99,8 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// overrideHint is the advice before the flags of overrideFlags. A voter also counts as absent if its log is damaged, and then no
-// further directory helps.
+// overrideHint is the advice before the flags of overrideFlags. A voter also counts as absent if
+// its log is damaged, and then no further directory helps.
 func overrideHint(r *salvage.Report) string {
 	if r.Unreadable {
 		return "a file is unreadable, perhaps only temporarily: check its disk, and save again with the directories of all voters; " +
@@ -115,7 +115,8 @@ func overrideHint(r *salvage.Report) string {
 	return "the directories of all voters were read; to save what they still hold, repeat with"
 }
 
-// overrideFlags returns the flags with which the command would go on despite err, such as " --accept-loss".
+// overrideFlags returns the flags with which the command would go on despite err, such as "
+// --accept-loss".
 func overrideFlags(err error) (flags string) {
 	if errors.Is(err, salvage.ErrLoss) {
 		flags += " --accept-loss"

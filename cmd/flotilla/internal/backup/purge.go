@@ -107,7 +107,8 @@ func purgeCosts(ctx context.Context, r *backup.Reader, name string, ids []wire.G
 	return costs
 }
 
-// notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a cluster has reported them.
+// notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a
+// cluster has reported them.
 func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
 	const earlier = "--earlier takes only the deleted keyspaces of that name"
 	if len(left) > 0 {
@@ -126,7 +127,8 @@ func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
 			", and --force is for the backup of a lost cluster")
 }
 
-// deletedAmong returns those of the groups that are no keyspaces of the cluster any more, and the present names of the others.
+// deletedAmong returns those of the groups that are no keyspaces of the cluster any more, and the
+// present names of the others.
 func deletedAmong(c connect.Connection, ids []wire.GroupID) (deleted []wire.GroupID, left []string, _ error) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()

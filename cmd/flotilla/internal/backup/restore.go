@@ -49,7 +49,8 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// TimeLayout prints a time of the backup. It has the milliseconds, so that --at leads from it to the same state.
+// TimeLayout prints a time of the backup. It has the milliseconds, so that --at leads from it to
+// the same state.
 const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
 
 func readMoment(s *cmdline.Settings) (m backup.Moment) {
@@ -83,12 +84,14 @@ type restoreResult struct {
 	Name     string       `json:"name"`
 	Group    wire.GroupID `json:"group,omitempty"`
 	Revision int64        `json:"revision,omitempty"`
-	// Time is that of the last change in the restored state, and SavedRevision is the revision that it had in the backup.
+	// Time is that of the last change in the restored state, and SavedRevision is the revision that
+	// it had in the backup.
 	Time          time.Time `json:"time,omitzero"`
 	SavedRevision int64     `json:"saved_revision,omitempty"`
 	File          string    `json:"file,omitempty"`
 	Notes         []string  `json:"notes,omitempty"`
-	// GivenBack and Withheld are the saved trust, settings and revocations that the restore has applied, and has not.
+	// GivenBack and Withheld are the saved trust, settings and revocations that the restore has
+	// applied, and has not.
 	GivenBack []string `json:"given_back,omitempty"`
 	Withheld  []string `json:"withheld,omitempty"`
 }
@@ -103,9 +106,11 @@ type restorer struct {
 	source        keyspacerestore.Source
 	// saved describes what is restored, as far as that is known.
 	saved restoreResult
-	// head is that of the saved state. It is nil for a snapshot of etcd, which only the cluster reads.
+	// head is that of the saved state. It is nil for a snapshot of etcd, which only the
+	// cluster reads.
 	head *state.Head
-	// newest is what the backup has of a keyspace without a quorum. laterWrites warns if that is more than what is restored.
+	// newest is what the backup has of a keyspace without a quorum. laterWrites warns if that is
+	// more than what is restored.
 	newest      ops.BackupCopy
 	laterWrites []string
 }
@@ -171,7 +176,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// isLostKeyspace reports whether r has a keyspace that the cluster's catalog has lost. The cluster then knows nothing of its backup.
+// isLostKeyspace reports whether r has a keyspace that the cluster's catalog has lost. The cluster
+// then knows nothing of its backup.
 func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 	return x.newest.Only && x.newest.Life == r.Life()
 }
@@ -179,8 +185,8 @@ func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 // recoverHint names the command that brings a keyspace back from a replica that is left.
 const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
-// survivorNotes warns if the latest state of the backup would lose writes that a replica without a quorum still has. That happens if
-// its node cannot reach the bucket.
+// survivorNotes warns if the latest state of the backup would lose writes that a replica without a
+// quorum still has. That happens if its node cannot reach the bucket.
 func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) []string {
 	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
 		return nil
@@ -198,7 +204,8 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 	}
 }
 
-// fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.
+// fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says
+// whether its end is there.
 func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error {
 	p := x.sh.Progress()
 	defer p.End()
@@ -253,7 +260,8 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 	if m != (backup.Moment{}) && own ||
 		state.Group == x.newest.Group && state.Revision >= x.newest.Revision ||
 		own && x.newest.Life == "" {
-		// it is an earlier moment on purpose, or the newest state, or the command could read what the node cannot
+		// it is an earlier moment on purpose, or the newest state, or the command could read what
+		// the node cannot
 		x.laterWrites = nil
 	}
 	if state.Successor != 0 {
@@ -292,7 +300,8 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 		state.Revision, x.saved.Time.Format(TimeLayout)))
 }
 
-// checkNewcomer refuses the latest state, which is empty, if an earlier keyspace of the name had data. That is the one which is missed.
+// checkNewcomer refuses the latest state, which is empty, if an earlier keyspace of the name had
+// data. That is the one which is missed.
 func (x *restorer) checkNewcomer(r *backup.Reader) error {
 	earlier, found, err := r.LastWritten(x.BaseCtx, x.name)
 	if err != nil || !found {
@@ -306,7 +315,8 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 			life+moment, backup.EmptyRevision))
 }
 
-// checkPredecessor checks a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
+// checkPredecessor checks a state of an earlier keyspace of the name. That is right only if the
+// live one had not begun at that moment.
 func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
 	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
 		return exit.New(

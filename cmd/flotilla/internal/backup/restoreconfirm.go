@@ -79,7 +79,8 @@ func (x *restorer) confirmAccess(terms backup.Terms) error {
 	return nil
 }
 
-// effectOfRestore returns the effect of restoring a state with this head. saved is nil if the head is unknown.
+// effectOfRestore returns the effect of restoring a state with this head. saved is nil if the head
+// is unknown.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
 	return func(name string, current ops.AccessSummary) string {
@@ -113,8 +114,8 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 	}
 }
 
-// peekHead returns the head of the state in r, and a reader of the whole state. The head is nil if the state is not valid, which
-// the cluster will report.
+// peekHead returns the head of the state in r, and a reader of the whole state. The head is nil if
+// the state is not valid, which the cluster will report.
 func peekHead(r io.Reader) (head *state.Head, whole io.Reader, _ error) {
 	saved, whole, err := carry.Peek(r)
 	if errors.Is(err, state.ErrInvalid) {

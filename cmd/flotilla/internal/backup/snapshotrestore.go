@@ -88,8 +88,8 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// readBumpTime returns the value of --bump-time, or zero. It has no default, because nodes that are restored one by one would read
-// different times from their clocks, and would not form one cluster.
+// readBumpTime returns the value of --bump-time, or zero. It has no default, because nodes that are
+// restored one by one would read different times from their clocks, and would not form one cluster.
 func readBumpTime(s *cmdline.Settings) time.Time {
 	x := s.Find("bump-time")
 	if x.Value == "" {

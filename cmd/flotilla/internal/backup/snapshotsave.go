@@ -54,7 +54,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		p := sh.Progress()
-		// There may be much to save, so there is no overall timeout. Save fails if data stops coming.
+		// There may be much to save, so there is no overall timeout. Save fails if data
+		// stops coming.
 		groups, err := c.SaveWithout(c.BaseCtx, f, without, func(now client.Saving) {
 			reportSaving(p, &now)
 		})
@@ -79,7 +80,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// warnDashFile tells the user that the archive went into a file named "-". Other commands take that name for standard output.
+// warnDashFile tells the user that the archive went into a file named "-". Other commands take that
+// name for standard output.
 func warnDashFile(sh *shell.Shell, path string) {
 	if path == "-" {
 		fmt.Fprintln(sh.Err, "flotilla: the backup is in the file ./-, not on standard output")
@@ -98,7 +100,8 @@ func reportSaving(p *progress.Progress, now *client.Saving) {
 	}
 }
 
-// leaderless returns the groups that have no leader and will not soon have one, and all their names.
+// leaderless returns the groups that have no leader and will not soon have one, and all
+// their names.
 func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()

@@ -52,7 +52,8 @@ func identityFlag() cli.Flag {
 	return cmdline.Text("identity", "", "`FILE[,FILE]` with the private keys of age that open an encrypted backup")
 }
 
-// OwnSourceFlags are those of a command that reads the cluster's own backup, and finds the lives by itself.
+// OwnSourceFlags are those of a command that reads the cluster's own backup, and finds the lives
+// by itself.
 func OwnSourceFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
 		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if this machine reaches it under another name"),
@@ -133,8 +134,8 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 	return r, classifyBackupError(err)
 }
 
-// withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. c.Client is set only for
-// the life (the cluster incarnation) that the cluster ships to.
+// withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the
+// cluster. c.Client is set only for the life (the cluster incarnation) that the cluster ships to.
 func withBackup(
 	ctx context.Context,
 	sh *shell.Shell,

@@ -82,7 +82,8 @@ func (b *loadRun) classifyError(err error) error {
 	return exit.New(exit.Precondition, err, "")
 }
 
-// failure returns the error of a run that went through all its steps, and whose figures are not those of a healthy system.
+// failure returns the error of a run that went through all its steps, and whose figures are not
+// those of a healthy system.
 func (r *loadResult) failure() error {
 	switch {
 	case r.Errors > 0:

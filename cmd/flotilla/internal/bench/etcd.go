@@ -91,8 +91,8 @@ func (b *loadRun) countMembers(ctx context.Context, t *tenant) error {
 	})
 }
 
-// addUnnamedMembers counts the members that no argument names as servers without metrics. Otherwise the cost of one member would
-// pass for that of its etcd.
+// addUnnamedMembers counts the members that no argument names as servers without metrics. Otherwise
+// the cost of one member would pass for that of its etcd.
 func (b *loadRun) addUnnamedMembers() {
 	counted := map[uint64]int{}
 	for _, t := range b.tenants {

@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// A run deletes its keys, but their revisions stay until the tenant's owner compacts. This file says so, before and after.
+// A run deletes its keys, but their revisions stay until the tenant's owner compacts. This file
+// says so, before and after.
 
 // sizeTimeout bounds the reading of a tenant's size, which only adds figures to a note.
 const sizeTimeout = 5 * time.Second
@@ -21,7 +22,8 @@ const sizeTimeout = 5 * time.Second
 // usage is the size that a tenant's quota counts. quota is zero if the server does not report it.
 type usage struct{ size, quota, revision int64 }
 
-// readUsage asks the first endpoint of t. It returns nil if that fails, as it may for a user without the role root.
+// readUsage asks the first endpoint of t. It returns nil if that fails, as it may for a user
+// without the role root.
 func (b *loadRun) readUsage(ctx context.Context, t *tenant) (u *usage) {
 	ctx, cancel := context.WithTimeout(ctx, min(b.Timeout, sizeTimeout))
 	defer cancel()
@@ -45,7 +47,8 @@ func (b *loadRun) historyNotice() string {
 		b.Prefix, b.noun, limit)
 }
 
-// historyNote says what a run has left, with the figures of the tenant that has grown most, and how to free it.
+// historyNote says what a run has left, with the figures of the tenant that has grown most, and how
+// to free it.
 func (b *loadRun) historyNote() string {
 	measured := slices.DeleteFunc(slices.Clone(b.tenants), func(t *tenant) bool {
 		return t.before == nil || t.after == nil

@@ -65,7 +65,8 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return b.execute(ctx, func(ctx context.Context) error {
-		// A keyspace that is yet to be made is not found, which shows all the same that the port and the certificate are right.
+		// A keyspace that is yet to be made is not found, which shows all the same that the port
+		// and the certificate are right.
 		err := b.checkEndpoints(ctx, b.tenants[0], func(err error) bool {
 			return b.temporary && status.Code(err) == codes.NotFound
 		})
@@ -104,7 +105,8 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 		return err
 	}
 
-	// A keyspace's certificate is routed to that keyspace whatever name is dialled, so a "temporary" keyspace would be that tenant's.
+	// A keyspace's certificate is routed to that keyspace whatever name is dialled, so a
+	// "temporary" keyspace would be that tenant's.
 	if own := nodes.OnlyKeyspace; own != "" && !slices.Equal(names, []string{own}) {
 		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
 		return exit.Named(

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// latencies counts how often each duration occurred, to the microsecond. A list of all would fill the memory in a run of hours.
+// latencies counts how often each duration occurred, to the microsecond. A list of all would fill
+// the memory in a run of hours.
 type latencies struct {
 	mu     sync.Mutex
 	counts map[time.Duration]uint64
@@ -24,7 +25,8 @@ func (l *latencies) add(d time.Duration) {
 	l.total++
 }
 
-// quantile returns the duration that a share q of all does not exceed, or 0 if there are none. Call it after the last add.
+// quantile returns the duration that a share q of all does not exceed, or 0 if there are none. Call
+// it after the last add.
 func (l *latencies) quantile(q float64) (d time.Duration) {
 	var seen uint64
 	for _, d = range slices.Sorted(maps.Keys(l.counts)) {

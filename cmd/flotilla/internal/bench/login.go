@@ -12,7 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// dialOptions are those of a connection under load. If user is not empty, its calls are made as that user.
+// dialOptions are those of a connection under load. If user is not empty, its calls are made as
+// that user.
 func dialOptions(user, password string) []grpc.DialOption {
 	options := []grpc.DialOption{grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-bench")}
 	if user != "" {
@@ -25,12 +26,14 @@ func dialOptions(user, password string) []grpc.DialOption {
 // login is a user's session at one member of an etcd.
 type login struct {
 	user, password string
-	// token is shared by the connections, because each login costs the server a bcrypt hash. It is empty while Auth is off.
+	// token is shared by the connections, because each login costs the server a bcrypt hash. It is
+	// empty while Auth is off.
 	token     atomic.Pointer[string]
 	loggingIn sync.Mutex
 }
 
-// callAsUser logs in if there is no token, or if the server refuses it. A refused call has had no effect, so it is sent again.
+// callAsUser logs in if there is no token, or if the server refuses it. A refused call has had no
+// effect, so it is sent again.
 func (l *login) callAsUser(
 	ctx context.Context,
 	method string,
@@ -75,7 +78,8 @@ func (l *login) logIn(ctx context.Context, refused *string, conn *grpc.ClientCon
 	return nil
 }
 
-// streamAsUser makes a small call first, which renews a token that has expired. A stream would report that only by ending its watches.
+// streamAsUser makes a small call first, which renews a token that has expired. A stream would
+// report that only by ending its watches.
 func (l *login) streamAsUser(
 	ctx context.Context,
 	desc *grpc.StreamDesc,

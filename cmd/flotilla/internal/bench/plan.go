@@ -27,7 +27,8 @@ const (
 
 var loadNames = []string{"put", "get", "mixed", "update", "list", "rest", "kubernetes-idle", "kubernetes-busy"}
 
-// loadFlags are common to "bench keyspaces" and "bench etcd", so that one line of flags gives both the same load.
+// loadFlags are common to "bench keyspaces" and "bench etcd", so that one line of flags gives both
+// the same load.
 func loadFlags(own ...cli.Flag) []cli.Flag {
 	return slices.Concat([]cli.Flag{
 		cmdline.Text("load", "put", "`NAME` of what each tenant sends: "+strings.Join(loadNames, ", ")),
@@ -138,8 +139,9 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	if !s.Given("rate") {
 		return
 	}
-	// Sped up with the rest, compactions would overtake lists and watches. Leases would pile up and outlive the run, and since an etcd
-	// revokes only so many a second, those of its other clients would expire late.
+	// Sped up with the rest, compactions would overtake lists and watches. Leases would pile up and
+	// outlive the run, and since an etcd revokes only so many a second, those of its other clients
+	// would expire late.
 	p.Mix = p.Mix.Without(workload.Compact).Without(workload.Grant)
 	x := s.Find("rate")
 	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
@@ -162,7 +164,8 @@ func (p *loadPlan) compacts() bool {
 	})
 }
 
-// checkMachine refuses a load that this process could not hold, because a crash would leave keys and keyspaces behind.
+// checkMachine refuses a load that this process could not hold, because a crash would leave keys
+// and keyspaces behind.
 func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 	// with the garbage that the collector allows
 	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32

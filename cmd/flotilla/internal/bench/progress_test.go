@@ -11,7 +11,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// Stderr escapes control characters, which must not include the carriage return that redraws a line of progress.
+// Stderr escapes control characters, which must not include the carriage return that redraws a line
+// of progress.
 func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
 	for name, show := range map[string]func(context.Context, *shell.Shell){
 		"kv": func(ctx context.Context, sh *shell.Shell) { (&kvBench{sh: sh}).progress(ctx) },

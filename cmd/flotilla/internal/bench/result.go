@@ -17,7 +17,8 @@ import (
 	"flotilla/internal/workload"
 )
 
-// loadResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md describes it.
+// loadResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md
+// describes it.
 type loadResult struct {
 	Load        string  `json:"load"`
 	Tenants     int     `json:"tenants"`
@@ -39,7 +40,8 @@ type loadResult struct {
 	Lateness  benchRow `json:"lateness,omitzero"`
 
 	Servers []serverUse `json:"servers,omitempty"`
-	// Total is nil unless every server was read, because the sum of some would pass for that of all.
+	// Total is nil unless every server was read, because the sum of some would pass for that
+	// of all.
 	Total    *processUse `json:"servers_total,omitempty"`
 	OwnCores float64     `json:"bench_cores"`
 	Check    benchCheck  `json:"check"`
@@ -91,7 +93,8 @@ func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
 	return err
 }
 
-// summarize makes the result of a measurement, for which this process has used own of the processors.
+// summarize makes the result of a measurement, for which this process has used own of the
+// processors.
 func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadResult {
 	seconds := max(measured.Took, time.Microsecond).Seconds()
 	row := func(l workload.Latency) benchRow {

@@ -24,13 +24,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// cleanUpTimeout is the minimum timeout of a request that removes what a run has made. A short --timeout must not leave it behind.
+// cleanUpTimeout is the minimum timeout of a request that removes what a run has made. A short
+// --timeout must not leave it behind.
 const cleanUpTimeout = 30 * time.Second
 
 // loadRun is one run of "bench keyspaces" or "bench etcd".
 //
-// It may run against tenants that hold somebody's data. So it writes only below a prefix that it has seen empty, within a part of
-// the free quota, and compacts only if it is told to. However it ends, it removes what it has made, or says what is left.
+// It may run against tenants that hold somebody's data. So it writes only below a prefix that it
+// has seen empty, within a part of the free quota, and compacts only if it is told to. However it
+// ends, it removes what it has made, or says what is left.
 type loadRun struct {
 	loadPlan
 	sh *shell.Shell
@@ -62,11 +64,13 @@ func (b *loadRun) addNote(format string, args ...any) {
 	b.notes = append(b.notes, fmt.Sprintf(format, args...))
 }
 
-// execute runs work until a signal, prints whatever was measured, and returns the error that decides the exit code.
+// execute runs work until a signal, prints whatever was measured, and returns the error that
+// decides the exit code.
 func (b *loadRun) execute(ctx context.Context, work func(context.Context) error) error {
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
-	// Neither a closed terminal nor a closed pipe may end the process before it has cleaned up. Ctrl-C also ends a "| tee".
+	// Neither a closed terminal nor a closed pipe may end the process before it has cleaned up.
+	// Ctrl-C also ends a "| tee".
 	if !signal.Ignored(syscall.SIGHUP) {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer stop()
@@ -174,7 +178,8 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 		if !b.temporary && b.maxGrowth == 0 {
 			tenants[i].MaxGrowth = max(t.free/2/sharing[t.clusterID], 1)
 		}
-		// Separate etcds can have the same id, so this is not refused. But in one etcd, the tenants would overwrite each other's keys.
+		// Separate etcds can have the same id, so this is not refused. But in one etcd, the tenants
+		// would overwrite each other's keys.
 		if sharing[t.clusterID] > 1 {
 			tenants[i].Subprefix = fmt.Sprintf("%d/", i+1)
 		}
@@ -218,7 +223,8 @@ func (b *loadRun) closeConnections() {
 // cleanUp removes what the run has made, also after a signal. A further signal ends it.
 func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *tenant) error) {
 	if ctx.Err() != nil {
-		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count as a further one.
+		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count
+		// as a further one.
 		_ = syncutil.Sleep(context.WithoutCancel(ctx), etcdclient.RetryBackoff)
 		b.progress.Step(step + "; interrupt again to leave them")
 	}
@@ -229,7 +235,8 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	var consecutiveFailures atomic.Int64
 	// one failure does not stop the others
 	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error {
-		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take a quarter of an hour.
+		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take
+		// a quarter of an hour.
 		if !t.needsCleanup || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil
 		}

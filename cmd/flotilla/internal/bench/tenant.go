@@ -40,7 +40,8 @@ type tenant struct {
 	needsCleanup bool
 }
 
-// checkEndpoints reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.
+// checkEndpoints reads at each endpoint of t, and refuses endpoints of different clusters. It
+// passes over the errors that are expected.
 func (b *loadRun) checkEndpoints(ctx context.Context, t *tenant, expected func(error) bool) error {
 	for _, e := range t.endpoints {
 		err := e.WithConn(func(conn *grpc.ClientConn) error { return b.probe(ctx, t, conn) })
@@ -82,7 +83,8 @@ func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) e
 
 func (b *loadRun) prefixEnd() []byte { return []byte(strings.TrimSuffix(b.Prefix, "/") + "0") }
 
-// connect opens the connections of t. Each tenant begins at another endpoint, so that all servers get their share.
+// connect opens the connections of t. Each tenant begins at another endpoint, so that all servers
+// get their share.
 func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 	first := slices.Index(b.tenants, t)
 	for i := range b.Mix.Connections {
@@ -121,8 +123,8 @@ func (b *loadRun) awaitTenant(ctx context.Context, t *tenant, conn *grpc.ClientC
 	}
 }
 
-// readFreeQuota takes the minimum of all endpoints. The members of an etcd differ in size and may differ in quota, and the first
-// that is full stops the writes of all.
+// readFreeQuota takes the minimum of all endpoints. The members of an etcd differ in size and may
+// differ in quota, and the first that is full stops the writes of all.
 func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 	var free []int64
 	for _, e := range t.endpoints {
@@ -170,7 +172,8 @@ func (b *loadRun) removeKeys(ctx context.Context, t *tenant) error {
 	return errors.Join(failures...)
 }
 
-// removeSome deletes the first keys of the run. One deletion of millions would stall the server for its other clients.
+// removeSome deletes the first keys of the run. One deletion of millions would stall the server for
+// its other clients.
 func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ error) {
 	const keysAtOnce = 5000
 	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))

@@ -82,8 +82,8 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// loadCA loads the CA that --ca names and returns it with its cluster's name. Earlier errors in the settings are
-// reported first.
+// loadCA loads the CA that --ca names and returns it with its cluster's name. Earlier errors in the
+// settings are reported first.
 func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	dir, x := shell.ReadRequired(s, "ca"), s.Find("cluster")
 	if x.Value != "" {
@@ -299,7 +299,8 @@ func refuseDirectory(path string) error {
 // httpTokenFile is what cert token writes.
 const httpTokenFile = "http.token"
 
-// certToken makes a token where there is no shell to do it, as in the image. It also shows a forgotten one.
+// certToken makes a token where there is no shell to do it, as in the image. It also shows a
+// forgotten one.
 func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	dir := shell.ReadRequired(s, "out")
 	mode := shell.ReadOutput(s, sh)

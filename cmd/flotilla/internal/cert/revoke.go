@@ -53,7 +53,8 @@ func revokeCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// serialLike matches a serial without its prefix. A shorter one needs "serial:", so that a mistyped file such as "cafe" revokes nothing.
+// serialLike matches a serial without its prefix. A shorter one needs "serial:", so that a mistyped
+// file such as "cafe" revokes nothing.
 var serialLike = regexp.MustCompile(`^(?i)[0-9a-f]{16,}$|^[0-9a-f]{2}(:[0-9a-f]{2}){7,}$`)
 
 // ReadRevocations returns what the arguments name.
@@ -155,7 +156,8 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// eachRevocation calls change for one after the other, and prints each success. args are the arguments that named them.
+// eachRevocation calls change for one after the other, and prints each success. args are the
+// arguments that named them.
 func eachRevocation(
 	c connect.Connection,
 	sh *shell.Shell,
@@ -207,10 +209,12 @@ type revocationResult struct {
 	Note  string    `json:"note,omitempty"`
 }
 
-// shownKeyspaces bounds the revocations of keyspaces on a terminal. There is one for each past tenant, and they would bury the others.
+// shownKeyspaces bounds the revocations of keyspaces on a terminal. There is one for each past
+// tenant, and they would bury the others.
 const shownKeyspaces = 100
 
-// withLatestKeyspaces returns all in its order, but only the latest shownKeyspaces of the kind keyspace.
+// withLatestKeyspaces returns all in its order, but only the latest shownKeyspaces of the kind
+// keyspace.
 func withLatestKeyspaces(all []catalog.Revocation) (shown []catalog.Revocation, hidden int) {
 	keyspaces := 0
 	for _, r := range slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int {

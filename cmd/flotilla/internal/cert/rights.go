@@ -22,8 +22,8 @@ type oldCertificate struct {
 	rights pki.Rights
 }
 
-// readReplaced returns the certificate in --out that --force replaces, or nil if there is none. It fails if there was one, but
-// its rights cannot be read.
+// readReplaced returns the certificate in --out that --force replaces, or nil if there is none. It
+// fails if there was one, but its rights cannot be read.
 func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificate, error) {
 	missing := func(file string) bool {
 		_, err := os.Lstat(filepath.Join(s.Text("out"), file))
@@ -42,8 +42,8 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 	return nil, fmt.Errorf("%s is missing, unreadable or not flotilla's", path)
 }
 
-// readRights reads what a client certificate may do. What no flag mentions stays as it is in was. An empty flag is an error, so that
-// a script's unset variable widens nothing.
+// readRights reads what a client certificate may do. What no flag mentions stays as it is in was.
+// An empty flag is an error, so that a script's unset variable widens nothing.
 func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	role, rights := "", was
 	if s.Given("role") {
@@ -86,7 +86,8 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	return rights
 }
 
-// readClientRights returns the rights of the certificate that cert client issues, and how it differs from the one that it replaces.
+// readClientRights returns the rights of the certificate that cert client issues, and how it
+// differs from the one that it replaces.
 func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
 	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
 	// A variable does not count, because it may have been set for another command.
@@ -147,7 +148,8 @@ func summaryOf(name pki.Name, rights pki.Rights, end time.Time) certSummary {
 	return certSummary{rights.String(), rights.Keyspace, end.UTC()}
 }
 
-// keyspaceText returns the keyspace for people. The parentheses cannot be part of a keyspace's name.
+// keyspaceText returns the keyspace for people. The parentheses cannot be part of a
+// keyspace's name.
 func (g certSummary) keyspaceText() string {
 	switch {
 	case g.Keyspace != "":
@@ -164,7 +166,8 @@ func (g certSummary) String() string {
 	return fmt.Sprintf("role: %s; keyspace: %s; ends: %s", g.Role, g.keyspaceText(), g.NotAfter.Format(time.RFC3339))
 }
 
-// summaryInFile describes the holder's certificate in a file. It reports false if path is no such file, as for a serial.
+// summaryInFile describes the holder's certificate in a file. It reports false if path is no such
+// file, as for a serial.
 func summaryInFile(path string) (certSummary, bool) {
 	// a pipe cannot be read a second time
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {

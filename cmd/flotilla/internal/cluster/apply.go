@@ -23,9 +23,11 @@ import (
 )
 
 const (
-	// maxListedChanges is how many changes a finished run lists for people. More would push its warnings off the screen.
+	// maxListedChanges is how many changes a finished run lists for people. More would push its
+	// warnings off the screen.
 	maxListedChanges = 100
-	// parsingMemory has the garbage of one file collected before the next is parsed. Otherwise the heap may double, and pass 1 GiB.
+	// parsingMemory has the garbage of one file collected before the next is parsed. Otherwise the
+	// heap may double, and pass 1 GiB.
 	parsingMemory = 512 << 20
 )
 
@@ -122,7 +124,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return sh.Show(c.Mode, result.String(), result)
 		}
 
-		// Losses are printed before the run, like changes of rights, because a run that fails halfway has caused some of them.
+		// Losses are printed before the run, like changes of rights, because a run that fails
+		// halfway has caused some of them.
 		yes = yes || len(result.Warnings) == len(plan.Notices)
 		err = sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes)
 		if err != nil {
@@ -295,8 +298,9 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// omitFollowers takes the keyspaces that follow a source out of a dump. Applied to a rebuilt cluster, the file would create each of them
-// empty and writable, and let its clients in while the source still takes writes.
+// omitFollowers takes the keyspaces that follow a source out of a dump. Applied to a rebuilt
+// cluster, the file would create each of them empty and writable, and let its clients in while the
+// source still takes writes.
 func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, standby catalog.Standby) error {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

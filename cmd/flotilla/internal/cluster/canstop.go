@@ -16,7 +16,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// canStopResult is the JSON form of the answer of can-stop. Groups would have no majority, and Keyspaces are the names among them.
+// canStopResult is the JSON form of the answer of can-stop. Groups would have no majority, and
+// Keyspaces are the names among them.
 type canStopResult struct {
 	Nodes     []wire.NodeID  `json:"nodes"`
 	CanStop   bool           `json:"can_stop"`
@@ -35,7 +36,8 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		ids = append(ids, shell.ReadNodeID(s, i))
 	}
 
-	// FLOTILLA_ZONE may be set for serve, as in a node's container, so ids win over a zone that is not on the command line.
+	// FLOTILLA_ZONE may be set for serve, as in a node's container, so ids win over a zone that is
+	// not on the command line.
 	if len(ids) > 0 && s.Find("zone").Origin != cmdline.FromFlag {
 		zones = nil
 	}
@@ -66,7 +68,8 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})(ctx, s)
 }
 
-// nodesToStop returns ids and the nodes of zones, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
+// nodesToStop returns ids and the nodes of zones, sorted. A name that fits no node is an error,
+// because a typing mistake must not look safe.
 func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "list the nodes: flotilla member list"
 	if st.Verdict == "" {
@@ -106,7 +109,8 @@ func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.N
 	return slices.Compact(ids), nil
 }
 
-// checkStop finds the groups in which a stopping node votes or is about to, and the other voters are not sure to be a quorum.
+// checkStop finds the groups in which a stopping node votes or is about to, and the other voters
+// are not sure to be a quorum.
 func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 	v := canStopResult{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
 	stops, remaining := func(id wire.NodeID) bool {
@@ -130,7 +134,8 @@ func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 	return v
 }
 
-// remainingNodes returns the nodes that can be counted on while those of ids are stopped. Of two that cannot reach each other, only one counts.
+// remainingNodes returns the nodes that can be counted on while those of ids are stopped. Of two
+// that cannot reach each other, only one counts.
 func remainingNodes(st client.Status, ids []wire.NodeID) reported.Running {
 	remaining := reported.RunningIn(&st)
 	for _, id := range ids {

@@ -62,7 +62,8 @@ func TestOnlyHealthyVotersKeepAMajority(t *testing.T) {
 	}
 }
 
-// A pod that comes back has a new id. To allow stopping its old id would allow stopping a node that nobody has asked about.
+// A pod that comes back has a new id. To allow stopping its old id would allow stopping a node that
+// nobody has asked about.
 func TestRemovedMajorityBlocksNoStop(t *testing.T) {
 	for _, state := range []string{"down", "removed"} {
 		st := client.Status{

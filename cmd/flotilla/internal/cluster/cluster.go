@@ -70,7 +70,8 @@ func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// settingValue returns value as nodes of every version read it. They know only Go's durations, while flags also take 2d.
+// settingValue returns value as nodes of every version read it. They know only Go's durations,
+// while flags also take 2d.
 func settingValue(name, value string) string {
 	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
 		if d, ok := textutil.ParseDuration(value); ok {

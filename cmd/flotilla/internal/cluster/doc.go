@@ -1,4 +1,5 @@
-// Package cluster has the commands that show and change the cluster as a whole, its nodes and its groups.
+// Package cluster has the commands that show and change the cluster as a whole, its nodes and
+// its groups.
 //
 // # Files
 //

@@ -90,7 +90,8 @@ func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-// namedStatus is Client.Status with the names of keyspaces in its groups. Only a survey has those, and a name that it misses stays empty.
+// namedStatus is Client.Status with the names of keyspaces in its groups. Only a survey has those,
+// and a name that it misses stays empty.
 func namedStatus(ctx context.Context, c connect.Connection) (client.Status, error) {
 	st, err := c.Status(ctx)
 	if slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.Kind == catalog.KeyspaceKind }) {
@@ -106,7 +107,8 @@ func namedStatus(ctx context.Context, c connect.Connection) (client.Status, erro
 // nameTimeout bounds the search for a name that only makes a message clearer.
 const nameTimeout = 3 * time.Second
 
-// keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does not answer.
+// keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does
+// not answer.
 func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, nameTimeout))
 	defer cancel()
@@ -117,8 +119,9 @@ func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 	return ""
 }
 
-// unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the group does not exist. The
-// client retries that refusal until the timeout, because another node might know the group.
+// unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the
+// group does not exist. The client retries that refusal until the timeout, because another node
+// might know the group.
 func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
 	if refused, ok := errors.AsType[*client.Error](err); !ok || refused.Code != "unknown_group" {
 		return err
@@ -238,7 +241,8 @@ func snapshotReplica(
 	)
 }
 
-// groupCosts describes the deletion of a group. The cluster refuses that for group 0 and for keyspaces.
+// groupCosts describes the deletion of a group. The cluster refuses that for group 0 and for
+// keyspaces.
 func groupCosts(st *client.Status, id wire.GroupID) []string {
 	for _, g := range st.Groups {
 		if g.ID == id && id != wire.MetadataGroup && g.Kind != catalog.KeyspaceKind {

@@ -93,7 +93,8 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// planGroups plans the recovery of the groups ids. Without any, it takes all whose majority was removed, except keyspaces.
+// planGroups plans the recovery of the groups ids. Without any, it takes all whose majority was
+// removed, except keyspaces.
 func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) ([]ops.GroupRecovery, error) {
 	if len(ids) == 0 {
 		st, err := c.Survey(ctx)
@@ -104,7 +105,8 @@ func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) (
 			return n.State == "removed"
 		})
 		for _, g := range st.Groups {
-			// An interrupted recovery can leave a group that shows only survivors as its voters, but still needs the outgoing ones.
+			// An interrupted recovery can leave a group that shows only survivors as its voters,
+			// but still needs the outgoing ones.
 			interrupted := anyRemoved &&
 				g.ID != wire.MetadataGroup &&
 				(g.State == protocol.GroupLeaderless || g.State == protocol.GroupElecting)
@@ -125,7 +127,8 @@ func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) (
 	return plans, nil
 }
 
-// recoverGroups replaces each plan by its result. A group is emptied only if its plan, to which the operator has agreed, says so.
+// recoverGroups replaces each plan by its result. A group is emptied only if its plan, to which the
+// operator has agreed, says so.
 func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) {
 	for i, p := range plans {
 		if p.Done {

@@ -28,7 +28,8 @@ func confirmFlag() cli.Flag {
 	return cmdline.Text("confirm", "", "the current `TIME`, like 2026-03-01T12:00:00Z; it counts once, and for an hour (default: only show the plan)")
 }
 
-// readConfirmation takes no relative time, because a value that stays set would then confirm for ever.
+// readConfirmation takes no relative time, because a value that stays set would then confirm
+// for ever.
 func readConfirmation(s *cmdline.Settings) time.Time {
 	x := s.Find("confirm")
 	if x.Value == "" {
@@ -94,7 +95,8 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 			confirmed,
 			s.Text("volume"),
 			func(ctx context.Context, work helm.Restoration) (resumed catalog.Backup, err error) {
-				// The node gets its certificate only once its directory is whole. The restore needs a CA just to derive a new cluster id.
+				// The node gets its certificate only once its directory is whole. The restore needs
+				// a CA just to derive a new cluster id.
 				scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
 				if err != nil {
 					return resumed, err
@@ -130,7 +132,8 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 // recoverByHand is how the survey names the command that recovers.
 var recoverByHand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`")
 
-// adviseChart has the findings of a lost quorum name the chart's step, which also gives the pods their new ids.
+// adviseChart has the findings of a lost quorum name the chart's step, which also gives the pods
+// their new ids.
 func adviseChart(release shell.Release, found []protocol.Finding) {
 	for i := range found {
 		switch f := &found[i]; {

@@ -68,7 +68,8 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// memberAddress returns a command that calls do with its arguments ID and HOST:PORT. message formats them for people.
+// memberAddress returns a command that calls do with its arguments ID and HOST:PORT. message
+// formats them for people.
 func memberAddress(
 	sh *shell.Shell,
 	do func(*client.Client, context.Context, wire.NodeID, string) error,
@@ -202,8 +203,9 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d is removed", id), true
 }
 
-// unknownToNode reports whether st comes from a node that does not yet know that node id has joined. A missing id proves this only
-// while the list is not full: once it is, removed nodes are dropped from it.
+// unknownToNode reports whether st comes from a node that does not yet know that node id has
+// joined. A missing id proves this only while the list is not full: once it is, removed nodes are
+// dropped from it.
 func unknownToNode(st client.Status, id wire.NodeID) bool {
 	return len(st.Nodes) < protocol.MaxNodes &&
 		!slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })

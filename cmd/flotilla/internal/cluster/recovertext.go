@@ -42,7 +42,8 @@ func reportOf(r *disaster.Result) recoveryReport {
 	return report
 }
 
-// recoveryText describes a plan, or with ran its outcome. Unless all is set, a long table keeps only the groups that need attention.
+// recoveryText describes a plan, or with ran its outcome. Unless all is set, a long table keeps
+// only the groups that need attention.
 func recoveryText(r *disaster.Result, ran, all bool) string {
 	return recoveryAccount(r, ran, all) + "\nnext: " + replaceLost
 }

@@ -29,7 +29,8 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 	return nil
 }
 
-// forcedRemovalLosses returns a line for each group that has a replica on node id, which says what a forced removal of that node costs it.
+// forcedRemovalLosses returns a line for each group that has a replica on node id, which says what
+// a forced removal of that node costs it.
 func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 	left, nameOf := reported.RunningIn(&st), st.Names()
 	delete(left, id)
@@ -108,7 +109,8 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 	)
 }
 
-// departureCosts describes what is lost if node id gives up its replicas, and the others cannot make up for it.
+// departureCosts describes what is lost if node id gives up its replicas, and the others cannot
+// make up for it.
 func departureCosts(st *client.Status, id wire.NodeID) []string {
 	var leaving *client.NodeStatus
 	others, zones := 0, map[string]bool{}

@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// An operator who removes a node by force is told which groups lose a replica, and which their majority.
+// An operator who removes a node by force is told which groups lose a replica, and which their
+// majority.
 func TestForcedRemovalListsEachLoss(t *testing.T) {
 	st := client.Status{
 		Nodes: []client.NodeStatus{

@@ -110,7 +110,8 @@ func noteIfStale(sh *shell.Shell, st *client.Status) {
 	}
 }
 
-// printStatus lists everything. The verdict comes last: a terminal still shows it there, and scripts count the lines above the tables.
+// printStatus lists everything. The verdict comes last: a terminal still shows it there, and
+// scripts count the lines above the tables.
 func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
 	parts := slices.Concat(
@@ -158,7 +159,8 @@ func verdictText(st *client.Status) string {
 	return text.String()
 }
 
-// nodeTable gives only a terminal the extra columns, because scripts read the last column to the end of the line. So does groupTable.
+// nodeTable gives only a terminal the extra columns, because scripts read the last column to the
+// end of the line. So does groupTable.
 func nodeTable(sh *shell.Shell, nodes []client.NodeStatus) *shell.Table {
 	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
 	headings := shell.Columns(zoned, []string{"node", "address", "state", "replicas", "leads", "version"}, "zone")
@@ -245,7 +247,8 @@ func lags(g client.GroupStatus) (cells []any) {
 	return cells
 }
 
-// transferParts returns a title and a table for the transfers of the node that answered, and for those between other nodes.
+// transferParts returns a title and a table for the transfers of the node that answered, and for
+// those between other nodes.
 func transferParts(st *client.Status) (parts []string) {
 	heads := []string{"group", "snapshot", "way", "progress"}
 	own := shell.NewTable(heads...)

@@ -14,8 +14,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// If the answering node has no replica of a group, the table shows a dash for what is unknown. If it has one, the table shows the
-// figures as they are, even zeros and no leader.
+// If the answering node has no replica of a group, the table shows a dash for what is unknown. If
+// it has one, the table shows the figures as they are, even zeros and no leader.
 func TestGroupTableDistinguishesUnknownFromZero(t *testing.T) {
 	var out bytes.Buffer
 	err := groupTable(&shell.Shell{}, 4, []client.GroupStatus{
@@ -34,7 +34,8 @@ func TestGroupTableDistinguishesUnknownFromZero(t *testing.T) {
 	}
 }
 
-// TestStatusTables: scripts get every group, in the released lines and columns. A terminal gets more columns.
+// TestStatusTables: scripts get every group, in the released lines and columns. A terminal gets
+// more columns.
 func TestStatusTables(t *testing.T) {
 	own := client.TransferStatus{Group: 7, Index: 9, Peer: 2, Direction: "in"}
 	st := client.Status{

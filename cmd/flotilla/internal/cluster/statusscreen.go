@@ -15,7 +15,8 @@ import (
 	"flotilla/internal/status/serving"
 )
 
-// The short form of a status fits a terminal of 80 by 24, with the prompt after it. Widths are counted in bytes, which is never too few.
+// The short form of a status fits a terminal of 80 by 24, with the prompt after it. Widths are
+// counted in bytes, which is never too few.
 const (
 	screenWidth, screenLines = 80, 23
 	// nodeLines are kept for the table of nodes, unless the first cause needs them.
@@ -24,7 +25,8 @@ const (
 	causeIndent = len("warning  ")
 )
 
-// screen returns the short form of a survey: the verdict, the causes, as many nodes as fit, and the totals.
+// screen returns the short form of a survey: the verdict, the causes, as many nodes as fit, and
+// the totals.
 func screen(st *client.Status) string {
 	o := causes.Of(st)
 	head := wrap(verdictLine(st, o), "", "", 2)
@@ -44,8 +46,9 @@ func verdictLine(st *client.Status, o causes.Overview) string {
 	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, serve)
 }
 
-// causeLines returns an empty line and the causes, in up to limit lines. The first cause always has its next step. So have the others
-// if all fit; otherwise the last ones get one line each, or are only counted.
+// causeLines returns an empty line and the causes, in up to limit lines. The first cause always has
+// its next step. So have the others if all fit; otherwise the last ones get one line each, or are
+// only counted.
 func causeLines(all []causes.Cause, limit int) []string {
 	if len(all) == 0 {
 		return nil
@@ -89,7 +92,8 @@ func fullCause(c causes.Cause) []string {
 // wordOrCommand keeps a command in backquotes together, so that it can be copied from one line.
 var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
 
-// wrap breaks text into up to limit lines. The first begins with first, and the others with indent. What does not fit ends in three dots.
+// wrap breaks text into up to limit lines. The first begins with first, and the others with indent.
+// What does not fit ends in three dots.
 func wrap(text, first, indent string, limit int) (lines []string) {
 	line, empty := first, true
 	for _, word := range wordOrCommand.FindAllString(escape.Line(text), -1) {
@@ -124,8 +128,9 @@ func clip(s string, width int) string {
 // cutAt returns the whole characters among the first n bytes of s.
 func cutAt(s string, n int) string { return strings.ToValidUTF8(s[:n], "") }
 
-// shortNodeTable returns an empty line and the members, in up to limit lines. If not all fit, those that are not up come first.
-// Until the table fits the width, columns are dropped from the right, and then addresses are cut.
+// shortNodeTable returns an empty line and the members, in up to limit lines. If not all fit, those
+// that are not up come first. Until the table fits the width, columns are dropped from the right,
+// and then addresses are cut.
 func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool {
 		return n.State == "removed"
@@ -177,7 +182,8 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 	}
 }
 
-// footer returns up to four lines: the totals of the keyspaces, the work that is under way, and who has answered.
+// footer returns up to four lines: the totals of the keyspaces, the work that is under way, and who
+// has answered.
 func footer(st *client.Status) (lines []string) {
 	if all := st.KeyspaceTotals; all.Count > 0 {
 		lines = wrap(fmt.Sprintf("keyspaces: %s, %.1f writes/s, %s watches%s",
@@ -203,7 +209,8 @@ func footer(st *client.Status) (lines []string) {
 	)...)
 }
 
-// backupRemark says whether there is a backup. Only leaders report on it, so it says nothing if no keyspace has one.
+// backupRemark says whether there is a backup. Only leaders report on it, so it says nothing if no
+// keyspace has one.
 func backupRemark(st *client.Status) string {
 	var led, reported, unsaved int
 	for _, k := range st.Keyspaces {

@@ -18,7 +18,8 @@ import (
 // reports has the report of each node that answers.
 type reports map[wire.NodeID]*protocol.Status
 
-// tenantsOn returns a healthy cluster with group 0 and a thousand keyspaces. Nodes 1 to 3 hold them all, and node 2 leads them.
+// tenantsOn returns a healthy cluster with group 0 and a thousand keyspaces. Nodes 1 to 3 hold them
+// all, and node 2 leads them.
 func tenantsOn(nodes wire.NodeID) reports {
 	all, voters := reports{}, []wire.NodeID{1, 2, 3}
 	for self := wire.NodeID(1); self <= nodes; self++ {

@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// surveyOfVoters returns a survey of one group whose voters, from node 1 on, have replicas in these states.
+// surveyOfVoters returns a survey of one group whose voters, from node 1 on, have replicas in
+// these states.
 func surveyOfVoters(states ...string) client.Status {
 	st := client.Status{Verdict: "degraded"}
 	g := client.GroupStatus{ID: 1, VotersDue: len(states)}

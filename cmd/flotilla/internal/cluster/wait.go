@@ -19,8 +19,8 @@ import (
 // waitPollInterval is how often --wait polls the status.
 const waitPollInterval = 200 * time.Millisecond
 
-// waitFor polls the status until check reports done or ctx ends, and prints check's line whenever it changes. Lines go to stderr,
-// because stdout has the result.
+// waitFor polls the status until check reports done or ctx ends, and prints check's line whenever
+// it changes. Lines go to stderr, because stdout has the result.
 func waitFor(
 	ctx context.Context,
 	c connect.Connection,
@@ -48,8 +48,8 @@ func waitFor(
 	}
 }
 
-// unfinished reports a committed change that was not seen to finish. It avoids the exit code of a timeout, which promises that
-// nothing was written.
+// unfinished reports a committed change that was not seen to finish. It avoids the exit code of a
+// timeout, which promises that nothing was written.
 func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
@@ -73,8 +73,9 @@ func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wi
 	})
 }
 
-// printGroup prints the group as JSON like group list, or else message. known has its id, its name if it is a keyspace, and
-// any leader that was just confirmed: a node without a replica would not know it.
+// printGroup prints the group as JSON like group list, or else message. known has its id, its name
+// if it is a keyspace, and any leader that was just confirmed: a node without a replica would not
+// know it.
 func printGroup(
 	ctx context.Context,
 	c connect.Connection,

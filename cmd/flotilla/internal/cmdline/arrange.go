@@ -13,7 +13,8 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Invocation is a command line whose flags are set apart from its arguments; people write them in any order.
+// Invocation is a command line whose flags are set apart from its arguments; people write them in
+// any order.
 type Invocation struct {
 	app  *cli.App
 	args []string
@@ -22,18 +23,20 @@ type Invocation struct {
 	given []string
 	// help is set if the line asks for the help of cmd.
 	help bool
-	// flags go to Action through the context, because urfave/cli would keep only the last value of each.
+	// flags go to Action through the context, because urfave/cli would keep only the last value
+	// of each.
 	flags typedFlags
 }
 
-// typedFlags has the values of the command line's flags by name, in the order in which they were given.
+// typedFlags has the values of the command line's flags by name, in the order in which they
+// were given.
 type typedFlags map[string][]string
 
 // typedFlagsKey is the context key of typedFlags.
 type typedFlagsKey struct{}
 
-// Run executes the command line args, which begins with the program's name. The Invocation is of use after an error too, to find out
-// in which form the user wants to see it.
+// Run executes the command line args, which begins with the program's name. The Invocation is of
+// use after an error too, to find out in which form the user wants to see it.
 func Run(ctx context.Context, app *cli.App, args []string) (Invocation, error) {
 	v, err := arrange(app, args)
 	if err != nil {
@@ -51,7 +54,8 @@ func (v Invocation) HasFlag(name string) bool {
 	return v.cmd != nil && flagNamed(v.cmd.Flags, name) != nil
 }
 
-// RawValue returns a flag's value from the command line or the environment. It works even if the command line is invalid.
+// RawValue returns a flag's value from the command line or the environment. It works even if the
+// command line is invalid.
 func (v Invocation) RawValue(name string) string {
 	value := os.Getenv(EnvName(name))
 	for i, arg := range v.given {
@@ -70,8 +74,8 @@ func (v Invocation) RawValue(name string) string {
 	return value
 }
 
-// arrange finds the command in args, checks that its flags exist, and sets them apart from its arguments.
-// Everything after "--" is an argument.
+// arrange finds the command in args, checks that its flags exist, and sets them apart from its
+// arguments. Everything after "--" is an argument.
 func arrange(app *cli.App, args []string) (Invocation, error) {
 	words := args[1:]
 	if len(words) > 0 && isVersionFlag(words[0]) {
@@ -129,7 +133,8 @@ func findCommand(app *cli.App, words []string) route {
 	return r
 }
 
-// EachCommand calls visit for every visible command that does something itself. Its path is like "kv put".
+// EachCommand calls visit for every visible command that does something itself. Its path is like
+// "kv put".
 func EachCommand(commands []*cli.Command, visit func(path string, c *cli.Command)) {
 	for _, c := range visible(commands) {
 		if c.Action != nil {

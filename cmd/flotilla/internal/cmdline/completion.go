@@ -11,7 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// completionScripts ask the program for candidates at each Tab, so an installed script fits every version.
+// completionScripts ask the program for candidates at each Tab, so an installed script fits every
+// version.
 //
 //go:embed completion
 var completionScripts embed.FS
@@ -41,7 +42,8 @@ func CompletionCommand() *cli.Command {
 	}
 }
 
-// CandidatesCommand answers the scripts. Its arguments are the words typed so far, and the last one is to be completed.
+// CandidatesCommand answers the scripts. Its arguments are the words typed so far, and the last one
+// is to be completed.
 func CandidatesCommand() *cli.Command {
 	return &cli.Command{
 		Name: "__complete", Hidden: true,
@@ -67,8 +69,8 @@ var flagWords = map[string][]string{
 // FlagWords returns the words that a flag takes, or nil if it takes any value.
 func FlagWords(name string) []string { return flagWords[name] }
 
-// candidates returns the completions of current, each with an optional tab and description. For a path it returns ":files" or
-// ":directories", and the shell does the rest.
+// candidates returns the completions of current, each with an optional tab and description. For a
+// path it returns ":files" or ":directories", and the shell does the rest.
 func candidates(app *cli.App, before []string, current string) (lines []string) {
 	r := findCommand(app, before)
 	f, prefix := r.awaitedValue(current)
@@ -109,7 +111,8 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 	})
 }
 
-// awaitedValue returns the flag whose value is being typed, or nil. If current begins with "--flag=", prefix is that part.
+// awaitedValue returns the flag whose value is being typed, or nil. If current begins with
+// "--flag=", prefix is that part.
 func (r route) awaitedValue(current string) (f cli.Flag, prefix string) {
 	word, _, inline := strings.Cut(current, "=")
 	switch {
@@ -147,7 +150,8 @@ type flagText struct {
 	hasVariable                      bool
 }
 
-// onlyPlaceholder matches a clause that says no more than the placeholder beside the flag's name does.
+// onlyPlaceholder matches a clause that says no more than the placeholder beside the flag's
+// name does.
 var onlyPlaceholder = regexp.MustCompile(", (?:a )?`[^`]+`(;| \\(|$)")
 
 func describeFlag(f cli.Flag) (t flagText) {

@@ -18,8 +18,8 @@ import (
 // configFile holds a YAML file's settings by flag name.
 type configFile map[string]Setting
 
-// readConfigFile reads path, whose keys must all be among flags. An empty path is an empty file. Values that are overridden
-// are left out unchecked.
+// readConfigFile reads path, whose keys must all be among flags. An empty path is an empty file.
+// Values that are overridden are left out unchecked.
 func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) bool) (configFile, error) {
 	if path == "" {
 		return nil, nil
@@ -81,7 +81,8 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	return file, nil
 }
 
-// unknownKeyHint says what to write in place of the first entry. If that key is etcd's, the hint covers the later keys of etcd too.
+// unknownKeyHint says what to write in place of the first entry. If that key is etcd's, the hint
+// covers the later keys of etcd too.
 func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	var keys []string
 	for _, e := range entries {
@@ -99,7 +100,8 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	return "keys are the flags of the command, without dashes before them"
 }
 
-// checkPath refuses a path that was hardly meant as it stands, unless it exists. Any text is a valid path, so nothing else would.
+// checkPath refuses a path that was hardly meant as it stands, unless it exists. Any text is a
+// valid path, so nothing else would.
 func checkPath(path string, compound bool) error {
 	switch {
 	case exists(path):
@@ -118,8 +120,9 @@ func checkPath(path string, compound bool) error {
 
 func invisible(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Cf) }
 
-// misreadDataDir returns the data directory that version 0.1 made for e, or "". That version took a YAML indicator for the
-// value. Without this check its node would start from an empty directory after an upgrade.
+// misreadDataDir returns the data directory that version 0.1 made for e, or "". That version took a
+// YAML indicator for the value. Without this check its node would start from an empty directory
+// after an upgrade.
 func misreadDataDir(e yamlflags.Entry) string {
 	if e.Key != "data" || !e.Marked {
 		return ""

@@ -1,13 +1,15 @@
-// Package cmdline is the command line of the flotilla program, on top of urfave/cli. It finds the command, resolves its flags, and
-// makes the help, the manual page and the completions from the same declarations. It knows nothing of clusters.
+// Package cmdline is the command line of the flotilla program, on top of urfave/cli. It finds the
+// command, resolves its flags, and makes the help, the manual page and the completions from the
+// same declarations. It knows nothing of clusters.
 //
-// It adds three things to urfave/cli. Flags may stand before or after arguments. A value comes from the flag, else from the
-// environment, else from the YAML file of --config, else from the default, and an error names that source. And one run reports all
-// wrong values, not only the first.
+// It adds three things to urfave/cli. Flags may stand before or after arguments. A value comes from
+// the flag, else from the environment, else from the YAML file of --config, else from the default,
+// and an error names that source. And one run reports all wrong values, not only the first.
 //
 // # Adding a command
 //
-// Declare every flag with Text or Toggle, whatever its type, and wrap the function that does the work in Action:
+// Declare every flag with Text or Toggle, whatever its type, and wrap the function that does the
+// work in Action:
 //
 //	&cli.Command{
 //		Name: "ping", ArgsUsage: "NODE", Usage: "ask a node whether it is there",
@@ -21,15 +23,18 @@
 //		}),
 //	}
 //
-// Action has counted the arguments against ArgsUsage. The readers of Settings return no errors but collect them, so read everything
-// first, and call Err before anything is changed. The word in backquotes is the flag's placeholder; for FILE and DIR the shell
-// completes paths. The flag above is also FLOTILLA_COUNT, and the key count in the file. A toggle that gives up data or overrides a
+// Action has counted the arguments against ArgsUsage. The readers of Settings return no errors but
+// collect them, so read everything first, and call Err before anything is changed. The word in
+// backquotes is the flag's placeholder; for FILE and DIR the shell completes paths. The flag above
+// is also FLOTILLA_COUNT, and the key count in the file. A toggle that gives up data or overrides a
 // safety check belongs in the list dangerous, which the environment cannot turn on.
 //
-// A placeholder with a comma, like ID[,ID] or FILE[,FILE], makes the flag a list. Read it with Items, or with Paths if it names files.
+// A placeholder with a comma, like ID[,ID] or FILE[,FILE], makes the flag a list. Read it with
+// Items, or with Paths if it names files.
 //
-// Then list the command in the cli.App that Run gets, and give it an example with SetExamples and a group with SetLayout.
-// Lists of commands show a Usage up to its first semicolon, so begin it with a summary of one short line.
+// Then list the command in the cli.App that Run gets, and give it an example with SetExamples and a
+// group with SetLayout. Lists of commands show a Usage up to its first semicolon, so begin it with
+// a summary of one short line.
 //
 // # Files
 //

@@ -17,8 +17,8 @@ func EnvName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// dangerous are the toggles that override a safety check or give up data. The environment cannot turn them on, because a variable
-// outlives the command that it was set for.
+// dangerous are the toggles that override a safety check or give up data. The environment cannot
+// turn them on, because a variable outlives the command that it was set for.
 var dangerous = []string{
 	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted",
 	"partial", "stale", "finalize",
@@ -27,15 +27,18 @@ var dangerous = []string{
 	"resume-backup",
 }
 
-// Inherited reports whether x comes from the environment, or from a file that the environment names.
+// Inherited reports whether x comes from the environment, or from a file that the
+// environment names.
 func (s *Settings) Inherited(x Setting) bool {
 	return x.Origin == FromEnv || x.Origin == FromFile && s.Find("config").Origin == FromEnv
 }
 
-// foreignVariable matches the variable of scripts/cluster.sh, and those that Kubernetes sets for services named flotilla.
+// foreignVariable matches the variable of scripts/cluster.sh, and those that Kubernetes sets for
+// services named flotilla.
 var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
 
-// etcdVariables returns a warning for each variable that would configure etcd, as in a container whose image was swapped.
+// etcdVariables returns a warning for each variable that would configure etcd, as in a container
+// whose image was swapped.
 func etcdVariables(environ []string) (warnings []string) {
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
@@ -50,8 +53,8 @@ func etcdVariables(environ []string) (warnings []string) {
 	return warnings
 }
 
-// strayVariables returns a warning for each FLOTILLA_ variable that no command reads. Unless all is set, it leaves out those that
-// resemble no flag: scripts have variables of their own.
+// strayVariables returns a warning for each FLOTILLA_ variable that no command reads. Unless all is
+// set, it leaves out those that resemble no flag: scripts have variables of their own.
 func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {
 	var known []string
 	EachCommand(app.Commands, func(_ string, c *cli.Command) {

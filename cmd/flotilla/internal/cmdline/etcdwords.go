@@ -12,11 +12,13 @@ const nodeFlag = "etcd-listen"
 type equivalent struct {
 	// theirs are the names, separated by spaces. One that ends in * stands for all that begin so.
 	theirs string
-	// ours is a flag of flotilla, or "" if no flag does the job. text follows its name, or is the whole advice.
+	// ours is a flag of flotilla, or "" if no flag does the job. text follows its name, or is the
+	// whole advice.
 	ours, text string
 }
 
-// advice says what to do. spell writes the name of a flag as the user would: with dashes, as a key, or as a variable.
+// advice says what to do. spell writes the name of a flag as the user would: with dashes, as a key,
+// or as a variable.
 func (e equivalent) advice(spell func(flag string) string) string {
 	if e.ours == "" {
 		return e.text
@@ -38,8 +40,9 @@ func (table equivalents) find(name string) (equivalent, bool) {
 	return equivalent{}, false
 }
 
-// answerAll returns a line for each of names that is in the table and not known to the command, so that a whole command line of etcd
-// is translated in one run. It returns "" unless the first name is one of them.
+// answerAll returns a line for each of names that is in the table and not known to the command, so
+// that a whole command line of etcd is translated in one run. It returns "" unless the first name
+// is one of them.
 func (table equivalents) answerAll(names, known []string, spell func(flag string) string) string {
 	var lines []string
 	for i, name := range names {
@@ -57,8 +60,8 @@ func (table equivalents) answerAll(names, known []string, spell func(flag string
 	return strings.Join(lines, "\n")
 }
 
-// etcdServerFlags has the flags of etcd 3.4 to 3.7, and the keys of its configuration file. The first match counts. Names that
-// flotilla shares are here for their ETCD_ variables.
+// etcdServerFlags has the flags of etcd 3.4 to 3.7, and the keys of its configuration file. The
+// first match counts. Names that flotilla shares are here for their ETCD_ variables.
 var etcdServerFlags = equivalents{
 	{"name", "node-id", ", with a number from 1"},
 	{"data-dir", "data", ", with a new directory; to bring etcd's data along: flotilla explain migrate"},
@@ -129,7 +132,8 @@ var etcdctlFlags = equivalents{
 	{"keepalive-time keepalive-timeout", "", "leave it out"},
 }
 
-// etcdctlCommandFlags has the flags of single commands of etcdctl, by the command of flotilla at which people type them.
+// etcdctlCommandFlags has the flags of single commands of etcdctl, by the command of flotilla at
+// which people type them.
 var etcdctlCommandFlags = map[string]equivalents{
 	"etcd": {
 		{"print-value-only", "output", " raw"},
@@ -147,7 +151,8 @@ var etcdctlCommandFlags = map[string]equivalents{
 
 const useEtcdctl = "use etcdctl itself; it works with a keyspace as with etcd"
 
-// etcdctlCommands has the commands of etcdctl and etcdutl, with what to do instead. A key of two words goes before one of one.
+// etcdctlCommands has the commands of etcdctl and etcdutl, with what to do instead. A key of two
+// words goes before one of one.
 var etcdctlCommands = map[string]string{
 	"endpoint":         "use flotilla status, or for one keyspace: flotilla keyspace show NAME",
 	"endpoint health":  "use flotilla status, or for one node: flotilla health",
@@ -178,8 +183,9 @@ var etcdctlCommands = map[string]string{
 	"lease timetolive": useEtcdctl,
 }
 
-// etcdctlCommand returns the advice for a command of etcdctl that was typed after "flotilla" or "flotilla etcd", or "".
-// path is the part of the line that flotilla knows, and rest begins with the first word that it does not.
+// etcdctlCommand returns the advice for a command of etcdctl that was typed after "flotilla" or
+// "flotilla etcd", or "". path is the part of the line that flotilla knows, and rest begins with
+// the first word that it does not.
 func etcdctlCommand(path, rest []string) string {
 	if len(path) > 0 && path[0] == "etcd" {
 		path = path[1:]

@@ -17,8 +17,8 @@ const (
 	maxTermWidth = 24
 )
 
-// SetExamples gives commands the lines that their help and the manual page show. The key is a command's path, like "kv put".
-// The lines are kept in the command's Description.
+// SetExamples gives commands the lines that their help and the manual page show. The key is a
+// command's path, like "kv put". The lines are kept in the command's Description.
 func SetExamples(app *cli.App, examples map[string][]string) {
 	EachCommand(app.Commands, func(path string, c *cli.Command) {
 		c.Description = strings.Join(examples[path], "\n")
@@ -28,7 +28,8 @@ func SetExamples(app *cli.App, examples map[string][]string) {
 // helpPage is the text of --help while it is written.
 type helpPage struct {
 	strings.Builder
-	// all is set for --help-all. abridged is set once the page has left out something that --help-all shows.
+	// all is set for --help-all. abridged is set once the page has left out something that
+	// --help-all shows.
 	all, abridged bool
 }
 
@@ -56,7 +57,8 @@ func helpText(app *cli.App, path string, c *cli.Command, all bool) string {
 	return p.String()
 }
 
-// helpRow is a command or a flag in a list. term is its name with any placeholder. The first row of a group has a heading.
+// helpRow is a command or a flag in a list. term is its name with any placeholder. The first row of
+// a group has a heading.
 type helpRow struct{ heading, name, term, text string }
 
 func (p *helpPage) flagRow(f cli.Flag) helpRow {
@@ -68,7 +70,8 @@ func (p *helpPage) flagRow(f cli.Flag) helpRow {
 	return row
 }
 
-// writeGroups writes each group in the detail that it has. Those with only their names come last, in one block.
+// writeGroups writes each group in the detail that it has. Those with only their names come last,
+// in one block.
 func writeGroups[T any](p *helpPage, groups []filledGroup[T], rowOf func(T) helpRow) {
 	var described, named []helpRow
 	for _, group := range groups {
@@ -115,7 +118,8 @@ func (p *helpPage) writeRows(indent string, rows []helpRow) {
 	}
 }
 
-// writeExamples breaks a long example before a flag, with a backslash, so that it can still be pasted.
+// writeExamples breaks a long example before a flag, with a backslash, so that it can still
+// be pasted.
 func (p *helpPage) writeExamples(examples string) {
 	if examples == "" {
 		return
@@ -163,7 +167,8 @@ func (p *helpPage) wrap(first, indent, text string) {
 	)
 }
 
-// breakLines joins words into lines. The first line has at most firstWidth characters and the others width, unless one word is longer.
+// breakLines joins words into lines. The first line has at most firstWidth characters and the
+// others width, unless one word is longer.
 func breakLines(words []string, firstWidth, width int) (lines []string) {
 	limit := firstWidth
 	for _, word := range words {

@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Detail says how much of a group --help shows. --help-all describes every group. Whatever the detail, commands and flags work, are
-// completed and are suggested.
+// Detail says how much of a group --help shows. --help-all describes every group. Whatever the
+// detail, commands and flags work, are completed and are suggested.
 type Detail int
 
 const (
@@ -28,8 +28,9 @@ type Group struct {
 	Names string
 }
 
-// Layout groups the subcommands and the flags of commands. A key is a command's path, like "keyspace", or "" for the program.
-// What no group lists is described in a last group, so that it cannot get lost.
+// Layout groups the subcommands and the flags of commands. A key is a command's path, like
+// "keyspace", or "" for the program. What no group lists is described in a last group, so that it
+// cannot get lost.
 type Layout struct{ Commands, Flags map[string][]Group }
 
 const layoutKey = "layout"
@@ -62,7 +63,8 @@ func flagGroups(app *cli.App, path string, c *cli.Command) []filledGroup[cli.Fla
 	})
 }
 
-// fill distributes items over groups, and leaves out empty groups. kind is the title of the items that no group lists.
+// fill distributes items over groups, and leaves out empty groups. kind is the title of the items
+// that no group lists.
 func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) (filled []filledGroup[T]) {
 	rest := filledGroup[T]{Group{Title: kind}, slices.Clone(items)}
 	for _, group := range groups {
@@ -80,8 +82,8 @@ func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) 
 	})
 }
 
-// eachInLayout calls visit for c and for every command below it that does something itself, in the order of the help.
-// rare is set if the help shows that command, or one above it, only on request.
+// eachInLayout calls visit for c and for every command below it that does something itself, in the
+// order of the help. rare is set if the help shows that command, or one above it, only on request.
 func eachInLayout(app *cli.App, path string, c *cli.Command, visit func(path string, c *cli.Command, rare bool)) {
 	if c.Action != nil {
 		visit(path, c, false)
@@ -95,7 +97,8 @@ func eachInLayout(app *cli.App, path string, c *cli.Command, visit func(path str
 	}
 }
 
-// summary is what lists say about a command: its Usage up to the first semicolon. The command's own help has the rest.
+// summary is what lists say about a command: its Usage up to the first semicolon. The command's own
+// help has the rest.
 func summary(c *cli.Command) string {
 	text, _, _ := strings.Cut(c.Usage, ";")
 	return text

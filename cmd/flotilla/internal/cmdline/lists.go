@@ -9,7 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// isList reports whether the placeholder of f has a comma, like HOST[,HOST]. The help and the parser thus cannot disagree.
+// isList reports whether the placeholder of f has a comma, like HOST[,HOST]. The help and the
+// parser thus cannot disagree.
 func isList(f cli.Flag) bool { return strings.Contains(describeFlag(f).placeholder, ",") }
 
 // isPath reports whether the placeholder of f names files or directories.
@@ -20,8 +21,9 @@ func SplitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// combine returns the value of a flag that was given once for each of values, and the values that it overrides. Lists add up.
-// Otherwise the last value wins, because scripts put their defaults first. So does the last item KEY=VALUE of each key.
+// combine returns the value of a flag that was given once for each of values, and the values that
+// it overrides. Lists add up. Otherwise the last value wins, because scripts put their defaults
+// first. So does the last item KEY=VALUE of each key.
 func combine(f cli.Flag, values []string) (value string, overridden []string) {
 	last := values[len(values)-1]
 	if len(values) == 1 || !isList(f) {
@@ -55,7 +57,8 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 	return strings.Join(all, ","), overridden
 }
 
-// mustBeList panics unless the flag is declared as it is read: as a list of paths, or as a list of something else.
+// mustBeList panics unless the flag is declared as it is read: as a list of paths, or as a list of
+// something else.
 func (s *Settings) mustBeList(name string, ofPaths bool) {
 	if f := flagNamed(s.context.Command.Flags, name); !isList(f) || isPath(f) != ofPaths {
 		panic(fmt.Sprintf("flag %s of %s: Items needs a placeholder like ID[,ID], and Paths one like FILE[,FILE]",
@@ -63,8 +66,8 @@ func (s *Settings) mustBeList(name string, ofPaths bool) {
 	}
 }
 
-// Items returns the items of a list, which commas or white space separate. Separators alone are an error: they are
-// what is left of "$A,$B" if both are unset.
+// Items returns the items of a list, which commas or white space separate. Separators alone are an
+// error: they are what is left of "$A,$B" if both are unset.
 func (s *Settings) Items(x Setting) []string {
 	s.mustBeList(x.Name, false)
 	list := SplitList(x.Value)
@@ -74,7 +77,8 @@ func (s *Settings) Items(x Setting) []string {
 	return list
 }
 
-// Paths returns a list of files or directories that are to be read. A blank item is returned as "", except at the end.
+// Paths returns a list of files or directories that are to be read. A blank item is returned as "",
+// except at the end.
 func (s *Settings) Paths(name string) (paths []string) {
 	s.mustBeList(name, true)
 	for _, part := range s.Find(name).parts {
@@ -86,11 +90,13 @@ func (s *Settings) Paths(name string) (paths []string) {
 	return paths
 }
 
-// maxCommas is the most commas that splitPaths finds within one of several paths. It bounds the work for a long list.
+// maxCommas is the most commas that splitPaths finds within one of several paths. It bounds the
+// work for a long list.
 const maxCommas = 8
 
-// splitPaths returns the paths in text. Commas and spaces may separate paths or belong to one, so the file system decides: the
-// longest path that exists wins. If none exists, text stays whole, and the error names what the user typed.
+// splitPaths returns the paths in text. Commas and spaces may separate paths or belong to one, so
+// the file system decides: the longest path that exists wins. If none exists, text stays whole, and
+// the error names what the user typed.
 func splitPaths(text string) (paths []string) {
 	if exists(text) {
 		return []string{text}

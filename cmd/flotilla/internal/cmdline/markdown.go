@@ -24,7 +24,8 @@ func flagItems(flags []cli.Flag) (items []flagItem) {
 	return items
 }
 
-// commandsPage writes the reference of commands. It describes a flag once, and later sections link to that description.
+// commandsPage writes the reference of commands. It describes a flag once, and later sections link
+// to that description.
 type commandsPage struct {
 	strings.Builder
 	app         *cli.App
@@ -35,8 +36,9 @@ type commandsPage struct {
 	rare strings.Builder
 }
 
-// MarkdownCommands returns the groups of commands, the flags common, a section for each command, and a list of the rare commands.
-// For the commands in flagNotes, by path, that text stands in place of their flags.
+// MarkdownCommands returns the groups of commands, the flags common, a section for each command,
+// and a list of the rare commands. For the commands in flagNotes, by path, that text stands in
+// place of their flags.
 func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]string) string {
 	p := commandsPage{
 		app:         app,
@@ -135,7 +137,8 @@ func (p *commandsPage) ownItems(c *cli.Command, shared []flagItem) []flagItem {
 	})
 }
 
-// sharedItems returns the flags that all commands below top have, if there are several and top does nothing itself.
+// sharedItems returns the flags that all commands below top have, if there are several and top does
+// nothing itself.
 func (p *commandsPage) sharedItems(top *cli.Command) (shared []flagItem) {
 	var lists [][]flagItem
 	eachInLayout(p.app, top.Name, top, func(_ string, c *cli.Command, _ bool) {

@@ -38,8 +38,8 @@ type Setting struct {
 	overridden []string // values on the command line that lost against a later one
 }
 
-// Settings are the resolved flags and arguments of one command. The typed readers collect errors, so that
-// one run reports all of them: read everything, then ask Err.
+// Settings are the resolved flags and arguments of one command. The typed readers collect errors,
+// so that one run reports all of them: read everything, then ask Err.
 type Settings struct {
 	// Command is the command's path, like "kv put".
 	Command string
@@ -52,9 +52,9 @@ type Settings struct {
 	context *cli.Context // to resolve again
 }
 
-// Text declares a flag with a value. Whatever its type, it is read as text and parsed by Settings, so that a
-// wrong value is reported the same way from wherever it came. If the placeholder in usage has a comma, like `ID[,ID]`, the flag is a
-// list, and adds up when it is repeated.
+// Text declares a flag with a value. Whatever its type, it is read as text and parsed by Settings,
+// so that a wrong value is reported the same way from wherever it came. If the placeholder in usage
+// has a comma, like `ID[,ID]`, the flag is a list, and adds up when it is repeated.
 func Text(name, value, usage string) cli.Flag {
 	f := &cli.StringFlag{Name: name, Value: value, Usage: usage + " [$" + EnvName(name) + "]"}
 	if name == "output" {
@@ -78,8 +78,8 @@ func ConfigFlag() cli.Flag {
 	return Text("config", "", "YAML `FILE` with any of these flags as keys")
 }
 
-// Action makes fn the action of a command. Before fn runs, the settings are resolved and the arguments are counted against
-// ArgsUsage. An error of fn is returned as a *RunError.
+// Action makes fn the action of a command. Before fn runs, the settings are resolved and the
+// arguments are counted against ArgsUsage. An error of fn is returned as a *RunError.
 func Action(fn func(ctx context.Context, s *Settings) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		s, err := resolve(c)
@@ -207,7 +207,8 @@ func (s *Settings) Refuse(format string, args ...any) {
 // Warn writes a line to stderr about a setting that is used all the same.
 func (s *Settings) Warn(text string) { fmt.Fprintln(s.context.App.ErrWriter, "flotilla:", text) }
 
-// Warnings names what the user gave and the command ignores: overridden values of flags, and variables that no command reads.
+// Warnings names what the user gave and the command ignores: overridden values of flags, and
+// variables that no command reads.
 func (s *Settings) Warnings() []string {
 	ofNode := s.Command == "serve" || s.Command == "config print"
 	warnings := strayVariables(s.context.App, os.Environ(), ofNode)
@@ -231,7 +232,8 @@ func (s *Settings) Invalid(x Setting, format string, args ...any) {
 // Given reports whether name was set by a flag, the environment or the file.
 func (s *Settings) Given(name string) bool { return s.Find(name).Origin != FromDefault }
 
-// FromEnvOrFile reports whether the command has the setting name and took it from the environment or the file.
+// FromEnvOrFile reports whether the command has the setting name and took it from the environment
+// or the file.
 func (s *Settings) FromEnvOrFile(name string) bool {
 	return slices.ContainsFunc(s.All, func(x Setting) bool {
 		return x.Name == name && (x.Origin == FromEnv || x.Origin == FromFile)

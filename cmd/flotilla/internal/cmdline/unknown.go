@@ -49,8 +49,9 @@ func (v Invocation) unknownFlag(args []string) error {
 	return Usagef("%s", v.flagHint(name, args))("unknown flag %s of flotilla %s", args[0], v.path())
 }
 
-// flagHint asks the tables of etcd's flags before it looks for a typo, because etcd's names resemble flags with another meaning:
-// --listen-client-urls is nearest to --listen, which is the port for peers.
+// flagHint asks the tables of etcd's flags before it looks for a typo, because etcd's names
+// resemble flags with another meaning: --listen-client-urls is nearest to --listen, which is the
+// port for peers.
 func (v Invocation) flagHint(name string, args []string) string {
 	known := flagNames(v.cmd.Flags)
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {

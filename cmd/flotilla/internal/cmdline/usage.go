@@ -2,7 +2,8 @@ package cmdline
 
 import "fmt"
 
-// UsageError says that the command line, the environment or the configuration file is wrong, so the command has done nothing.
+// UsageError says that the command line, the environment or the configuration file is wrong, so the
+// command has done nothing.
 type UsageError struct {
 	Err error
 	// Hint is what the user should do next.

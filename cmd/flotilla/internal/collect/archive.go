@@ -34,7 +34,8 @@ type Gap struct {
 	Why  string `json:"why"`
 }
 
-// archive writes files as they arrive, so only one at a time is in memory unpacked. It is safe for concurrent use.
+// archive writes files as they arrive, so only one at a time is in memory unpacked. It is safe for
+// concurrent use.
 type archive struct {
 	mu       sync.Mutex
 	zip      *gzip.Writer

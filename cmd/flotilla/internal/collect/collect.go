@@ -1,4 +1,5 @@
-// Package collect is the command's side of `flotilla debug bundle`. Package bundle is the nodes' side.
+// Package collect is the command's side of `flotilla debug bundle`. Package bundle is the
+// nodes' side.
 //
 //	collect.go  finds the nodes and asks them
 //	archive.go  writes the answers and the manifest
@@ -34,14 +35,16 @@ var fileName = regexp.MustCompile(`^\w[\w.-]{0,63}$`)
 type Options struct {
 	Endpoints []string
 	TLS       *tls.Config
-	// Timeout bounds each request. All nodes are asked at once, in five rounds, and one more for each further part of a large file.
+	// Timeout bounds each request. All nodes are asked at once, in five rounds, and one more for
+	// each further part of a large file.
 	Timeout time.Duration
 	// Profile is how long CPU time and waits for locks are recorded. Zero leaves them out.
 	Profile time.Duration
 	Program string
 }
 
-// nodeConn is what has answered at one address. An old node has only a status, and one that hangs may have only an index.
+// nodeConn is what has answered at one address. An old node has only a status, and one that hangs
+// may have only an index.
 type nodeConn struct {
 	ops.BundleNode
 	client *client.Client
@@ -56,7 +59,8 @@ type collector struct {
 	*archive
 }
 
-// Bundle writes a gzipped tar archive to w. It fails only if no node answers, the caller is no administrator, ctx ends or w fails.
+// Bundle writes a gzipped tar archive to w. It fails only if no node answers, the caller is no
+// administrator, ctx ends or w fails.
 func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
 	c := collector{o, newArchive(w, o.Program)}
 	var endpoints []ops.BundleNode
@@ -144,7 +148,8 @@ func refusal(endpoints []*nodeConn) error {
 	return endpoints[0].err
 }
 
-// identify returns one contact for each node among the endpoints, and the further nodes that those know.
+// identify returns one contact for each node among the endpoints, and the further nodes that
+// those know.
 func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining []ops.BundleNode) {
 	known := map[wire.NodeID]string{}
 	for _, n := range endpoints {
@@ -206,7 +211,8 @@ func (c collector) survey(ctx context.Context, nodes []*nodeConn) {
 	}
 }
 
-// node adds the folder of n. If n cannot be reached from here, one of its peers is asked to fetch the files.
+// node adds the folder of n. If n cannot be reached from here, one of its peers is asked to fetch
+// the files.
 func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 	folder := fmt.Sprintf("node-%d/", n.ID)
 	via := n.client
@@ -277,7 +283,8 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 	asking.Wait()
 }
 
-// download returns a compressed file. If the node could make only some of its content, there is an error too.
+// download returns a compressed file. If the node could make only some of its content, there is an
+// error too.
 func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleRequest) ([]byte, error) {
 	f, problem := c.ask(ctx, via, q)
 	packed := f.Gzip

@@ -67,13 +67,14 @@ func WithClient(
 	})
 }
 
-// OperationContext returns a context with the whole timeout, for one of several operations of a command.
+// OperationContext returns a context with the whole timeout, for one of several operations of a
+// command.
 func (c Connection) OperationContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(c.BaseCtx, c.Timeout, protocol.NoAnswer(c.Timeout))
 }
 
-// WithEndpoints runs fn within the timeout, with a connection that has no client yet. Earlier errors in the settings are
-// reported first. SIGINT and SIGTERM end the context.
+// WithEndpoints runs fn within the timeout, with a connection that has no client yet. Earlier
+// errors in the settings are reported first. SIGINT and SIGTERM end the context.
 func WithEndpoints(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -109,7 +110,8 @@ func WithEndpoints(
 // ErrNoCluster says that neither the flags nor a running dev name a cluster.
 var ErrNoCluster = cmdline.Usagef("give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
 
-// findCluster takes missing endpoints and a missing TLS directory from a dev running in the working directory.
+// findCluster takes missing endpoints and a missing TLS directory from a dev running in the working
+// directory.
 func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	if len(endpoints) > 0 && dir != "" {
 		return endpoints, dir, nil
@@ -129,11 +131,13 @@ func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	return endpoints, cmp.Or(dir, dev.TLSDir), nil
 }
 
-// PerRequestTimeoutHelp describes --timeout for the commands whose number of requests grows with the cluster.
+// PerRequestTimeoutHelp describes --timeout for the commands whose number of requests grows with
+// the cluster.
 const PerRequestTimeoutHelp = "how long to try for each request, a `DURATION`"
 
 const (
-	// MaxParallel bounds the creations or deletions under way. Concurrent ones share the commits of the catalog.
+	// MaxParallel bounds the creations or deletions under way. Concurrent ones share the commits of
+	// the catalog.
 	MaxParallel = 32
 	// TransferTimeoutHelp describes --timeout for the commands that move files.
 	TransferTimeoutHelp = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
@@ -142,7 +146,8 @@ const (
 // ForcedDeletionHelp describes --unsafe-force of the commands that delete.
 const ForcedDeletionHelp = "also if the group has no quorum: replicas that run but are cut off may go on taking writes, which are lost"
 
-// ConfirmAndRun is Shell.ConfirmAndRun for an operation on the cluster, which gets the whole timeout however long the prompt has taken.
+// ConfirmAndRun is Shell.ConfirmAndRun for an operation on the cluster, which gets the whole
+// timeout however long the prompt has taken.
 func (c Connection) ConfirmAndRun(sh *shell.Shell, l shell.Loss, do func(context.Context) error) error {
 	return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
 		ctx, cancel := c.OperationContext()
@@ -154,8 +159,8 @@ func (c Connection) ConfirmAndRun(sh *shell.Shell, l shell.Loss, do func(context
 // UnconfirmedHint is the next step if some nodes have not confirmed a change.
 const UnconfirmedHint = "a node that runs and is cut off may still let the clients in: stop it, or reconnect it and run `flotilla cluster confirm`"
 
-// WarnUnconfirmed follows a change that takes access away, and names the nodes that may not know of it. The change holds either way,
-// so the exit code stays.
+// WarnUnconfirmed follows a change that takes access away, and names the nodes that may not know of
+// it. The change holds either way, so the exit code stays.
 func (c Connection) WarnUnconfirmed(sh *shell.Shell) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

@@ -18,7 +18,8 @@ import (
 // CostTimeout bounds the time that a command spends on finding out what it gives up.
 const CostTimeout = 5 * time.Second
 
-// UnknownCost is the cost of a command that could not be measured. That does not stop the command, which may be what repairs the cluster.
+// UnknownCost is the cost of a command that could not be measured. That does not stop the command,
+// which may be what repairs the cluster.
 func UnknownCost(err error) []string {
 	return []string{"could not find out how much this gives up: " + err.Error()}
 }
@@ -69,7 +70,8 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 	return costs
 }
 
-// ContentCosts says what the keyspaces with these names hold. verb is what the command does to that.
+// ContentCosts says what the keyspaces with these names hold. verb is what the command does
+// to that.
 func (c Connection) ContentCosts(verb string, names ...string) []string {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

@@ -25,13 +25,14 @@ type DevFile struct {
 	PID       int      `json:"pid"`
 	// Etcd has the nodes' etcd ports, which have no TLS.
 	Etcd []string `json:"etcd"`
-	// Control and Secret are the address and the secret of the port for "dev kill" and "dev restart".
+	// Control and Secret are the address and the secret of the port for "dev kill" and "dev
+	// restart".
 	Control string `json:"control"`
 	Secret  string `json:"secret"`
 }
 
-// ReadDevFile returns the file in the working directory, or false if there is none. A file left by a killed dev is an error,
-// which explains more than a timeout would.
+// ReadDevFile returns the file in the working directory, or false if there is none. A file left by
+// a killed dev is an error, which explains more than a timeout would.
 func ReadDevFile() (DevFile, bool, error) {
 	var d DevFile
 	text, err := shell.ReadOwnFile(devFileName, os.Geteuid())
@@ -64,7 +65,8 @@ func (d DevFile) running() bool {
 	return d.PID <= 0 || !errors.Is(syscall.Kill(d.PID, 0), syscall.ESRCH)
 }
 
-// Write stores d atomically. If another dev runs in this directory, its file stays and holder is its process id.
+// Write stores d atomically. If another dev runs in this directory, its file stays and holder is
+// its process id.
 func (d DevFile) Write() (holder int, err error) {
 	// in a container, each start has the same id
 	if other, found, _ := ReadDevFile(); found && other.PID > 0 && other.PID != os.Getpid() {

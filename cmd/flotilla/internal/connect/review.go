@@ -15,8 +15,9 @@ import (
 // Reviewer is declared.Review or declared.ReviewCreation.
 type Reviewer func(context.Context, ops.Sender, declared.File) (*declared.Plan, error)
 
-// Review returns the plan of a command, which has the warnings that apply gives for the same change. If the cluster does not answer in
-// time, the plan only says so: the command may be what repairs it.
+// Review returns the plan of a command, which has the warnings that apply gives for the same
+// change. If the cluster does not answer in time, the plan only says so: the command may be what
+// repairs it.
 func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
 	defer cancel()
@@ -43,12 +44,14 @@ func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
 	}
 }
 
-// WarnAfter returns the loss of a command that has no --yes. It never asks, and warns once the change is made.
+// WarnAfter returns the loss of a command that has no --yes. It never asks, and warns once the
+// change is made.
 func WarnAfter(plan *declared.Plan) shell.Loss {
 	return shell.Loss{Costs: plan.Warnings(), Yes: true}
 }
 
-// ChangeSetting reviews, confirms and sets a setting of a keyspace, or of the cluster if keyspace is empty.
+// ChangeSetting reviews, confirms and sets a setting of a keyspace, or of the cluster if keyspace
+// is empty.
 func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string, yes bool) error {
 	settings := map[string]string{name: value}
 	f := declared.File{Cluster: declared.Cluster{Settings: settings}}

@@ -17,11 +17,12 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// etcdPageKeys is how many keys get --prefix asks for at a time. With values of the largest default size, a page stays below what
-// a node of 1 GiB lets one keyspace hold.
+// etcdPageKeys is how many keys get --prefix asks for at a time. With values of the largest default
+// size, a page stays below what a node of 1 GiB lets one keyspace hold.
 const etcdPageKeys = 100
 
-// EtcdCommand has a few of etcdctl's verbs, so that a keyspace can be tried with nothing else installed.
+// EtcdCommand has a few of etcdctl's verbs, so that a keyspace can be tried with nothing else
+// installed.
 func EtcdCommand(sh *shell.Shell) *cli.Command {
 	const once = "how long to try, a `DURATION`"
 	prefix := cmdline.Toggle("prefix", "take every key that begins with KEY ('' for all)")
@@ -133,7 +134,8 @@ func etcdGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// etcdList prints a range page by page. All pages are read at the revision of the first, so they show one state of the keyspace.
+// etcdList prints a range page by page. All pages are read at the revision of the first, so they
+// show one state of the keyspace.
 func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, request *pb.RangeRequest) error {
 	t := shell.NewTable("key", "value", "revision", "lease")
 	for {
@@ -231,7 +233,8 @@ func keyAsJSON(key []byte) keyJSON {
 	return keyJSON{protocol.AsText(key), protocol.EncodingOf(key)}
 }
 
-// pairJSON is a key of a keyspace with its value. Revision is that of its last change, which etcd calls mod_revision.
+// pairJSON is a key of a keyspace with its value. Revision is that of its last change, which etcd
+// calls mod_revision.
 type pairJSON struct {
 	keyJSON
 	Value          string `json:"value"`

@@ -18,7 +18,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// renewalsPerTTL is how often keep-alive renews a lease within its TTL. As with etcd's client, one renewal may fail without harm.
+// renewalsPerTTL is how often keep-alive renews a lease within its TTL. As with etcd's client, one
+// renewal may fail without harm.
 const renewalsPerTTL = 3
 
 func leaseCommand(sh *shell.Shell) *cli.Command {
@@ -48,7 +49,8 @@ func leaseCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// leaseID is written in hexadecimal, as etcdctl does, so that either program takes the ids of the other.
+// leaseID is written in hexadecimal, as etcdctl does, so that either program takes the ids of
+// the other.
 type leaseID int64
 
 // String returns "" for 0, which stands for no lease.

@@ -16,13 +16,14 @@ import (
 
 // watcher prints each change of a range of keys once and in order, through whichever node answers.
 //
-// It does not ask for fragments, so a response holds only whole revisions. Thus a watch that begins at next, at any node, neither
-// repeats nor misses a change.
+// It does not ask for fragments, so a response holds only whole revisions. Thus a watch that begins
+// at next, at any node, neither repeats nor misses a change.
 type watcher struct {
 	sh       *shell.Shell
 	keyspace *etcdclient.Client
 	keys     etcdclient.KeyRange
-	// next is the first revision that has not been printed. It is 0 until the first node has said where "now" is.
+	// next is the first revision that has not been printed. It is 0 until the first node has said
+	// where "now" is.
 	next int64
 }
 
@@ -77,7 +78,8 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 			begun()
 			fmt.Fprintf(w.sh.Err, "watching keyspace %s from revision %d at %s\n", w.keyspace.Name, w.next, addr)
 		case len(r.Events) == 0:
-			// a progress notification, which keeps next ahead of compactions while the keys do not change
+			// a progress notification, which keeps next ahead of compactions while the keys do
+			// not change
 			w.next = max(w.next, r.GetHeader().GetRevision()+1)
 		}
 

@@ -142,7 +142,8 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// mentionKeyspaces adds a hint to the error for a missing key. The word kv may be left out, so people come here who meant a keyspace.
+// mentionKeyspaces adds a hint to the error for a missing key. The word kv may be left out, so
+// people come here who meant a keyspace.
 func mentionKeyspaces(err error, verb string, key []byte) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && errors.Is(e, client.ErrNotFound) {
 		e.Hint = fmt.Sprintf("kv shares no keys with keyspaces; for a key of a keyspace: flotilla etcd %s %s; "+
@@ -207,7 +208,8 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// itemJSON is an item as scripts see it: key and value are base64 when they are not UTF-8, each by itself.
+// itemJSON is an item as scripts see it: key and value are base64 when they are not UTF-8, each
+// by itself.
 func itemJSON(i client.Item) any {
 	return struct {
 		Key         string          `json:"key"`
@@ -222,7 +224,8 @@ func itemJSON(i client.Item) any {
 	}
 }
 
-// printable is b for a terminal: control characters and broken text are quoted, letters of any script are not.
+// printable is b for a terminal: control characters and broken text are quoted, letters of any
+// script are not.
 func printable(b []byte) string {
 	q := fmt.Sprintf("%q", b)
 	if utf8.Valid(b) && q == `"`+string(b)+`"` {

@@ -1,7 +1,9 @@
-// Package datacheck verifies the data directory of a stopped node: the catalog, the file that records its starts, the log, the files of
-// keyspaces, and complete or partial snapshots. It never writes.
+// Package datacheck verifies the data directory of a stopped node: the catalog, the file that
+// records its starts, the log, the files of keyspaces, and complete or partial snapshots. It
+// never writes.
 //
-// Damage is reported as a Finding. An error means that something could not be checked; for a running node it is catalog.ErrInUse.
+// Damage is reported as a Finding. An error means that something could not be checked; for a
+// running node it is catalog.ErrInUse.
 //
 //	err := datacheck.Verify("flotilla-data", time.Second, func(f datacheck.Finding) { fmt.Println(f) })
 package datacheck
@@ -57,7 +59,8 @@ func withKeyspaceNames(view *catalog.View, report func(Finding)) func(Finding) {
 	}
 }
 
-// Verify reads every record in dir and reports what is wrong. wait is how long it waits for a node that holds dir.
+// Verify reads every record in dir and reports what is wrong. wait is how long it waits for a node
+// that holds dir.
 func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	var cluster wire.ClusterID
 	view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), wait)
@@ -98,8 +101,8 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	})
 }
 
-// verifyStarts accepts a missing file, because version 0.1 writes none. A damaged one is not harmless: the node takes its directory for
-// an older copy then, and discards it.
+// verifyStarts accepts a missing file, because version 0.1 writes none. A damaged one is not
+// harmless: the node takes its directory for an older copy then, and discards it.
 func verifyStarts(path string, report func(Finding)) error {
 	b, err := os.ReadFile(path)
 	if err == nil {

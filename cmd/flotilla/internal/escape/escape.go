@@ -1,5 +1,5 @@
-// Package escape keeps text from outside from being taken for commands by a terminal.
-// It applies package textutil to the output of commands, to cells of tables and to words of a shell.
+// Package escape keeps text from outside from being taken for commands by a terminal. It applies
+// package textutil to the output of commands, to cells of tables and to words of a shell.
 package escape
 
 import (
@@ -16,7 +16,8 @@ func Line(s string) string { return string(escaped([]byte(s), "")) }
 // plainWord matches the words in which no shell finds a meaning.
 var plainWord = regexp.MustCompile(`^[\pL\pN_@%+=:,./-]+$`)
 
-// Word is Line for a word of a command that the reader may paste into a POSIX shell. It quotes s if necessary.
+// Word is Line for a word of a command that the reader may paste into a POSIX shell. It quotes s if
+// necessary.
 func Word(s string) string {
 	if plainWord.MatchString(s) {
 		return s

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// firstTimeout is how long a node has to answer before the next is tried. Each round in which all fail adds as much again, up
-	// to maxTimeout, so that a slow network still gets through.
+	// firstTimeout is how long a node has to answer before the next is tried. Each round in which
+	// all fail adds as much again, up to maxTimeout, so that a slow network still gets through.
 	firstTimeout = time.Second
 	maxTimeout   = 5 * time.Second
 	// RetryBackoff keeps the client from spinning while all nodes refuse connections.
@@ -30,9 +30,10 @@ const (
 
 // Client calls one keyspace over etcd's gRPC API, at one node at a time. It is for one goroutine.
 //
-// A write whose answer is lost may have been applied, so it must not be sent again. To make that rare, every call begins with a
-// linearizable read at the same node. That read is safe to repeat, and succeeds only at a node that is up and reaches the
-// keyspace's leader. So a node or a leader that was lost before the command began costs time, but leaves no outcome unknown.
+// A write whose answer is lost may have been applied, so it must not be sent again. To make that
+// rare, every call begins with a linearizable read at the same node. That read is safe to repeat,
+// and succeeds only at a node that is up and reaches the keyspace's leader. So a node or a leader
+// that was lost before the command began costs time, but leaves no outcome unknown.
 type Client struct {
 	Name    string
 	Mode    string
@@ -41,16 +42,19 @@ type Client struct {
 	nodes []*Endpoint
 	// conn is the connection to the node in use, or nil.
 	conn *grpc.ClientConn
-	// cursor is the index of the node in use, and failures counts the nodes that have failed since one last answered.
+	// cursor is the index of the node in use, and failures counts the nodes that have failed since
+	// one last answered.
 	cursor, failures int
-	// clusterID is what etcd's API calls the identity of the keyspace. It is 0 until a node has answered.
+	// clusterID is what etcd's API calls the identity of the keyspace. It is 0 until a node has
+	// answered.
 	clusterID uint64
 }
 
 // Method is a method of a generated client, such as pb.KVClient.Put.
 type Method[Client, Request, Response any] func(Client, context.Context, Request, ...grpc.CallOption) (Response, error)
 
-// Read calls a method that changes nothing, at node after node until one answers or the timeout ends.
+// Read calls a method that changes nothing, at node after node until one answers or the
+// timeout ends.
 func Read[C, Q, R any](
 	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
 ) (response R, err error) {
@@ -63,7 +67,8 @@ func Read[C, Q, R any](
 	return response, err
 }
 
-// Write is Read for a method that changes the keyspace. It goes on to another node only if the write was not applied.
+// Write is Read for a method that changes the keyspace. It goes on to another node only if the
+// write was not applied.
 func Write[C, Q, R any](
 	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
 ) (R, error) {
@@ -77,8 +82,9 @@ func Write[C, Q, R any](
 	return Read(ctx, k, stub, once, request)
 }
 
-// Stream runs a watch or a keep-alive at one node after another, until it fails for good or ctx ends, which is no error. run calls
-// begun once it works. The timeout holds only until the first such call.
+// Stream runs a watch or a keep-alive at one node after another, until it fails for good or ctx
+// ends, which is no error. run calls begun once it works. The timeout holds only until the first
+// such call.
 func (k *Client) Stream(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -109,8 +115,8 @@ func (k *Client) Stream(
 	return err
 }
 
-// atAnyNode runs call at the first node that passes the probe, and again at the next ones for as long as it fails in a way that
-// another node may not.
+// atAnyNode runs call at the first node that passes the probe, and again at the next ones for as
+// long as it fails in a way that another node may not.
 func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) error {
 	reasons := make([]error, len(k.nodes)) // why each node has failed last
 	for ctx.Err() == nil {
@@ -163,7 +169,8 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 		return err
 	}
 
-	// Revisions and lease ids of one keyspace mean nothing in another that has taken its name, as after a restart of dev.
+	// Revisions and lease ids of one keyspace mean nothing in another that has taken its name, as
+	// after a restart of dev.
 	id := r.GetHeader().GetClusterId()
 	if k.clusterID != 0 && id != k.clusterID {
 		err := fmt.Errorf("keyspace %s at %s is not the one with which this command began", k.Name, n.Addr)

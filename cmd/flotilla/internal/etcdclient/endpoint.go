@@ -9,14 +9,17 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Endpoint is one keyspace at one node, or one member of an etcd. Both are dialled by the same code, so that bench favours neither.
+// Endpoint is one keyspace at one node, or one member of an etcd. Both are dialled by the same
+// code, so that bench favours neither.
 type Endpoint struct {
-	// Addr is where it is dialled, and Authority is the host name in its requests and in the TLS handshake.
+	// Addr is where it is dialled, and Authority is the host name in its requests and in the TLS
+	// handshake.
 	Addr, Authority string
 	TLS             *tls.Config // nil for plain text
 	// Options are added to those of every connection.
 	Options []grpc.DialOption
-	// certErr is why the node's certificate was refused at the last handshake. gRPC passes on only the text of that error.
+	// certErr is why the node's certificate was refused at the last handshake. gRPC passes on only
+	// the text of that error.
 	certErr atomic.Pointer[error]
 }
 

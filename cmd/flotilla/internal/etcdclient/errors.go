@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// IsTransient reports whether a call that has failed with err may succeed at another node, or a little later.
+// IsTransient reports whether a call that has failed with err may succeed at another node, or a
+// little later.
 func IsTransient(err error) bool {
 	if exit.HasCause[*exit.Error](err) {
 		return false
@@ -23,8 +24,8 @@ func IsTransient(err error) bool {
 		errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
 }
 
-// mayBeApplied reports whether a write that has failed with err may have taken effect, or may yet. Only a refusal by the node
-// proves that it has not (docs/reference/keyspaces.md#serving).
+// mayBeApplied reports whether a write that has failed with err may have taken effect, or may yet.
+// Only a refusal by the node proves that it has not (docs/reference/keyspaces.md#serving).
 func mayBeApplied(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.FailedPrecondition, codes.ResourceExhausted,
@@ -89,7 +90,8 @@ func allCertificatesRejected(reasons []error) bool {
 	})
 }
 
-// unavailableError is the error of a call that had no effect. reasons has the last failure of each node that was tried.
+// unavailableError is the error of a call that had no effect. reasons has the last failure of each
+// node that was tried.
 func (k *Client) unavailableError(reasons []error) error {
 	lines := []error{fmt.Errorf("no node could serve keyspace %s; the request has had no effect", k.Name)}
 	for i, err := range reasons {

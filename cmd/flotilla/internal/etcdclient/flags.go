@@ -22,7 +22,8 @@ import (
 // StandardPort is where etcdctl looks by default.
 const StandardPort = 2379
 
-// A watch notices within the sum of these that its node has stopped responding. gRPC does not ping more often.
+// A watch notices within the sum of these that its node has stopped responding. gRPC does not ping
+// more often.
 const (
 	pingInterval = 10 * time.Second
 	pingTimeout  = 5 * time.Second
@@ -62,8 +63,8 @@ func EndpointFlags() []cli.Flag {
 	}
 }
 
-// WithKeyspace runs fn with a client of the keyspace that the settings name. Earlier errors in the settings are reported
-// first. SIGINT and SIGTERM end the context.
+// WithKeyspace runs fn with a client of the keyspace that the settings name. Earlier errors in the
+// settings are reported first. SIGINT and SIGTERM end the context.
 func WithKeyspace(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -85,7 +86,8 @@ func WithKeyspace(
 	case nodes.NeedTLS():
 		err = nodes.LoadCertificates(dir, caFile, k.Name)
 	case s.Find("tls-dir").Origin == cmdline.FromFlag && k.Name == "" || s.Find("etcd-ca").Origin == cmdline.FromFlag:
-		// A tenant's certificate would not choose its keyspace, and the write would go to the default one.
+		// A tenant's certificate would not choose its keyspace, and the write would go to the
+		// default one.
 		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
 			"these nodes are reached without TLS, so the certificates would be ignored")
 	}

@@ -5,7 +5,8 @@ import "bytes"
 // KeyRange is one key or, if End is set, the keys from Key up to but without End.
 type KeyRange struct{ Key, End []byte }
 
-// PrefixRange returns the keys that begin with prefix. For etcd, a zero byte is both the first key and the end of all keys.
+// PrefixRange returns the keys that begin with prefix. For etcd, a zero byte is both the first key
+// and the end of all keys.
 func PrefixRange(prefix []byte) KeyRange {
 	if len(prefix) == 0 {
 		return KeyRange{[]byte{0}, []byte{0}}

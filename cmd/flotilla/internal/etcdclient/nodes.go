@@ -23,8 +23,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// keyspaceDomain follows the name of the keyspace in the TLS server name and in :authority. A node chooses the keyspace by the first
-// label. The name is never looked up, because the node is dialled by its address.
+// keyspaceDomain follows the name of the keyspace in the TLS server name and in :authority. A node
+// chooses the keyspace by the first label. The name is never looked up, because the node is dialled
+// by its address.
 const keyspaceDomain = ".keyspace.invalid"
 
 // maxCABundleBytes is large enough for the bundle of a system's public CAs.
@@ -33,7 +34,8 @@ const maxCABundleBytes = 4 << 20
 // Nodes are the etcd ports of a cluster's nodes, and the certificates with which they are reached.
 type Nodes struct {
 	ports []port
-	// Credentials is nil until LoadCertificates is called. OnlyKeyspace is set if they are for that keyspace alone.
+	// Credentials is nil until LoadCertificates is called. OnlyKeyspace is set if they are for that
+	// keyspace alone.
 	Credentials  *pki.Credentials
 	OnlyKeyspace string
 	etcdCAs      *x509.CertPool // nil without --etcd-ca
@@ -46,7 +48,8 @@ type port struct {
 	etcdctlStyle bool
 }
 
-// ReadNodes reads EndpointFlags. If they name no node, it takes those of a running dev. Errors in any settings so far are reported first.
+// ReadNodes reads EndpointFlags. If they name no node, it takes those of a running dev. Errors in
+// any settings so far are reported first.
 func ReadNodes(s *cmdline.Settings) (*Nodes, error) {
 	ports := readPorts(s)
 	err := s.Err()
@@ -56,7 +59,8 @@ func ReadNodes(s *cmdline.Settings) (*Nodes, error) {
 	return &Nodes{ports: ports}, err
 }
 
-// NeedTLS reports whether any of the nodes is reached with TLS. If so, LoadCertificates must precede Endpoints.
+// NeedTLS reports whether any of the nodes is reached with TLS. If so, LoadCertificates must
+// precede Endpoints.
 func (n *Nodes) NeedTLS() bool {
 	return slices.ContainsFunc(n.ports, func(p port) bool { return !p.plain })
 }
@@ -73,7 +77,8 @@ func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*E
 	return all
 }
 
-// hasURLs reports whether --endpoints is written as for etcdctl. A node's UDP address has no scheme, so those are etcd ports.
+// hasURLs reports whether --endpoints is written as for etcdctl. A node's UDP address has no
+// scheme, so those are etcd ports.
 func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoints"), "://") }
 
 // namingHost returns a host in such a URL that may choose a keyspace for etcdctl, or "".
@@ -108,12 +113,14 @@ func readPorts(s *cmdline.Settings) (nodes []port) {
 		})
 	}
 
-	// An --endpoints on the command line must not lose against a variable that may describe another cluster.
+	// An --endpoints on the command line must not lose against a variable that may describe another
+	// cluster.
 	if len(nodes) > 0 && (x.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
 		return nodes
 	}
 
-	// The port is a guess, and anything may listen there. So these nodes are only ever dialled with TLS, which proves who answers.
+	// The port is a guess, and anything may listen there. So these nodes are only ever dialled with
+	// TLS, which proves who answers.
 	nodes, etcdPort := nil, strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
 	for _, endpoint := range s.Addresses("endpoints") {
 		host, _, _ := net.SplitHostPort(endpoint)
@@ -140,8 +147,8 @@ func devPorts() (nodes []port, _ error) {
 	return nodes, nil
 }
 
-// LoadCertificates reads the client's directory, and the file of --etcd-ca if there is one. keyspace is the one that the user has
-// named, or empty.
+// LoadCertificates reads the client's directory, and the file of --etcd-ca if there is one.
+// keyspace is the one that the user has named, or empty.
 func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	if dir == "" {
 		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://%s",
@@ -154,7 +161,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 		return err
 	}
 
-	// A node routes a keyspace's certificate to that keyspace whatever name is dialled, so it would not refuse another --keyspace.
+	// A node routes a keyspace's certificate to that keyspace whatever name is dialled, so it would
+	// not refuse another --keyspace.
 	if own := n.Credentials.Rights.Keyspace; own != "" {
 		if keyspace != "" && keyspace != own {
 			err := fmt.Errorf("the certificate in %s is for keyspace %s, not for %s", dir, own, keyspace)
@@ -177,8 +185,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	return nil
 }
 
-// tlsConfig accepts a node of the client's own cluster, as the native protocol does. With --etcd-ca it also accepts a certificate
-// of that CA for the host that is dialled.
+// tlsConfig accepts a node of the client's own cluster, as the native protocol does. With --etcd-ca
+// it also accepts a certificate of that CA for the host that is dialled.
 func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
 	conf := pki.NewSource(n.Credentials).DialNode("h2", wire.NoNode)
 	verifyNode := conf.VerifyConnection

@@ -22,7 +22,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// The exit codes that scripts depend on (docs/reference/interfaces.md). Up to 8 they are the classes of the protocol.
+// The exit codes that scripts depend on (docs/reference/interfaces.md). Up to 8 they are the
+// classes of the protocol.
 const (
 	OK           = 0
 	Internal     = int(protocol.ClassInternal)
@@ -158,8 +159,9 @@ var certificateFlags = map[pki.Fault]string{
 	pki.FaultWrongNode:    "check --node-id, or issue a certificate with `flotilla cert node --node-id`",
 }
 
-// classifyCertificateError converts a certificate error and moves its advice into the hint. If the directory came from the environment
-// or a file, the text says so: the setting may have been meant for another command.
+// classifyCertificateError converts a certificate error and moves its advice into the hint. If the
+// directory came from the environment or a file, the text says so: the setting may have been meant
+// for another command.
 func classifyCertificateError(err error, e *pki.Error) *Error {
 	bare := *e
 	bare.Path = "" // without it, the text leaves the next step out
@@ -193,7 +195,8 @@ func InterruptedHint(err error) string {
 	return ""
 }
 
-// ClassifyFileError gives an error of reading or writing a backup file its exit code and next step. Other errors pass unchanged.
+// ClassifyFileError gives an error of reading or writing a backup file its exit code and next step.
+// Other errors pass unchanged.
 func ClassifyFileError(err error) error {
 	switch {
 	case HasCause[*client.Error](err):

@@ -234,11 +234,13 @@ func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certif
 	})
 }
 
-// fingerprintLike matches a fingerprint or its beginning, once it is in lower case and without the colons that openssl prints.
+// fingerprintLike matches a fingerprint or its beginning, once it is in lower case and without the
+// colons that openssl prints.
 var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
-// namedCAs returns those among trusted that an argument of distrust names. To name none is an error, because a mistake must not
-// look as if access had been taken away. If it names none of trusted, namedCAs looks among the CAs of other clusters, which issuers returns.
+// namedCAs returns those among trusted that an argument of distrust names. To name none is an
+// error, because a mistake must not look as if access had been taken away. If it names none of
+// trusted, namedCAs looks among the CAs of other clusters, which issuers returns.
 func namedCAs(
 	sh *shell.Shell,
 	which string,
@@ -360,7 +362,8 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// issuersOf returns the CAs of the other clusters whose certificates a keyspace accepts. A node that is too old to answer has none.
+// issuersOf returns the CAs of the other clusters whose certificates a keyspace accepts. A node
+// that is too old to answer has none.
 func issuersOf(ctx context.Context, c connect.Connection, name string) (issuers []catalog.Issuer) {
 	d, _ := ops.Describe.Call(ctx, c.Client, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: name}}})
 	for _, k := range d.Keyspaces {

@@ -14,7 +14,8 @@ import (
 // manyConnects marks a client that keeps reconnecting, whose port is therefore only a recent one.
 const manyConnects = 10
 
-// withDetails returns t with an indented line under each row that has details. As a column, long keys would make the table too wide.
+// withDetails returns t with an indented line under each row that has details. As a column, long
+// keys would make the table too wide.
 func withDetails(t *shell.Table, details []string) string {
 	lines := strings.Split(t.String(), "\n")
 	for i, text := range details {
@@ -76,7 +77,8 @@ func userText(i diagnose.Identity) string {
 	return i.User
 }
 
-// shortSerial tells apart certificates that have the same name. It keeps both ends, because some CAs count up from a random number.
+// shortSerial tells apart certificates that have the same name. It keeps both ends, because some
+// CAs count up from a random number.
 func shortSerial(serial string) string {
 	if len(serial) <= 12 {
 		return shell.OrDash(serial)

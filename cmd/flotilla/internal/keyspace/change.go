@@ -81,8 +81,8 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	})
 }
 
-// locksOutNow reports whether closing the keyspaces may lock a client out at once, which it does only while Auth is off. A plan does
-// not know that, because the question wakes a keyspace.
+// locksOutNow reports whether closing the keyspaces may lock a client out at once, which it does
+// only while Auth is off. A plan does not know that, because the question wakes a keyspace.
 func locksOutNow(c connect.Connection, names []string) bool {
 	return len(c.Effects(func(name string, current ops.AccessSummary) string {
 		if current.AuthOn {

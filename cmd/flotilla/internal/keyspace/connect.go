@@ -10,8 +10,8 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// fetchSnippets asks how clients reach a keyspace. It returns nothing if the node is too old to say or does not answer, because the
-// command has its result already.
+// fetchSnippets asks how clients reach a keyspace. It returns nothing if the node is too old to say
+// or does not answer, because the command has its result already.
 func fetchSnippets(c connect.Connection, q ops.ConnectRequest) []ops.Snippet {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
 	defer cancel()
@@ -19,7 +19,8 @@ func fetchSnippets(c connect.Connection, q ops.ConnectRequest) []ops.Snippet {
 	return lines.Snippets
 }
 
-// printHowToConnect follows the creation of a keyspace. It writes to stderr, because scripts read the result on stdout.
+// printHowToConnect follows the creation of a keyspace. It writes to stderr, because scripts read
+// the result on stdout.
 func printHowToConnect(sh *shell.Shell, c connect.Connection, name string) {
 	if c.Mode == "json" {
 		return

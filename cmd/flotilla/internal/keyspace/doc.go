@@ -1,4 +1,5 @@
-// Package keyspace has the subcommands of "flotilla keyspace", except restore, which is in package backup.
+// Package keyspace has the subcommands of "flotilla keyspace", except restore, which is in
+// package backup.
 //
 // # Files
 //

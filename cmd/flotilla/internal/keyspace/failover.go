@@ -155,7 +155,8 @@ func confirmFailover(
 type shownFailover struct {
 	Source []string `json:"source"`
 	DryRun bool     `json:"dry_run"`
-	// Switched includes the keyspaces that an earlier run has switched. Failed counts those with a failed check or an error.
+	// Switched includes the keyspaces that an earlier run has switched. Failed counts those with a
+	// failed check or an error.
 	Switched  int           `json:"switched"`
 	Failed    int           `json:"failed"`
 	Keyspaces []shownTenant `json:"keyspaces"`
@@ -169,7 +170,8 @@ type shownTenant struct {
 	Error   string `json:"error,omitzero"`
 }
 
-// printFailover returns an error unless all keyspaces that were pending have switched, or are ready in a dry run.
+// printFailover returns an error unless all keyspaces that were pending have switched, or are ready
+// in a dry run.
 func printFailover(
 	sh *shell.Shell,
 	mode string,
@@ -254,7 +256,8 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 	return text
 }
 
-// finishAll ends the links of the keyspaces that have switched. One that is refused does not stop the others.
+// finishAll ends the links of the keyspaces that have switched. One that is refused does not stop
+// the others.
 func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	force, yes := s.On("force"), s.On("yes")
 	return withSite(

@@ -28,7 +28,8 @@ import (
 // linkPollInterval is how often a command that waits for a link asks for its progress.
 const linkPollInterval = time.Second
 
-// linkCommands are the subcommands of keyspace for a live migration or a standby, in the order of their use.
+// linkCommands are the subcommands of keyspace for a live migration or a standby, in the order of
+// their use.
 func linkCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -62,7 +63,8 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// readLinkSource returns a function that applies the flags of keyspace follow to a link's settings. A flag that is not given changes nothing.
+// readLinkSource returns a function that applies the flags of keyspace follow to a link's settings.
+// A flag that is not given changes nothing.
 func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 	from := s.Items(s.Find("from"))
 	credentials := s.Text("credentials")
@@ -221,7 +223,8 @@ func comparisonText(name string, r ops.Comparison) string {
 	return message
 }
 
-// callLink runs a command about the link of a keyspace for as long as it takes, and shows its progress. work says what it does.
+// callLink runs a command about the link of a keyspace for as long as it takes, and shows its
+// progress. work says what it does.
 func callLink[Request, Reply any](
 	sh *shell.Shell,
 	c connect.Connection,

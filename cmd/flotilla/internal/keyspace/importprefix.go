@@ -13,7 +13,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// readImportPrefix refuses an empty prefix, which an unset variable of a script gives, because it would import every tenant.
+// readImportPrefix refuses an empty prefix, which an unset variable of a script gives, because it
+// would import every tenant.
 func readImportPrefix(s *cmdline.Settings) string {
 	switch x := s.Find("prefix"); {
 	case !s.Given("prefix"):
@@ -27,8 +28,9 @@ func readImportPrefix(s *cmdline.Settings) string {
 	return ""
 }
 
-// importPrefix filters the snapshot of a shared etcd on this machine, so that the keys of other tenants never reach the cluster.
-// The result waits in a temporary file, because a node gives up an import that stalls.
+// importPrefix filters the snapshot of a shared etcd on this machine, so that the keys of other
+// tenants never reach the cluster. The result waits in a temporary file, because a node gives up an
+// import that stalls.
 func importPrefix(
 	c connect.Connection,
 	name, prefix string,

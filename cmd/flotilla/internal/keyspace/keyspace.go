@@ -114,8 +114,9 @@ type result struct {
 	Warning string `json:"warning,omitempty"`
 }
 
-// eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is STATE". A name that is taken or
-// missing does not stop the others. After any other failure no more are begun.
+// eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is
+// STATE". A name that is taken or missing does not stop the others. After any other failure no more
+// are begun.
 func eachKeyspace(
 	c connect.Connection,
 	sh *shell.Shell,
@@ -170,7 +171,8 @@ func eachKeyspace(
 	return errors.Join(failures...)
 }
 
-// sizeLike matches the names that read as a size with a unit. It includes forms like 8g, which --quota refuses as ambiguous.
+// sizeLike matches the names that read as a size with a unit. It includes forms like 8g, which
+// --quota refuses as ambiguous.
 var sizeLike = regexp.MustCompile(`(?i)^[\d.]+[kmgt]i?b?$|^\d{4,}b$`)
 
 func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -184,7 +186,8 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		plan := c.Review(declared.ReviewCreation, describe(declared.Keyspace{Quota: s.Text("quota")}, names...))
 		l := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
-		// the other warnings are about earlier keyspaces of these names, and each result has its own
+		// the other warnings are about earlier keyspaces of these names, and each result has
+		// its own
 		if l.Yes || !sh.Interactive {
 			l = shell.Loss{Costs: plan.Notices, Yes: true}
 		}
@@ -198,7 +201,8 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// createAll leaves the default quota if quota is 0. replaced are the earlier keyspaces of these names that had data.
+// createAll leaves the default quota if quota is 0. replaced are the earlier keyspaces of these
+// names that had data.
 func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int64, replaced []ops.PastKeyspace) error {
 	earlier := map[string]string{}
 	for _, k := range replaced {
@@ -227,7 +231,8 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 	})
 }
 
-// quotaUnset is the error of a creation that is half done. Any class but an unknown outcome would say that nothing was changed.
+// quotaUnset is the error of a creation that is half done. Any class but an unknown outcome would
+// say that nothing was changed.
 func quotaUnset(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message = "it was created, but may have the default quota: " + err.Error()
@@ -271,7 +276,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Strict: true,
 			Yes:    yes,
 		}
-		// scripts written for 0.3 take output on stderr for an error, so only a link's warnings remain
+		// scripts written for 0.3 take output on stderr for an error, so only a link's
+		// warnings remain
 		if yes && c.Mode == "json" {
 			l.Costs = slices.DeleteFunc(l.Costs, func(cost string) bool {
 				return strings.HasPrefix(cost, "this deletes ")
@@ -287,7 +293,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// StateCell is the state of a group or keyspace in a table. Only a terminal gets the word that status uses, because scripts compare the rest.
+// StateCell is the state of a group or keyspace in a table. Only a terminal gets the word that
+// status uses, because scripts compare the rest.
 func StateCell(sh *shell.Shell, state string) string {
 	if sh.Terminal && state == protocol.GroupShort {
 		return "under-replicated"

@@ -15,7 +15,8 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// WithLinks adds the columns of links to a table that has a row for each of the keyspaces, if any of them has a link.
+// WithLinks adds the columns of links to a table that has a row for each of the keyspaces, if any
+// of them has a link.
 func WithLinks(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	if !slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Link != nil }) {
 		return t
@@ -58,7 +59,8 @@ func linkLag(l *protocol.KeyspaceLink) string {
 	return lag.String()
 }
 
-// linkDetails returns what the status leaves out of the link of k, or nothing if the keyspace does not answer.
+// linkDetails returns what the status leaves out of the link of k, or nothing if the keyspace does
+// not answer.
 func linkDetails(c connect.Connection, k protocol.KeyspaceStatus) (details ops.Link) {
 	if k.Link != nil && k.Link.Measured {
 		ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))

@@ -44,7 +44,8 @@ func keyspaceGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// showQuota shows the quota like a setting, which it is to a user. It is not in the list of all, which programs read.
+// showQuota shows the quota like a setting, which it is to a user. It is not in the list of all,
+// which programs read.
 func showQuota(ctx context.Context, sh *shell.Shell, c connect.Connection, keyspace string) error {
 	k, _, err := c.ShowKeyspace(ctx, keyspace)
 	if err != nil {

@@ -75,8 +75,9 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// fetchDiagnosis asks again while the prefixes are being counted, until --timeout. A failure becomes the Problem of the result, because
-// the rest of keyspace show is still of use, for example with nodes of an older version.
+// fetchDiagnosis asks again while the prefixes are being counted, until --timeout. A failure
+// becomes the Problem of the result, because the rest of keyspace show is still of use, for example
+// with nodes of an older version.
 func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answered bool) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
@@ -99,7 +100,8 @@ type shownSpace struct {
 	CompactCommand string `json:"compact_command,omitzero"`
 }
 
-// withCompactCommand repeats the flags that have chosen the cluster, so that the command can be pasted into the same shell.
+// withCompactCommand repeats the flags that have chosen the cluster, so that the command can be
+// pasted into the same shell.
 func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shownSpace {
 	if space.HistoryBytes == 0 {
 		return shownSpace{Space: space}
@@ -204,7 +206,8 @@ func (s shownSpace) prefixSection() string {
 	return strings.Join(lines, "\n")
 }
 
-// prefixText quotes a prefix that could be misread, such as one with spaces or bytes that are not text.
+// prefixText quotes a prefix that could be misread, such as one with spaces or bytes that are
+// not text.
 func prefixText(r diagnose.PrefixRow) string {
 	text := string(r.Prefix)
 	if quoted := strconv.Quote(text); quoted != `"`+text+`"` || strings.Contains(text, " ") {

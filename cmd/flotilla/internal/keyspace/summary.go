@@ -22,7 +22,8 @@ const (
 	maxNamesInRow = 3
 )
 
-// particulars matches what differs between two results of one kind: numbers, durations, addresses and quoted keys.
+// particulars matches what differs between two results of one kind: numbers, durations, addresses
+// and quoted keys.
 var particulars = regexp.MustCompile(`"[^"]*"|[\w.]*\d[\w.]*`)
 
 // fold is a result that several keyspaces share. Its Detail is that of the first of them.
@@ -31,7 +32,8 @@ type fold struct {
 	names []string
 }
 
-// foldResults joins the results that differ only in particulars. It keeps the order of the keyspaces.
+// foldResults joins the results that differ only in particulars. It keeps the order of the
+// keyspaces.
 func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []ops.Check) (folds []*fold) {
 	byKind := map[ops.Check]*fold{}
 	for _, t := range tenants {
@@ -48,7 +50,8 @@ func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []op
 	return folds
 }
 
-// withoutName replaces the name of a keyspace where text has it after the word keyspace, or as a command's last argument.
+// withoutName replaces the name of a keyspace where text has it after the word keyspace, or as a
+// command's last argument.
 func withoutName(text, name string) string {
 	return strings.NewReplacer(
 		"keyspace "+name+" ",
@@ -67,7 +70,8 @@ func (f *fold) keyspaces() string {
 	return fmt.Sprintf("%s and %d more", f.names[0], len(f.names)-1)
 }
 
-// checksTable has a row for each kind of error, failed check and warning, in that order, and for each reason to skip a keyspace.
+// checksTable has a row for each kind of error, failed check and warning, in that order, and for
+// each reason to skip a keyspace.
 func checksTable(tenants []*failover.Tenant) *shell.Table {
 	verdicts := []string{"error", "failed", "skipped", "warning"}
 	folds := foldResults(tenants, func(t *failover.Tenant) []ops.Check {
@@ -95,7 +99,8 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 	return table
 }
 
-// foldedNotes returns each kind of note once. A note names its keyspaces unless it is the same for all.
+// foldedNotes returns each kind of note once. A note names its keyspaces unless it is the same
+// for all.
 func foldedNotes(tenants []*failover.Tenant) (notes []string) {
 	folds := foldResults(tenants, func(t *failover.Tenant) (list []ops.Check) {
 		for _, note := range t.Notes {
@@ -134,7 +139,8 @@ func byName(tenants []*failover.Tenant) []*failover.Tenant {
 	})
 }
 
-// errorText leaves out the operation, which is the same for all keyspaces. It is empty if t has no error.
+// errorText leaves out the operation, which is the same for all keyspaces. It is empty if t has
+// no error.
 func errorText(t *failover.Tenant) string {
 	if e, ok := errors.AsType[*client.Error](t.Err); ok {
 		return e.Message

@@ -97,8 +97,8 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// confirmSwitch asks a person. For a promotion it first asks the cluster what would be lost. A planned switch loses nothing, and
-// its checks take too long to run them twice.
+// confirmSwitch asks a person. For a promotion it first asks the cluster what would be lost. A
+// planned switch loses nothing, and its checks take too long to run them twice.
 func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) error {
 	l := shell.Loss{Question: "Switch to keyspace " + q.Keyspace + "?", Costs: []string{
 		"the source will refuse all writes and fail its health checks; it gets no later writes, so the way back is another migration",

@@ -27,7 +27,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// usageCommands are the subcommands of keyspace that show how keyspaces are used, and the one that show recommends.
+// usageCommands are the subcommands of keyspace that show how keyspaces are used, and the one that
+// show recommends.
 func usageCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -52,8 +53,8 @@ func usageCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// withUsage adds the columns of usage to a table that has a row for each of the keyspaces. They come last, because scripts count
-// the columns before them.
+// withUsage adds the columns of usage to a table that has a row for each of the keyspaces. They
+// come last, because scripts count the columns before them.
 func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	backups := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool {
 		return k.Backup != nil
@@ -303,7 +304,8 @@ func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 	return strings.TrimSpace(StateCell(sh, k.State) + " " + k.Alarm)
 }
 
-// obstacleAdvice says why clients cannot read and write, unless another section does: those on the leader, the link and the space.
+// obstacleAdvice says why clients cannot read and write, unless another section does: those on the
+// leader, the link and the space.
 func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	o := serving.Check(k)
 	if !slices.Contains(

@@ -1,7 +1,7 @@
 // Package logpipe keeps a process running while nobody reads its output.
 //
-// A write to a full pipe, a paused terminal or a hung disk blocks, and with it every goroutine that logs. A Writer queues such lines
-// up to a limit, and then drops and counts them.
+// A write to a full pipe, a paused terminal or a hung disk blocks, and with it every goroutine that
+// logs. A Writer queues such lines up to a limit, and then drops and counts them.
 package logpipe
 
 import (
@@ -14,7 +14,8 @@ import (
 const (
 	// maxQueued bounds the bytes that wait, which are some 5,000 lines.
 	maxQueued = 1 << 20
-	// writeTimeout is how long Write waits for its line. So while the reader keeps up, a crash loses no line that was logged.
+	// writeTimeout is how long Write waits for its line. So while the reader keeps up, a crash
+	// loses no line that was logged.
 	writeTimeout = 5 * time.Millisecond
 	// stalledAfter is how long one line may take before the reader counts as stalled.
 	stalledAfter = 5 * time.Second
@@ -22,8 +23,8 @@ const (
 	flushTimeout = time.Second
 )
 
-// Writer passes each Write on whole and in order, or drops it whole. Its methods are safe for concurrent use. It has a goroutine only
-// while lines wait.
+// Writer passes each Write on whole and in order, or drops it whole. Its methods are safe for
+// concurrent use. It has a goroutine only while lines wait.
 type Writer struct {
 	to      io.Writer
 	dropped func(lines int)
@@ -32,14 +33,16 @@ type Writer struct {
 	queue  [][]byte
 	queued int
 	lost   int
-	// drained is closed when the goroutine ends, and is nil while there is none. since is when it began its present line.
+	// drained is closed when the goroutine ends, and is nil while there is none. since is when it
+	// began its present line.
 	drained chan struct{}
 	since   time.Time
 	// slow says that a Write has timed out. None waits then, until a line has been written quickly.
 	slow bool
 }
 
-// New returns a Writer in front of to. When the reader has caught up after a loss, dropped is called, unless it is nil. It may write.
+// New returns a Writer in front of to. When the reader has caught up after a loss, dropped is
+// called, unless it is nil. It may write.
 func New(to io.Writer, dropped func(lines int)) *Writer { return &Writer{to: to, dropped: dropped} }
 
 // Write implements io.Writer. It never fails, and takes a few milliseconds at most.
@@ -89,7 +92,8 @@ func (w *Writer) drain() {
 	}
 }
 
-// next returns the next line or, after the last one, the number of lost lines. If there is neither, the goroutine must end.
+// next returns the next line or, after the last one, the number of lost lines. If there is neither,
+// the goroutine must end.
 func (w *Writer) next() (line []byte, lost int, more bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -108,7 +112,8 @@ func (w *Writer) next() (line []byte, lost int, more bool) {
 	return line, lost, true
 }
 
-// Stalled reports whether the reader has taken nothing for five seconds, or is so slow that lines are being dropped.
+// Stalled reports whether the reader has taken nothing for five seconds, or is so slow that lines
+// are being dropped.
 func (w *Writer) Stalled() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

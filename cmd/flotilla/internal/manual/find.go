@@ -10,7 +10,8 @@ import (
 
 // Answer is what Find has for a query.
 type Answer struct {
-	// Best are the sections to show. There are several if an error text fits several entries, and none if nothing was found.
+	// Best are the sections to show. There are several if an error text fits several entries, and
+	// none if nothing was found.
 	Best []*Section
 	// Further also have the words of the query, the best first.
 	Further []*Section
@@ -19,7 +20,8 @@ type Answer struct {
 // maxRanked is how many sections a search returns by their rank.
 const maxRanked = 6
 
-// linkInText matches a link into the manual. Releases up to 0.3 write a heading after a comma, in place of an anchor.
+// linkInText matches a link into the manual. Releases up to 0.3 write a heading after a comma, in
+// place of an anchor.
 var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?([A-Z][\w ]+))?`)
 
 // Find answers a query. The first of these readings that finds something counts:
@@ -69,7 +71,8 @@ func (m *Manual) Find(query string) Answer {
 	return bestFirst(m.search(query), literal)
 }
 
-// bestFirst returns the best of ranked, and then the entries that have the query literally. Scripts rely on getting all of those.
+// bestFirst returns the best of ranked, and then the entries that have the query literally. Scripts
+// rely on getting all of those.
 func bestFirst(ranked, literal []*Section) Answer {
 	found := ranked[:min(len(ranked), maxRanked)]
 	for _, s := range literal {
@@ -81,8 +84,9 @@ func bestFirst(ranked, literal []*Section) Answer {
 	return Answer{Best: found[:first], Further: found[first:]}
 }
 
-// linkedBy returns the section that the last link in text leads to, and whether text ends with a link. If the heading is gone, it
-// returns the page, as a browser would. In the troubleshooting guide it does not: there the heading is all that matters.
+// linkedBy returns the section that the last link in text leads to, and whether text ends with a
+// link. If the heading is gone, it returns the page, as a browser would. In the troubleshooting
+// guide it does not: there the heading is all that matters.
 func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
 	links := linkInText.FindAllStringSubmatch(text, -1)
 	if len(links) == 0 {

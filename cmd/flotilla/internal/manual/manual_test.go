@@ -81,7 +81,8 @@ func TestSectionIsReadableInATerminal(t *testing.T) {
 	}
 }
 
-// The test begins at the link of each finding and at those that releases print, and follows all links from there as a browser would.
+// The test begins at the link of each finding and at those that releases print, and follows all
+// links from there as a browser would.
 func TestLinksWorkOnTheSite(t *testing.T) {
 	var site Site
 	queue := []*url.URL{{Path: "/docs/"}}
@@ -140,7 +141,8 @@ func released(t *testing.T) (lines []string) {
 	})
 }
 
-// Nodes, alert rules and charts of older releases stay in use. What they print must lead to its own entry, and not to a guess.
+// Nodes, alert rules and charts of older releases stay in use. What they print must lead to its own
+// entry, and not to a guess.
 func TestWhatReleasesPrintLeadsSomewhere(t *testing.T) {
 	m := Embedded()
 	for _, line := range released(t) {

@@ -2,10 +2,12 @@ package manual
 
 import "strings"
 
-// moveTable maps a page or a heading that is gone to the one that has its subject now. Both are relative to docs/.
+// moveTable maps a page or a heading that is gone to the one that has its subject now. Both are
+// relative to docs/.
 type moveTable map[string]string
 
-// moves keeps the links working that released programs, alerts and charts print. testdata/released.txt lists those links.
+// moves keeps the links working that released programs, alerts and charts print.
+// testdata/released.txt lists those links.
 var moves = moveTable{
 	"ARCHITECTURE.md": "internals/architecture.md",
 	"INTERFACES.md":   "reference/interfaces.md",
@@ -33,7 +35,8 @@ var moves = moveTable{
 	"reference/recovery.md#a-majority-is-gone": "disasters.md",
 }
 
-// follow returns the section that a link like Section.Link leads to, or nil. Without an anchor, that is the page.
+// follow returns the section that a link like Section.Link leads to, or nil. Without an anchor,
+// that is the page.
 func (m *Manual) follow(link string) *Section {
 	if to, moved := moves[strings.TrimPrefix(link, root)]; moved {
 		return m.follow(root + to)

@@ -13,7 +13,8 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// What a word of the query counts, by where a section has it. The best place counts, and the text adds to it.
+// What a word of the query counts, by where a section has it. The best place counts, and the text
+// adds to it.
 const (
 	inTitle  = 10.0 // or in a link of the contents, which words the reader's question
 	inPhrase = 5.0  // in the text, beside the word that precedes or follows it in the query
@@ -21,14 +22,16 @@ const (
 	inText   = 2.0  // the limit for a word that the text repeats often
 	// forWholeTitle is added if the query covers the whole title, and a share of it for a part.
 	forWholeTitle = 4.0
-	// otherForm is the share for a title that has another form of the word, like "connection" for "connect".
+	// otherForm is the share for a title that has another form of the word, like "connection" for
+	// "connect".
 	otherForm = 0.8
 )
 
 // contents is the page that lists the others.
 const contents = root + "README.md"
 
-// weightOf puts the guide before the reference, and that before the internals. Pages that are mostly figures have many words and few answers.
+// weightOf puts the guide before the reference, and that before the internals. Pages that are
+// mostly figures have many words and few answers.
 func weightOf(page string) float64 {
 	switch {
 	case page == findings.Page: // who has an error pastes it, and then needs no ranking
@@ -63,7 +66,8 @@ var fillers = strings.Fields(`
 	have here how i if in into is it its just know me must my need of on or our please possible s see should so some somebody someone t
 	tell that the their them there these they this to us use want was way we were what when where which who why will with would you your`)
 
-// question matches a query that is a whole question. Its author has not chosen each word, as with keywords or a pasted error.
+// question matches a query that is a whole question. Its author has not chosen each word, as with
+// keywords or a pasted error.
 var question = regexp.MustCompile(`(?i)^(how|what|when|where|which|who|why|can|do|does|is|are|should|i|my|we|our) |\?$`)
 
 var linkTarget = regexp.MustCompile(`\(docs/[^)\s]*\)`)
@@ -145,8 +149,9 @@ func (m *Manual) buildIndex() (index []*indexed) {
 // maxQueryWords bounds the work for a pasted log.
 const maxQueryWords = 64
 
-// search returns the sections that have most of the query, the best first. A rare word counts more than a common one, and a section
-// needs two thirds of that weight. So keywords find nothing if the chief one is not in the manual. For a question, a third is enough.
+// search returns the sections that have most of the query, the best first. A rare word counts more
+// than a common one, and a section needs two thirds of that weight. So keywords find nothing if the
+// chief one is not in the manual. For a question, a third is enough.
 func (m *Manual) search(query string) []*Section {
 	words := wordsOf(query)
 	words = words[:min(len(words), maxQueryWords)]
@@ -208,7 +213,8 @@ func (m *Manual) search(query string) []*Section {
 
 func (x *indexed) isInternal() bool { return strings.HasPrefix(x.Link, root+"internals/") }
 
-// comesLast reports whether this is a section of the internals that the query does not ask for by its title.
+// comesLast reports whether this is a section of the internals that the query does not ask for by
+// its title.
 func (x *indexed) comesLast(query []word) bool {
 	hasQuery := func(title []word) bool {
 		return !slices.ContainsFunc(query, func(w word) bool { return !hasStem(title, w) })

@@ -1,5 +1,6 @@
-// Package manual shows the embedded manual: as web pages at a node's HTTP port, and one section at a time for "flotilla explain".
-// Findings and alerts link into it, so their links work in the image and without internet.
+// Package manual shows the embedded manual: as web pages at a node's HTTP port, and one section at
+// a time for "flotilla explain". Findings and alerts link into it, so their links work in the image
+// and without internet.
 package manual
 
 import (
@@ -33,7 +34,8 @@ type Section struct {
 	lead string
 	// prose is the text without subsections, blocks of code and the targets of links, in one line.
 	prose string
-	// messages are the error texts that the section itself quotes, in blocks marked "text". Three dots stand for a part that varies.
+	// messages are the error texts that the section itself quotes, in blocks marked "text". Three
+	// dots stand for a part that varies.
 	messages []string
 }
 
@@ -48,7 +50,8 @@ func anchor(title string) string {
 	return strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(title), ""), " ", "-")
 }
 
-// Manual looks things up in the pages of a manual. It reads each page once, and is not safe for concurrent use.
+// Manual looks things up in the pages of a manual. It reads each page once, and is not safe for
+// concurrent use.
 type Manual struct {
 	files fs.FS
 	pages map[string][]*Section
@@ -149,7 +152,8 @@ func (s *Section) Brief() string {
 	return strings.TrimSpace(s.lead) + "\n\nIts sections:\n" + Links(s.inner)
 }
 
-// Links returns an indented line for each section. A link is made from the title, so it also says what the section is about.
+// Links returns an indented line for each section. A link is made from the title, so it also says
+// what the section is about.
 func Links(sections []*Section) string {
 	var lines []string
 	for _, s := range sections {

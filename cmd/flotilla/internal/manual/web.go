@@ -25,9 +25,11 @@ import (
 //go:embed frame.html
 var frame string
 
-// Site serves the manual under /docs/, each page under the name of its Markdown file. The zero value is ready for use.
+// Site serves the manual under /docs/, each page under the name of its Markdown file. The zero
+// value is ready for use.
 type Site struct {
-	// rendered maps the name of a page to its HTML. Anyone may ask for pages, so a request must not cost a rendering.
+	// rendered maps the name of a page to its HTML. Anyone may ask for pages, so a request must not
+	// cost a rendering.
 	rendered sync.Map
 }
 
@@ -59,7 +61,8 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(page.([]byte)) // a client that is gone is the only error
 }
 
-// render turns a page into HTML. All links are relative, so they also work behind a proxy that adds a prefix.
+// render turns a page into HTML. All links are relative, so they also work behind a proxy that adds
+// a prefix.
 func render(name string, source []byte, moves moveTable) []byte {
 	markdown := goldmark.New(goldmark.WithExtensions(extension.Table))
 	tree := markdown.Parser().Parse(text.NewReader(source))
@@ -103,8 +106,9 @@ func linkFrom(name, target string) string {
 	return strings.Repeat("../", strings.Count(name, "/")) + target
 }
 
-// withOldAnchors adds the anchors of the headings that have moved. A browser does not send the anchor, so no redirect can help.
-// One that has moved within the page stands at its new heading. Any other stands at the foot, with a link.
+// withOldAnchors adds the anchors of the headings that have moved. A browser does not send the
+// anchor, so no redirect can help. One that has moved within the page stands at its new heading.
+// Any other stands at the foot, with a link.
 func withOldAnchors(name, body string, moves moveTable) string {
 	for _, from := range slices.Sorted(maps.Keys(moves)) {
 		old, here := strings.CutPrefix(from, name+"#")

@@ -1,5 +1,5 @@
-// Package progress shows the size, rate and remaining time of a long transfer. On a terminal it redraws one line; elsewhere it
-// prints a line now and then.
+// Package progress shows the size, rate and remaining time of a long transfer. On a terminal it
+// redraws one line; elsewhere it prints a line now and then.
 //
 //	p := progress.New(os.Stderr, onTerminal)
 //	defer p.End()
@@ -27,7 +27,8 @@ type Progress struct {
 	now  func() time.Time
 
 	lastPrinted time.Time
-	// The rate is measured for the current item, what. It began at the time since, when from bytes were done.
+	// The rate is measured for the current item, what. It began at the time since, when from bytes
+	// were done.
 	what  string
 	since time.Time
 	from  int64
@@ -39,7 +40,8 @@ func New(w io.Writer, live bool) *Progress {
 	return &Progress{w: w, live: live, now: time.Now, lastPrinted: time.Now()}
 }
 
-// Transferred reports that done bytes of about total have been transferred; total is 0 if unknown. what names the current item.
+// Transferred reports that done bytes of about total have been transferred; total is 0 if unknown.
+// what names the current item.
 func (p *Progress) Transferred(what string, done, total int64) {
 	now, interval := p.now(), linesInterval
 	if what != p.what {
@@ -62,7 +64,8 @@ func (p *Progress) Waiting(text string) {
 	}
 }
 
-// Working shows the state of work that is no transfer. Unlike Waiting, it also prints a line now and then where there is no terminal.
+// Working shows the state of work that is no transfer. Unlike Waiting, it also prints a line now
+// and then where there is no terminal.
 func (p *Progress) Working(text string) {
 	if now := p.now(); p.live || now.Sub(p.lastPrinted) >= linesInterval {
 		p.lastPrinted = now
@@ -98,8 +101,8 @@ func (p *Progress) print(text string) {
 // barWidth is the width of a bar in characters.
 const barWidth = 20
 
-// Bar returns a line like "[##########..........]  50% 1.5 GiB of 3.0 GiB, 30.2 MiB/s, 51s left". The rate is moved/took. total
-// is 0 if unknown.
+// Bar returns a line like "[##########..........] 50% 1.5 GiB of 3.0 GiB, 30.2 MiB/s, 51s left".
+// The rate is moved/took. total is 0 if unknown.
 func Bar(done, total, moved int64, took time.Duration) string {
 	part, percent := 0.0, "   -"
 	if total > 0 {
@@ -111,7 +114,8 @@ func Bar(done, total, moved int64, took time.Duration) string {
 	return "[" + bar + "] " + percent + "  " + formatTransfer(done, total, " of ", moved, took)
 }
 
-// formatTransfer returns a text like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left". The rate is moved/took.
+// formatTransfer returns a text like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left". The rate is
+// moved/took.
 func formatTransfer(done, total int64, of string, moved int64, took time.Duration) string {
 	text := Size(done)
 	if total > done {

@@ -28,7 +28,8 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// The bar is filled by the share that is done, and never beyond its end. Without a total there is no percentage.
+// The bar is filled by the share that is done, and never beyond its end. Without a total there is
+// no percentage.
 func TestBar(t *testing.T) {
 	for _, c := range []struct {
 		done, total, moved int64

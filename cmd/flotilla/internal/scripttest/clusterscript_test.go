@@ -13,7 +13,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// TestClusterScriptUsage: wrong calls of scripts/cluster.sh end with usage and 2, or say what is missing; nothing starts.
+// TestClusterScriptUsage: wrong calls of scripts/cluster.sh end with usage and 2, or say what is
+// missing; nothing starts.
 func TestClusterScriptUsage(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct {
@@ -49,8 +50,8 @@ func TestClusterScriptUsage(t *testing.T) {
 	}
 }
 
-// TestClusterScriptUp: the command that the script says to try works as it stands, and changes nothing for a node that is
-// started in the same shell.
+// TestClusterScriptUp: the command that the script says to try works as it stands, and changes
+// nothing for a node that is started in the same shell.
 func TestClusterScriptUp(t *testing.T) {
 	t.Parallel()
 	base := testenv.PortBlock(t)

@@ -71,8 +71,8 @@ func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Fatalf("%s never matched %q: %s %v", args[0], args[1], raw, err)
 }
 
-// cmdHTTP is "http STATUS METHOD URL [BODY [HEADER:VALUE...]]"; the answer's body goes to the file "body". HTTPS
-// trusts ca/ca.crt alone.
+// cmdHTTP is "http STATUS METHOD URL [BODY [HEADER:VALUE...]]"; the answer's body goes to the file
+// "body". HTTPS trusts ca/ca.crt alone.
 func cmdHTTP(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 3 {
 		ts.Fatalf("usage: http STATUS METHOD URL [BODY [HEADER:VALUE...]]")
@@ -129,8 +129,9 @@ func cmdNotify(ts *testscript.TestScript, neg bool, args []string) {
 	}()
 }
 
-// cmdPoll is "poll COUNT REGEXP program args...": the program runs again until its output has COUNT matches, for a minute at most.
-// It is for the view of one node, which may lag behind what another node has acknowledged.
+// cmdPoll is "poll COUNT REGEXP program args...": the program runs again until its output has COUNT
+// matches, for a minute at most. It is for the view of one node, which may lag behind what another
+// node has acknowledged.
 func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 3 {
 		ts.Fatalf("usage: poll COUNT regexp program [args...]")

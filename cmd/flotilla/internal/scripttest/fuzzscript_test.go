@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestFuzzScript: scripts/fuzz.sh fails with all of go's output when a target fails, and never tries it again. A number of
-// inputs comes on top of the seeds.
+// TestFuzzScript: scripts/fuzz.sh fails with all of go's output when a target fails, and never
+// tries it again. A number of inputs comes on top of the seeds.
 func TestFuzzScript(t *testing.T) {
 	const (
 		over    = "--- FAIL: FuzzX (2.05s)\n    context deadline exceeded\nFAIL\nexit status 1"
@@ -34,7 +34,8 @@ func TestFuzzScript(t *testing.T) {
 			dir := t.TempDir()
 			write(t, filepath.Join(dir, "said"), c.output, 0o600)
 			write(t, filepath.Join(dir, "calls"), "", 0o600)
-			// As go it links a copy of itself. As that copy it prints the case's text, and fails if there is any.
+			// As go it links a copy of itself. As that copy it prints the case's text, and fails if
+			// there is any.
 			write(t, filepath.Join(dir, "go"), `#!/bin/sh
 if [ "$1 $2 $3" = "test -c -o" ]; then
 	mkdir "$RUNS/linked" || echo "go ran once too often"

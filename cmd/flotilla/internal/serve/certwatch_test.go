@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// A kubelet writes the files to a new directory, and then swaps the link that their names lead through.
+// A kubelet writes the files to a new directory, and then swaps the link that their names lead
+// through.
 func TestSwappedCertificatesAreNoticedOnce(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		dir := t.TempDir()

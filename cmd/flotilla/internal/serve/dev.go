@@ -233,7 +233,8 @@ func (d *devCluster) issueNode(id wire.NodeID) (*pki.Credentials, error) {
 	return bundle.Credentials()
 }
 
-// renewCertificates issues all certificates again, since a dev in a container may run for longer than they last.
+// renewCertificates issues all certificates again, since a dev in a container may run for longer
+// than they last.
 func (d *devCluster) renewCertificates() error {
 	_, err := d.writeClientCertificate()
 	for _, n := range d.nodes {

@@ -23,11 +23,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// "dev kill" and "dev restart" reach the running dev over a TCP port on loopback, with one devRequest and one devReply as JSON on
-// each connection. The port and a secret are in the dev's file, which only its owner can read.
+// "dev kill" and "dev restart" reach the running dev over a TCP port on loopback, with one
+// devRequest and one devReply as JSON on each connection. The port and a secret are in the dev's
+// file, which only its owner can read.
 
 const (
-	// devRequestTimeout and maxDevMessageBytes bound what a connection costs before it has shown the secret.
+	// devRequestTimeout and maxDevMessageBytes bound what a connection costs before it has shown
+	// the secret.
 	devRequestTimeout  = 5 * time.Second
 	maxDevMessageBytes = 16 << 10
 )
@@ -75,7 +77,8 @@ func devControlCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// devControlAction returns the command that asks for a node to be in the state want. Asking twice does no harm.
+// devControlAction returns the command that asks for a node to be in the state want. Asking twice
+// does no harm.
 func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
 		id := int(s.Argument(0, "node", 1, maxDevNodes))
@@ -134,7 +137,8 @@ type devControl struct {
 	running sync.WaitGroup
 }
 
-// listenForControl opens d.control. The function that it returns closes the port and waits for its goroutines.
+// listenForControl opens d.control. The function that it returns closes the port and waits for its
+// goroutines.
 func (d *devCluster) listenForControl(ctx context.Context) (stop func(), _ error) {
 	l, err := net.Listen("tcp", shell.Loopback(0))
 	if err != nil {
@@ -178,8 +182,8 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 	_ = json.NewEncoder(conn).Encode(reply) // the command may have given up
 }
 
-// handleRequest has the request carried out, and returns the node's state. It waits for a node to be ready outside of devCluster.eventLoop,
-// because that may need the restart of another.
+// handleRequest has the request carried out, and returns the node's state. It waits for a node to
+// be ready outside of devCluster.eventLoop, because that may need the restart of another.
 func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state string, err error) {
 	var started *node.Node
 	done := make(chan struct{})

@@ -20,8 +20,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// chooseDirs sets the directories that dev writes to, and refuses those of others. The environment usually describes a real node,
-// so it counts only if it names the data of an earlier dev.
+// chooseDirs sets the directories that dev writes to, and refuses those of others. The environment
+// usually describes a real node, so it counts only if it names the data of an earlier dev.
 func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
 	choose := func(name string, own bool) string {
 		x := s.Find(name)
@@ -63,8 +63,8 @@ func (d *devCluster) refuseForeign() error {
 	return nil
 }
 
-// devMarkerFile is a copy of ca.crt that dev puts beside each one it writes. The name in a certificate proves nothing, because a real
-// cluster may be named dev.
+// devMarkerFile is a copy of ca.crt that dev puts beside each one it writes. The name in a
+// certificate proves nothing, because a real cluster may be named dev.
 const devMarkerFile = ".made-by-dev"
 
 func markAsDev(dir string, ca *pki.Authority) error {
@@ -80,7 +80,8 @@ func trustsOnly(dir, path string) bool {
 	return errHave == nil && errWant == nil && bytes.Equal(have, want)
 }
 
-// madeByDev reports whether dir is the data of a dev. Version 0.1 left no marker file, so its data is known by name and layout.
+// madeByDev reports whether dir is the data of a dev. Version 0.1 left no marker file, so its data
+// is known by name and layout.
 func madeByDev(dir string) bool {
 	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
 	nodes, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), "node-*/catalog.db") // the pattern is valid
@@ -99,8 +100,8 @@ func (d *devCluster) foreignCertificates(dir string) bool {
 		(shell.Exists(dir, pki.CAFile) || shell.Exists(dir, pki.ClientFile) || shell.Exists(dir, pki.ClientKeyFile))
 }
 
-// reuseEarlierSettings takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
-// an error.
+// reuseEarlierSettings takes the number of nodes and groups and the ports from the data of an
+// earlier run. Flags that contradict them are an error.
 func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	path := filepath.Join(d.dir, "node-1", "catalog.db")
 	if _, err := os.Stat(path); d.dir == "" || errors.Is(err, fs.ErrNotExist) {

@@ -40,12 +40,14 @@ type devEtcd struct {
 	// create creates that keyspace, once. It is set when ready is closed.
 	create func()
 	ready  chan struct{}
-	// bound has the address of each node that has listened. A node that is restarted must listen at the same address.
+	// bound has the address of each node that has listened. A node that is restarted must listen at
+	// the same address.
 	bound map[int]string
 }
 
-// newDevEtcd chooses the ports. A dev that was moved by --base-port alone leaves etcd's port to others.
-// Scripts start such a dev and count its groups, so its keyspace "default", which is one more group, waits for the first client.
+// newDevEtcd chooses the ports. A dev that was moved by --base-port alone leaves etcd's port to
+// others. Scripts start such a dev and count its groups, so its keyspace "default", which is one
+// more group, waits for the first client.
 func newDevEtcd(base, port int) *devEtcd {
 	e := &devEtcd{
 		port:  etcdclient.StandardPort,
@@ -73,8 +75,9 @@ func readUnsafeHost(s *cmdline.Settings) string {
 
 var hostLike = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
 
-// expose serves other machines, unless host is empty. The nodes advertise host, so it names no keyspace and leads to the default one,
-// also after a keyspace has got that name. Any other name must be that of a keyspace.
+// expose serves other machines, unless host is empty. The nodes advertise host, so it names no
+// keyspace and leads to the default one, also after a keyspace has got that name. Any other name
+// must be that of a keyspace.
 func (e *devEtcd) expose(host string) {
 	e.host = host
 	if host != "" {
@@ -154,8 +157,9 @@ func (d *devCluster) beginEtcd(ctx context.Context) {
 	}
 }
 
-// createDefault runs at every start, so it must not put an empty keyspace in the place of one that the backup has. For the same
-// reason it opens only a keyspace that it has created: its owner may have closed an older one.
+// createDefault runs at every start, so it must not put an empty keyspace in the place of one that
+// the backup has. For the same reason it opens only a keyspace that it has created: its owner may
+// have closed an older one.
 func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

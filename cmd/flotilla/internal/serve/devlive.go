@@ -20,7 +20,8 @@ import (
 	"flotilla/internal/node"
 )
 
-// callName returns the command that starts this program in another terminal. That is arg0, unless it is a temporary binary of go run.
+// callName returns the command that starts this program in another terminal. That is arg0, unless
+// it is a temporary binary of go run.
 func callName(arg0 string) string {
 	if strings.Contains(filepath.ToSlash(arg0), "/go-build") {
 		return "go run ./cmd/flotilla"
@@ -28,8 +29,9 @@ func callName(arg0 string) string {
 	return escape.Word(arg0)
 }
 
-// welcome prints commands to try. notFoundReason says why commands will not find this dev by its file, or is empty. If they will not,
-// or if the environment names a cluster, they include flags to reach this one.
+// welcome prints commands to try. notFoundReason says why commands will not find this dev by its
+// file, or is empty. If they will not, or if the environment names a cluster, they include flags to
+// reach this one.
 func (d *devCluster) welcome(notFoundReason string) {
 	call := callName(os.Args[0])
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
@@ -88,8 +90,8 @@ func (d *devCluster) welcome(notFoundReason string) {
 		call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
 }
 
-// withoutBufferWarnings drops the warnings of small UDP buffers. On loopback they change little, and they would be the first lines
-// that a new user sees.
+// withoutBufferWarnings drops the warnings of small UDP buffers. On loopback they change little,
+// and they would be the first lines that a new user sees.
 type withoutBufferWarnings struct{ slog.Handler }
 
 func (h withoutBufferWarnings) Handle(ctx context.Context, r slog.Record) error {
@@ -104,7 +106,8 @@ func (h withoutBufferWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return withoutBufferWarnings{h.Handler.WithAttrs(attrs)}
 }
 
-// eventLoop carries out dev kill and dev restart until a signal comes. On a terminal it shows how the cluster is doing, redrawn in place.
+// eventLoop carries out dev kill and dev restart until a signal comes. On a terminal it shows how
+// the cluster is doing, redrawn in place.
 func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -133,7 +136,8 @@ func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 	}
 }
 
-// checkNodes retires the nodes that were removed from the cluster. It returns any other failure of a node, which ends dev.
+// checkNodes retires the nodes that were removed from the cluster. It returns any other failure of
+// a node, which ends dev.
 func (d *devCluster) checkNodes() error {
 	for _, n := range slices.Clone(d.nodes) {
 		err := n.Host.Err()
@@ -156,7 +160,8 @@ func (d *devCluster) retire(n *node.Node) error {
 	return n.Close(ctx)
 }
 
-// announce prints a line that stays. On a terminal it takes the place of the summary, which is drawn again below it.
+// announce prints a line that stays. On a terminal it takes the place of the summary, which is
+// drawn again below it.
 func (d *devCluster) announce(format string, args ...any) {
 	d.screen.draw(escape.Bypass(d.sh.Out), "")
 	fmt.Fprintf(d.sh.Out, format+"\n", args...)

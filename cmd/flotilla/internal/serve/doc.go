@@ -1,4 +1,5 @@
-// Package serve has the commands that run nodes, serve and dev, and the two that take a node's own flags, config and health.
+// Package serve has the commands that run nodes, serve and dev, and the two that take a node's own
+// flags, config and health.
 //
 // # Files
 //

@@ -69,7 +69,8 @@ func etcdFlags() []cli.Flag {
 
 // etcdOptions say how a node serves etcd's API.
 type etcdOptions struct {
-	// addr is where it listens. Without one, listen opens the port. If that is nil too, the node does not serve them.
+	// addr is where it listens. Without one, listen opens the port. If that is nil too, the node
+	// does not serve them.
 	addr      string
 	listen    func() (net.Listener, error)
 	advertise string

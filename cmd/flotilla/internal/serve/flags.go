@@ -72,7 +72,8 @@ func Flags() []cli.Flag {
 	}, etcdFlags()...)
 }
 
-// FlagsShowing returns the flags of serve for another command that takes a node's settings. Its help has only those that are named.
+// FlagsShowing returns the flags of serve for another command that takes a node's settings. Its
+// help has only those that are named.
 func FlagsShowing(names ...string) []cli.Flag {
 	flags := Flags()
 	for _, f := range flags {
@@ -203,7 +204,8 @@ func readAccessOptions(s *cmdline.Settings, o *options) {
 	}
 }
 
-// readFirstStart reads the settings of a first start. It leaves out defaults, which could contradict the stored values on a restart.
+// readFirstStart reads the settings of a first start. It leaves out defaults, which could
+// contradict the stored values on a restart.
 func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	if s.Given("cluster") {
 		c.Cluster = s.Text("cluster")
@@ -266,7 +268,8 @@ func readLeaveClosed(s *cmdline.Settings) []string {
 	return names
 }
 
-// flagsDocument returns the flags of a node for its debug bundle. level is the only one that changes while the node runs.
+// flagsDocument returns the flags of a node for its debug bundle. level is the only one that
+// changes while the node runs.
 func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
 	return func() any {
 		flags := map[string]any{}

@@ -39,7 +39,8 @@ func HealthCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// healthFlags include the flags of serve, so that a node's own file can be given. Those without effect are hidden.
+// healthFlags include the flags of serve, so that a node's own file can be given. Those without
+// effect are hidden.
 func healthFlags() []cli.Flag {
 	flags := []cli.Flag{
 		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
@@ -121,16 +122,19 @@ func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 const (
 	// healthPollInterval is the time between two queries of --wait.
 	healthPollInterval = time.Second
-	// stopLinger is how long --before-stop keeps a node running after a yes. If all nodes are stopped together, as by an uninstall, the
-	// others get their yes in that time, and do not wait for this one to come back.
+	// stopLinger is how long --before-stop keeps a node running after a yes. If all nodes are
+	// stopped together, as by an uninstall, the others get their yes in that time, and do not wait
+	// for this one to come back.
 	stopLinger = 3 * time.Second
-	// maxStopFailures is how many times in a row --before-stop must find its node down before it gives up.
+	// maxStopFailures is how many times in a row --before-stop must find its node down before it
+	// gives up.
 	maxStopFailures = 10
 )
 
 var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether all nodes and replicas are up")
 
-// isDown reports whether the node has given no answer, or fails a check without which it is of use to no group.
+// isDown reports whether the node has given no answer, or fails a check without which it is of use
+// to no group.
 func (h nodeHealth) isDown() bool {
 	return len(h.Checks) == 0 || slices.ContainsFunc(h.Checks, func(line string) bool {
 		check, _, _ := strings.Cut(line, ":")
@@ -216,7 +220,8 @@ func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
 	return p, nil
 }
 
-// anyCredentials loads the client certificate in dir if there is one, and else that of whichever node it holds.
+// anyCredentials loads the client certificate in dir if there is one, and else that of whichever
+// node it holds.
 func anyCredentials(dir string) (*pki.Credentials, error) {
 	if _, err := os.Stat(filepath.Join(dir, pki.ClientFile)); err == nil {
 		return pki.LoadClient(dir, "")

@@ -18,8 +18,8 @@ import (
 const (
 	// minMemory is enough for a keyspace to take one request of the largest size.
 	minMemory = 128 << 20
-	// heapPercent of a node's memory is for Go. The rest is for the program's code, the kernel's buffers, and the time that the
-	// collector needs to catch up.
+	// heapPercent of a node's memory is for Go. The rest is for the program's code, the kernel's
+	// buffers, and the time that the collector needs to catch up.
 	heapPercent = 80
 )
 
@@ -57,20 +57,23 @@ func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
 	return func() { debug.SetMemoryLimit(before) }
 }
 
-// The process is idle after idlePolls polls in a row that each found less than idleBytes newly allocated.
+// The process is idle after idlePolls polls in a row that each found less than idleBytes newly
+// allocated.
 const (
 	heapPollInterval = time.Second
 	idlePolls        = 2
 	idleBytes        = 1 << 20
 	// minGarbage is the least allocation that is worth a collection.
 	minGarbage = 16 << 20
-	// secondReleasePolls is the number of polls after which memory is returned a second time. By then idle groups have dropped their
-	// recent writes. That frees memory but allocates too little to cause a return by itself.
+	// secondReleasePolls is the number of polls after which memory is returned a second time. By
+	// then idle groups have dropped their recent writes. That frees memory but allocates too little
+	// to cause a return by itself.
 	secondReleasePolls = 100
 )
 
-// returnIdleMemory returns unused memory to the system whenever the process is idle, until ctx ends. By itself the runtime keeps
-// twice the live heap. The library does not do this, because the heap belongs to its caller.
+// returnIdleMemory returns unused memory to the system whenever the process is idle, until ctx
+// ends. By itself the runtime keeps twice the live heap. The library does not do this, because the
+// heap belongs to its caller.
 func returnIdleMemory(ctx context.Context) {
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	var idle idleDetector
@@ -92,8 +95,9 @@ type idleDetector struct {
 	polls, nextRelease int
 }
 
-// due takes one sample of the heap, and reports whether memory should be returned now. A collection costs in proportion to the live
-// heap, so it is worth it only once half the size of that heap has been allocated since the last one.
+// due takes one sample of the heap, and reports whether memory should be returned now. A collection
+// costs in proportion to the live heap, so it is worth it only once half the size of that heap has
+// been allocated since the last one.
 func (w *idleDetector) due(allocated, live uint64) bool {
 	w.quiet++
 	if allocated-w.lastAllocated >= idleBytes {

@@ -89,8 +89,9 @@ func readyLine(n *node.Node) string {
 
 const failedCloseTimeout = 10 * time.Second
 
-// stopNode closes the node within the drain time; a second signal ends the process at once. If the node has failed, the cause
-// may hang its closing too. So stopNode returns after failedCloseTimeout more, and the supervisor can start a new process.
+// stopNode closes the node within the drain time; a second signal ends the process at once. If the
+// node has failed, the cause may hang its closing too. So stopNode returns after failedCloseTimeout
+// more, and the supervisor can start a new process.
 func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain)
 	defer cancel()

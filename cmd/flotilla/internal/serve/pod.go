@@ -16,8 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// startInPod is node.Start in a pod of the Helm chart. A node without data says so while it waits to join, because the chart's jobs
-// recover or restore only on that evidence.
+// startInPod is node.Start in a pod of the Helm chart. A node without data says so while it waits
+// to join, because the chart's jobs recover or restore only on that evidence.
 func startInPod(ctx context.Context, cfg node.Config, release shell.Release) (*node.Node, error) {
 	host := &cfg.Host
 	l, ok := cfg.HTTPListener.(*net.TCPListener)

@@ -36,8 +36,9 @@ func (d *systemd) ready(status string) {
 	d.send("READY=1\nSTATUS=" + status)
 }
 
-// reload runs fn between the two messages of Type=notify-reload. The protocol has no failed reload, so an error goes into the status.
-// Before the node was ready nothing is sent, because the closing READY would end the start.
+// reload runs fn between the two messages of Type=notify-reload. The protocol has no failed reload,
+// so an error goes into the status. Before the node was ready nothing is sent, because the closing
+// READY would end the start.
 func (d *systemd) reload(fn func() error) {
 	if !d.started {
 		_ = fn() // fn logs its error
@@ -53,8 +54,9 @@ func (d *systemd) reload(fn func() error) {
 	d.send("READY=1\nSTATUS=" + status)
 }
 
-// ended puts the error that ends the process into the status, and returns it. Under systemd a denied file gets an exit code after
-// which the unit does not restart, because it needs an operator.
+// ended puts the error that ends the process into the status, and returns it. Under systemd a
+// denied file gets an exit code after which the unit does not restart, because it needs an
+// operator.
 func (d *systemd) ended(err error) error {
 	if err == nil || os.Getenv("NOTIFY_SOCKET") == "" {
 		return err
@@ -71,7 +73,8 @@ func (d *systemd) ended(err error) error {
 
 func (d *systemd) stopping() { d.send("STOPPING=1\nSTATUS=") }
 
-// send writes one datagram to NOTIFY_SOCKET. Package net takes a leading @ for an abstract socket, as systemd does.
+// send writes one datagram to NOTIFY_SOCKET. Package net takes a leading @ for an abstract socket,
+// as systemd does.
 func (d *systemd) send(state string) {
 	path := os.Getenv("NOTIFY_SOCKET")
 	if path == "" {

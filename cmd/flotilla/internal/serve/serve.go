@@ -31,7 +31,8 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// A peer notices a dead node within an election timeout, and dials it within redialBackoff. maxBootstrapWait bounds the wait for that.
+// A peer notices a dead node within an election timeout, and dials it within redialBackoff.
+// maxBootstrapWait bounds the wait for that.
 const (
 	redialBackoff    = 1500 * time.Millisecond
 	maxBootstrapWait = 10 * time.Second
@@ -117,8 +118,9 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	}
 }
 
-// ignoreSIGPIPE keeps the process running when the reader of its stdout or stderr goes away, as when journald restarts. By default
-// Go ends the process at the next write, even if the parent ignores SIGPIPE. Commands that only print keep that default.
+// ignoreSIGPIPE keeps the process running when the reader of its stdout or stderr goes away, as
+// when journald restarts. By default Go ends the process at the next write, even if the parent
+// ignores SIGPIPE. Commands that only print keep that default.
 func ignoreSIGPIPE() { signal.Ignore(syscall.SIGPIPE) }
 
 // startUnlessStopped is startNode, cut short by a signal: a node that joins waits for its cluster.
@@ -140,8 +142,9 @@ func certificateFiles(s *cmdline.Settings, dir string) []string {
 	}
 }
 
-// renew reloads certificates whose files have changed. If that fails, it returns when to try again: a file's mode may be corrected, or
-// a certificate may become valid, without another change of the contents.
+// renew reloads certificates whose files have changed. If that fails, it returns when to try again:
+// a file's mode may be corrected, or a certificate may become valid, without another change of the
+// contents.
 func renew(n *node.Node) (retry <-chan time.Time) {
 	if n.ReloadCertificates() != nil {
 		return time.After(time.Minute)
@@ -149,7 +152,8 @@ func renew(n *node.Node) (retry <-chan time.Time) {
 	return nil
 }
 
-// reload is what SIGHUP does: certificates are read again, and the log level from environment and file.
+// reload is what SIGHUP does: certificates are read again, and the log level from environment
+// and file.
 func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.Logger) error {
 	certErr := n.ReloadCertificates()
 	fresh, err := s.Reload() // the file may have changed

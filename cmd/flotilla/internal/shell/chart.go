@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Release names a release of the Helm chart as NAMESPACE/NAME. In its pods, some things are done through Helm, and advice must say so.
+// Release names a release of the Helm chart as NAMESPACE/NAME. In its pods, some things are done
+// through Helm, and advice must say so.
 type Release string
 
 // ChartRelease returns the release in whose pod this process runs, or "".

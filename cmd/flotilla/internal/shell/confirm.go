@@ -14,15 +14,18 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Loss is the redundancy, data or history that a command is about to give up, and the rights that it changes on the way.
+// Loss is the redundancy, data or history that a command is about to give up, and the rights that
+// it changes on the way.
 type Loss struct {
 	Question string
-	// Costs say how much is lost, a sentence each. A loss without costs or rights is none, unless it is strict.
+	// Costs say how much is lost, a sentence each. A loss without costs or rights is none, unless
+	// it is strict.
 	Costs []string
-	// Rights say who gains or loses a right as a side effect, a sentence each. They are always printed before the command acts.
+	// Rights say who gains or loses a right as a side effect, a sentence each. They are always
+	// printed before the command acts.
 	Rights []string
-	// Strict is for a command that needs --yes where there is no terminal. It cannot be added to a released command, whose scripts
-	// must keep working.
+	// Strict is for a command that needs --yes where there is no terminal. It cannot be added to a
+	// released command, whose scripts must keep working.
 	Strict bool
 	// Yes says that the user has agreed on the command line.
 	Yes bool
@@ -33,8 +36,9 @@ func YesFlag() cli.Flag {
 	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up, or rights change; nothing is asked without a terminal")
 }
 
-// ConfirmAndRun runs do, which causes the loss l. A person is told the costs and asked first. Otherwise the costs are printed as warnings
-// afterwards, so that a script finds only the error on stderr if do fails. ctx is as for Confirm.
+// ConfirmAndRun runs do, which causes the loss l. A person is told the costs and asked first.
+// Otherwise the costs are printed as warnings afterwards, so that a script finds only the error on
+// stderr if do fails. ctx is as for Confirm.
 func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
 	asks := !l.Yes && (l.Strict || sh.Interactive && len(l.Costs)+len(l.Rights) > 0)
 	if asks {
@@ -53,8 +57,8 @@ func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) err
 	return err
 }
 
-// ConfirmLoss prints the costs of l for a person and asks its question. A command whose result says what it gave up needs only this step of
-// ConfirmAndRun.
+// ConfirmLoss prints the costs of l for a person and asks its question. A command whose result says
+// what it gave up needs only this step of ConfirmAndRun.
 func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 	if sh.Interactive {
 		sh.Warn(l.Costs)
@@ -63,7 +67,8 @@ func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 	return sh.Confirm(ctx, l.Question)
 }
 
-// ConfirmRights is ConfirmAndRun for a command that only changes rights. If it returns nil, the command may act.
+// ConfirmRights is ConfirmAndRun for a command that only changes rights. If it returns nil, the
+// command may act.
 func (sh *Shell) ConfirmRights(ctx context.Context, question string, rights []string, yes bool) error {
 	return sh.ConfirmAndRun(ctx, Loss{Question: question, Rights: rights, Yes: yes}, func() error {
 		return nil
@@ -80,8 +85,8 @@ func (sh *Shell) Warn(warnings []string) {
 // maxAnswer bounds what is read of an answer: a line typed by a person.
 const maxAnswer = 256
 
-// Confirm asks a person whether to go on, and refuses if there is none. Pass a ctx that only a signal ends, so that --timeout does not
-// limit the time to answer.
+// Confirm asks a person whether to go on, and refuses if there is none. Pass a ctx that only a
+// signal ends, so that --timeout does not limit the time to answer.
 func (sh *Shell) Confirm(ctx context.Context, question string) error {
 	if !sh.Interactive {
 		return exit.New(

@@ -7,8 +7,9 @@ import (
 	"syscall"
 )
 
-// Done prints the result of a change that has been made; message is the change in one line. If show fails, that is a warning and the
-// command still succeeds: any other exit code would tell a script that the change was not made.
+// Done prints the result of a change that has been made; message is the change in one line. If show
+// fails, that is a warning and the command still succeeds: any other exit code would tell a script
+// that the change was not made.
 func (sh *Shell) Done(message string, show func() error) error {
 	defer SurviveBrokenPipes()()
 	if err := show(); err != nil {
@@ -22,7 +23,8 @@ func (sh *Shell) ShowDone(mode, message string, result any) error {
 	return sh.Done(message, func() error { return sh.Show(mode, message, result) })
 }
 
-// SurviveBrokenPipes makes a write to a closed stdout or stderr an error instead of the end of the process, until stop is called.
+// SurviveBrokenPipes makes a write to a closed stdout or stderr an error instead of the end of the
+// process, until stop is called.
 func SurviveBrokenPipes() (stop func()) {
 	pipes := make(chan os.Signal, 1)
 	signal.Notify(pipes, syscall.SIGPIPE)

@@ -48,7 +48,8 @@ func SizeOf(f *os.File) int64 {
 	return 0
 }
 
-// Interruptible returns a reader of r that fails when ctx ends, even if r is a pipe that has stalled.
+// Interruptible returns a reader of r that fails when ctx ends, even if r is a pipe that has
+// stalled.
 func Interruptible(ctx context.Context, r io.Reader) io.Reader {
 	from, to := io.Pipe()
 	context.AfterFunc(ctx, func() { to.CloseWithError(ctx.Err()) })

@@ -24,7 +24,8 @@ func ReadRequired(s *cmdline.Settings, name string) string {
 	return x.Value
 }
 
-// ReadHosts reads a list of names and addresses for a certificate. An entry that can match no host is an error.
+// ReadHosts reads a list of names and addresses for a certificate. An entry that can match no host
+// is an error.
 func ReadHosts(s *cmdline.Settings, name string) []string {
 	x := s.Find(name)
 	ReadRequired(s, name)
@@ -71,7 +72,8 @@ func ReadNodeID(s *cmdline.Settings, arg int) wire.NodeID {
 	return wire.NodeID(s.Argument(arg, "node", 1, uint64(wire.MaxNodeID)))
 }
 
-// MaxCAFileBytes bounds what is read of a file. It is above the limit of pki.ParseAuthorities, which reports a file that is too large.
+// MaxCAFileBytes bounds what is read of a file. It is above the limit of pki.ParseAuthorities,
+// which reports a file that is too large.
 const MaxCAFileBytes = 1 << 20
 
 // ReadInitialCluster parses 1=h:p,2=h:p.

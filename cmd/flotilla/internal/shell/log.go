@@ -14,8 +14,9 @@ func (sh *Shell) Queue(w io.Writer, dropped func(lines int)) *logpipe.Writer {
 	return q
 }
 
-// QueuedLogger returns a logger on stderr that never waits for its reader, and a function that reports whether the reader has stalled.
-// The command's error takes the same way, so that a node that has failed can exit.
+// QueuedLogger returns a logger on stderr that never waits for its reader, and a function that
+// reports whether the reader has stalled. The command's error takes the same way, so that a node
+// that has failed can exit.
 func (sh *Shell) QueuedLogger(format string, level slog.Leveler) (log *slog.Logger, stalled func() bool) {
 	q := sh.Queue(sh.Err, func(lines int) {
 		log.Error("lines of this log were dropped, because it was not read", "lines", lines)

@@ -21,7 +21,8 @@ const (
 	maxTokenFileBytes = 4 * maxTokenBytes // enough for UTF-16 and blank lines
 )
 
-// ReadSecret returns the trimmed text of a file that others cannot read. what and flag name it in errors.
+// ReadSecret returns the trimmed text of a file that others cannot read. what and flag name it
+// in errors.
 func ReadSecret(what, flag, file string) (string, error) {
 	text, err := textutil.ReadFile(file, maxTokenFileBytes)
 	var info os.FileInfo
@@ -85,8 +86,9 @@ func KeepPrivate(w io.Writer) {
 	}
 }
 
-// ReadOwnFile returns the text of a file that user owns. In a shared directory anybody can leave a file, and it would decide where
-// a command sends its data and whom it trusts. The open file is checked, so it cannot be swapped meanwhile.
+// ReadOwnFile returns the text of a file that user owns. In a shared directory anybody can leave a
+// file, and it would decide where a command sends its data and whom it trusts. The open file is
+// checked, so it cannot be swapped meanwhile.
 func ReadOwnFile(path string, user int) (string, error) {
 	// somebody's pipe must not block the command
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)

@@ -38,7 +38,8 @@ func (sh *Shell) Progress() *progress.Progress {
 	return progress.New(escape.Writer{To: escape.Bypass(sh.Err), Keep: "\r\n"}, sh.ErrTerminal)
 }
 
-// Binary returns stdout for bytes that must arrive unchanged. That includes a terminal, which scripts get from ssh -t and docker -t.
+// Binary returns stdout for bytes that must arrive unchanged. That includes a terminal, which
+// scripts get from ssh -t and docker -t.
 func (sh *Shell) Binary() io.Writer { return escape.Bypass(sh.Out) }
 
 // UntilSignal returns a context that SIGINT and SIGTERM end.

@@ -17,9 +17,11 @@ const (
 	wide = 500 * time.Microsecond
 )
 
-// Widen sets the slack of all threads, if it can. A program built with cgo needs CAP_SYS_NICE for that.
+// Widen sets the slack of all threads, if it can. A program built with cgo needs CAP_SYS_NICE
+// for that.
 //
-// With one processor it does nothing: all goroutines then wait until the runtime notices that a system call blocks.
+// With one processor it does nothing: all goroutines then wait until the runtime notices that a
+// system call blocks.
 func Widen() {
 	if current() != usual || runtime.GOMAXPROCS(0) == 1 {
 		return

@@ -20,8 +20,9 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Access knows in which of its namespaces the controller may list resources. The controller's Role goes with a namespace that is
-// deleted, and a watch that cannot begin there would keep the controller from serving any other.
+// Access knows in which of its namespaces the controller may list resources. The controller's Role
+// goes with a namespace that is deleted, and a watch that cannot begin there would keep the
+// controller from serving any other.
 type Access struct {
 	api kube.Client
 	// watched has only metav1.NamespaceAll if the controller serves all namespaces.
@@ -48,7 +49,8 @@ func NewAccess(api kube.Client, namespaces []string) *Access {
 	}
 }
 
-// Served returns the namespaces that the controller can serve, or none for all. It fails if all are forbidden.
+// Served returns the namespaces that the controller can serve, or none for all. It fails if all are
+// forbidden.
 func (a *Access) Served(ctx context.Context) ([]string, error) {
 	_, a.leftOut = a.check(ctx)
 	if len(a.leftOut) == len(a.watched) {
@@ -65,7 +67,8 @@ func (a *Access) AddTo(m manager.Manager) error {
 	return errors.Join(m.Add(a), m.AddReadyzCheck("namespaces", a.ready))
 }
 
-// NeedLeaderElection implements manager.LeaderElectionRunnable. A pod that waits for the Lease reports its readiness too.
+// NeedLeaderElection implements manager.LeaderElectionRunnable. A pod that waits for the Lease
+// reports its readiness too.
 func (*Access) NeedLeaderElection() bool { return false }
 
 // Start implements manager.Runnable.
@@ -78,7 +81,8 @@ func (a *Access) Start(ctx context.Context) error {
 	return nil
 }
 
-// recheck fails once a namespace that was left out is back, because only a new process can watch it.
+// recheck fails once a namespace that was left out is back, because only a new process can
+// watch it.
 func (a *Access) recheck(ctx context.Context) error {
 	allowed, _ := a.check(ctx)
 	for _, namespace := range a.leftOut {

@@ -9,11 +9,12 @@ import (
 	"net"
 )
 
-// verifyServers checks the certificate that the nodes show to a client that dials address and has the CAs in a tenant's Secret. It
-// returns why that client would refuse it, or "". One node that passes is enough, because clients try again. If no node answers, the
-// result is last.
+// verifyServers checks the certificate that the nodes show to a client that dials address and has
+// the CAs in a tenant's Secret. It returns why that client would refuse it, or "". One node that
+// passes is enough, because clients try again. If no node answers, the result is last.
 //
-// The nodes are dialled directly, because the address may be that of a load balancer which pods cannot reach.
+// The nodes are dialled directly, because the address may be that of a load balancer which pods
+// cannot reach.
 func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last string) (fault string) {
 	host, _, _ := net.SplitHostPort(address)
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout}, Config: &tls.Config{
@@ -41,7 +42,8 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 	return fault
 }
 
-// readAddresses verifies the nodes for the main address, and for a made-up one of a shard. One wildcard covers all shards.
+// readAddresses verifies the nodes for the main address, and for a made-up one of a shard. One
+// wildcard covers all shards.
 func (o *observer) readAddresses(ctx context.Context, into *observation) {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()

@@ -16,7 +16,8 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// clientUser is the common name of client certificates. If the tenant enables etcd's Auth, it is the user that may manage users.
+// clientUser is the common name of client certificates. If the tenant enables etcd's Auth, it is
+// the user that may manage users.
 const clientUser = "root"
 
 // keyPair is a certificate with its key: the CA of a resource, or a client certificate of that CA.
@@ -33,7 +34,8 @@ func newCA(keyspace string, now time.Time) (*keyPair, error) {
 	return certifyCA(keyspace, key, now)
 }
 
-// certifyCA  returns a CA with the given key. Certificates that the key has signed for this keyspace stay valid under it.
+// certifyCA returns a CA with the given key. Certificates that the key has signed for this keyspace
+// stay valid under it.
 func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair, error) {
 	template := &x509.Certificate{
 		Subject:               pkix.Name{Organization: []string{certauth.ControllerOrganization}, CommonName: keyspace},
@@ -59,7 +61,8 @@ func parseKeyPair(certPEM, keyPEM []byte) (*keyPair, error) {
 	return &keyPair{pair.Leaf, key}, nil
 }
 
-// issue returns a new client certificate. The name of its Secret is in the subject, for the audit log.
+// issue returns a new client certificate. The name of its Secret is in the subject, for the
+// audit log.
 func (p *keyPair) issue(secret string, now time.Time, validity time.Duration) (*keyPair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -111,5 +114,6 @@ func fingerprint(c *x509.Certificate) string { return fmt.Sprintf("%x", sha256.S
 
 func validityOf(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore) - backdate }
 
-// renewalOf returns when a third of the validity has passed. The rest is for hosts that copy the Secret or read it only at a restart.
+// renewalOf returns when a third of the validity has passed. The rest is for hosts that copy the
+// Secret or read it only at a restart.
 func renewalOf(c *x509.Certificate) time.Time { return c.NotBefore.Add(backdate + validityOf(c)/3) }

@@ -13,8 +13,9 @@ import (
 
 // getsDefaultRetention reports whether a keyspace that has no retention gets that of the release.
 //
-// The clients of an adopted keyspace may rely on its history, which cannot be brought back. It gets the retention only for Kamaji, whose
-// API servers need little history and never compact, and only as it is adopted. An upgrade of the controller therefore discards nothing.
+// The clients of an adopted keyspace may rely on its history, which cannot be brought back. It gets
+// the retention only for Kamaji, whose API servers need little history and never compact, and only
+// as it is adopted. An upgrade of the controller therefore discards nothing.
 func (p *reconciliation) getsDefaultRetention(c *claim) bool {
 	forKamaji := slices.ContainsFunc(p.resource.Spec.Secrets, func(s v1alpha1.Secret) bool {
 		return s.Format == v1alpha1.FormatKamaji

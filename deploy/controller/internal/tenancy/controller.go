@@ -58,7 +58,8 @@ type Controller struct {
 	observer     observer
 	gauges       *gauges
 	pastRefusals pastRefusals
-	// polled is closed after the first poll. Reconciles wait for it, or each new leader would report an unreachable cluster.
+	// polled is closed after the first poll. Reconciles wait for it, or each new leader would
+	// report an unreachable cluster.
 	polled chan struct{}
 	// afterStep is called after each write. Tests stop the controller there.
 	afterStep func(step)
@@ -79,7 +80,8 @@ func New(cfg Config) (*Controller, error) {
 	return c, nil
 }
 
-// Revocations returns those of the last poll, which may lack deleted keyspaces. known is false if the cluster is out of reach.
+// Revocations returns those of the last poll, which may lack deleted keyspaces. known is false if
+// the cluster is out of reach.
 func (c *Controller) Revocations() (_ []catalog.Revocation, known bool) {
 	o := c.observer.latest.Load()
 	return o.revoked, o.reachable
@@ -135,8 +137,9 @@ func (c *Controller) AddTo(m manager.Manager) error {
 		Complete(c)
 }
 
-// secretChanged leaves out most of the controller's own writes. It creates a tenant's Secret with an owner, so one without is a record
-// or comes from a restore. It also updates records, which the operator only annotates.
+// secretChanged leaves out most of the controller's own writes. It creates a tenant's Secret with
+// an owner, so one without is a record or comes from a restore. It also updates records, which the
+// operator only annotates.
 var secretChanged = predicate.Funcs{
 	CreateFunc: func(e event.CreateEvent) bool { return len(e.Object.GetOwnerReferences()) == 0 },
 	UpdateFunc: func(e event.UpdateEvent) bool {
@@ -144,8 +147,8 @@ var secretChanged = predicate.Funcs{
 	},
 }
 
-// enqueueLast puts what a poll has found behind what tenants have changed. A new leader's first poll names every resource, and a new
-// resource should not wait for those.
+// enqueueLast puts what a poll has found behind what tenants have changed. A new leader's first
+// poll names every resource, and a new resource should not wait for those.
 func enqueueLast(
 	_ context.Context,
 	e event.TypedGenericEvent[types.NamespacedName],
@@ -159,7 +162,8 @@ func enqueueLast(
 	}
 }
 
-// resourceOf returns the resource that a tenant's Secret, a record or a shard's Service was written for.
+// resourceOf returns the resource that a tenant's Secret, a record or a shard's Service was
+// written for.
 func (c *Controller) resourceOf(_ context.Context, s kube.Object) []reconcile.Request {
 	namespace, name, _ := strings.Cut(s.GetAnnotations()[resourceAnnotation], "/")
 	if name == "" ||
@@ -174,8 +178,8 @@ func (c *Controller) watches(namespace string) bool {
 	return len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, namespace)
 }
 
-// follow polls until ctx ends, and sends the resources that need a reconcile. After the first poll those are all that have a record,
-// whether their resources exist or not.
+// follow polls until ctx ends, and sends the resources that need a reconcile. After the first poll
+// those are all that have a record, whether their resources exist or not.
 func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGenericEvent[types.NamespacedName]) {
 	defer c.observer.close()
 	for err := c.records.load(ctx); err != nil; err = c.records.load(ctx) {

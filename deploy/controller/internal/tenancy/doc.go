@@ -1,22 +1,30 @@
 // Package tenancy reconciles Keyspace resources with a flotilla cluster (ADR 0038).
 //
-// A tenant controls its resource and its Secrets, so neither proves anything. What a resource owns is in its record, which is a
-// Secret in the controller's namespace. The controller may be killed between any two writes, and these rules make that safe:
+// A tenant controls its resource and its Secrets, so neither proves anything. What a resource owns
+// is in its record, which is a Secret in the controller's namespace. The controller may be killed
+// between any two writes, and these rules make that safe:
 //
-//  1. A keyspace is claimed in the record, and its storage is reserved, before it is created or grows.
+//  1. A keyspace is claimed in the record, and its storage is reserved, before it is created
+//     or grows.
 //  2. A keyspace trusts the resource's CA only after its quota is set.
-//  3. A CA signs only after it is trusted and recorded. Any other CA that a controller has made is distrusted, except those that a lost or older record lacks.
-//  4. Secrets, settings and the tenant's CAs are listed in the record before they are written, and until they are removed.
-//  5. The finalizer is added before the first claim. A deletion is recorded, then access is revoked, and then the finalizer is removed.
-//  6. A keyspace's group is recorded, and the resource is marked with its name, before a Secret reaches it. From then on, the keyspace
-//     is not created again if it goes missing.
+//  3. A CA signs only after it is trusted and recorded. Any other CA that a controller has made is
+//     distrusted, except those that a lost or older record lacks.
+//  4. Secrets, settings and the tenant's CAs are listed in the record before they are written, and
+//     until they are removed.
+//  5. The finalizer is added before the first claim. A deletion is recorded, then access is
+//     revoked, and then the finalizer is removed.
+//  6. A keyspace's group is recorded, and the resource is marked with its name, before a Secret
+//     reaches it. From then on, the keyspace is not created again if it goes missing.
 //
-// A restore brings resources, records, Secrets and keyspaces back in any order, and skips an object that exists. These rules make that safe:
+// A restore brings resources, records, Secrets and keyspaces back in any order, and skips an object
+// that exists. These rules make that safe:
 //
-//  7. Absence is no order. Only a deletionTimestamp or the operator's annotation ends a resource's access, and a claim on retained
-//     data ends only with a deletion of that data.
-//  8. A resource that has had a keyspace gets no new record unless the operator sets reclaim. It waits for its own.
-//  9. A mark or an old Secret shows that a resource with a new UID is the same tenant. Without either, it waits too.
+//  7. Absence is no order. Only a deletionTimestamp or the operator's annotation ends a resource's
+//     access, and a claim on retained data ends only with a deletion of that data.
+//  8. A resource that has had a keyspace gets no new record unless the operator sets reclaim. It
+//     waits for its own.
+//  9. A mark or an old Secret shows that a resource with a new UID is the same tenant. Without
+//     either, it waits too.
 //
 // # Files
 //

@@ -39,7 +39,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// testEnv is a real flotilla node, a fake API server and a controller. Resources and Secrets are named NAMESPACE/NAME.
+// testEnv is a real flotilla node, a fake API server and a controller. Resources and Secrets are
+// named NAMESPACE/NAME.
 type testEnv struct {
 	*testing.T
 	nodes      *etcdtest.Cluster
@@ -205,7 +206,8 @@ func (w *testEnv) reconcile(name string) time.Duration {
 	return result.RequeueAfter
 }
 
-// killAfter reconciles until the nth write, and then starts a new controller. It reports whether there were that many writes.
+// killAfter reconciles until the nth write, and then starts a new controller. It reports whether
+// there were that many writes.
 func (w *testEnv) killAfter(n int, name string) bool {
 	ctx, kill := context.WithCancel(w.Context())
 	defer kill()
@@ -238,7 +240,8 @@ func (w *testEnv) declare(name, spec string) {
 	}
 }
 
-// apply declares a resource, and checks that one reconcile leads to the reason and that a second one writes nothing.
+// apply declares a resource, and checks that one reconcile leads to the reason and that a second
+// one writes nothing.
 func (w *testEnv) apply(name, spec, reason string) v1alpha1.Status {
 	w.Helper()
 	w.declare(name, spec)

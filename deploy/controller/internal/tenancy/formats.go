@@ -19,7 +19,8 @@ const (
 	clientKey
 	// serverCAs verify the nodes.
 	serverCAs
-	// signingBundle is the resource's CA followed by serverCAs. Kamaji signs with the first certificate, and verifies with all.
+	// signingBundle is the resource's CA followed by serverCAs. Kamaji signs with the first
+	// certificate, and verifies with all.
 	signingBundle
 	// signingKey is the key of the resource's CA.
 	signingKey
@@ -71,7 +72,8 @@ type layout struct {
 	validity time.Duration
 }
 
-// layoutsOf returns the Secrets that a resource asks for. With an error it still returns the valid ones, so that these are renewed.
+// layoutsOf returns the Secrets that a resource asks for. With an error it still returns the valid
+// ones, so that these are renewed.
 func layoutsOf(k *v1alpha1.Keyspace) (all []layout, firstErr error) {
 	secrets := k.Spec.Secrets
 	if len(secrets) == 0 {

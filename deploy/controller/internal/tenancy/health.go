@@ -17,11 +17,12 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Whether a keyspace serves is decided by package serving, as it is for `flotilla status`. A request with the tenant's certificate would
-// tell too, but it would wake the keyspace.
+// Whether a keyspace serves is decided by package serving, as it is for `flotilla status`. A
+// request with the tenant's certificate would tell too, but it would wake the keyspace.
 //
-// The last poll is enough to leave the condition Ready as it is, so an idle resource costs no survey of its own. To change the
-// condition, the controller asks the cluster again, because the poll is seconds old and may not know the keyspace.
+// The last poll is enough to leave the condition Ready as it is, so an idle resource costs no
+// survey of its own. To change the condition, the controller asks the cluster again, because the
+// poll is seconds old and may not know the keyspace.
 
 // verdict is the obstacle of one of a resource's keyspaces. It is zero if they all serve.
 type verdict struct {
@@ -67,7 +68,8 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	}
 
 	now, err := p.survey(ctx)
-	// If the next poll finds what the last one did, it causes no reconcile, and what was true in between would stay in the status.
+	// If the next poll finds what the last one did, it causes no reconcile, and what was true in
+	// between would stay in the status.
 	p.pollDisagrees = now != polled && !p.hasNewKeyspace()
 	if err != nil {
 		return err
@@ -108,8 +110,8 @@ func (p *reconciliation) pollIsOutdated() bool {
 	})
 }
 
-// survey returns the verdict of this moment. It waits a little for a keyspace that is about to serve, so that a new resource is
-// ready at its first status.
+// survey returns the verdict of this moment. It waits a little for a keyspace that is about to
+// serve, so that a new resource is ready at its first status.
 func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout+pollInterval)
 	defer cancel()

@@ -39,7 +39,8 @@ func (w *testEnv) connect(name string) *grpc.ClientConn {
 	return w.nodes.Dial(1, "", etcdtest.WithTLS(w.clientOf(name)), grpc.WithAuthority(etcdtest.Domain))
 }
 
-// wantTruth polls, and checks the reason of Ready and that a put with the resource's Secret agrees with it.
+// wantTruth polls, and checks the reason of Ready and that a put with the resource's Secret agrees
+// with it.
 func (w *testEnv) wantTruth(name, reason string) {
 	w.Helper()
 	_, err := pb.NewKVClient(w.connect(name)).Put(w.Context(), &pb.PutRequest{Key: []byte("probe")})

@@ -30,7 +30,8 @@ func (o object) at(fields string) string {
 	return text
 }
 
-// connection is what a host makes of its part: a URL, and the CA, certificate and key, each as NAMESPACE/SECRET/KEY.
+// connection is what a host makes of its part: a URL, and the CA, certificate and key, each as
+// NAMESPACE/SECRET/KEY.
 type connection struct {
 	url   string
 	files [3]string
@@ -40,7 +41,8 @@ func inSecret(secret, ca, cert, key string) [3]string {
 	return [3]string{secret + "/" + ca, secret + "/" + cert, secret + "/" + key}
 }
 
-// hosts has the rules by which each host finds its etcd, as its source has them. namespace is that of the Keyspace resource.
+// hosts has the rules by which each host finds its etcd, as its source has them. namespace is that
+// of the Keyspace resource.
 var hosts = map[string]func(w *testEnv, o object, namespace string) connection{
 	"Kamaji": func(w *testEnv, o object, namespace string) connection {
 		ref := func(field string) string {

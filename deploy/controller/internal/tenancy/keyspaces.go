@@ -60,7 +60,8 @@ func (p *reconciliation) namespaceLimits() namespaceLimits {
 	return p.observed.policy.of(p.record.Resource.Namespace)
 }
 
-// syncKeyspaces claims the keyspaces of the spec, gives them their quota and settings, and makes the claims active.
+// syncKeyspaces claims the keyspaces of the spec, gives them their quota and settings, and makes
+// the claims active.
 func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	p.recount()
 	file := declared.File{FromResource: true}
@@ -153,7 +154,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	return nil
 }
 
-// reclaimed returns claims on the keyspaces that the resource takes back after its record was lost, as they are now. They are not growth.
+// reclaimed returns claims on the keyspaces that the resource takes back after its record was lost,
+// as they are now. They are not growth.
 func (p *reconciliation) reclaimed() (claims []*claim) {
 	for _, w := range p.wanted() {
 		actual, exists := p.state.Keyspaces[w.keyspace]
@@ -169,7 +171,8 @@ func (p *reconciliation) reclaimed() (claims []*claim) {
 	return claims
 }
 
-// recount brings the claims up to what the operator has done, such as raising the cluster's replication. That is not the tenant's growth.
+// recount brings the claims up to what the operator has done, such as raising the cluster's
+// replication. That is not the tenant's growth.
 func (p *reconciliation) recount() {
 	p.dropDeleted()
 	for _, c := range p.record.Claims {
@@ -181,7 +184,8 @@ func (p *reconciliation) recount() {
 	}
 }
 
-// admit decides whether the resource may have a keyspace. It returns a new claim, or a copy of the recorded one.
+// admit decides whether the resource may have a keyspace. It returns a new claim, or a copy of the
+// recorded one.
 func (p *reconciliation) admit(w want) (*claim, error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
 	c, recorded := claim{Keyspace: w.keyspace, Adopted: exists}, p.record.claim(w.keyspace)
@@ -224,15 +228,16 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 	return &c, nil
 }
 
-// hasLostRecord reports whether a keyspace of the spec trusts a resource's CA although there is no record. The resource was then in use, and
-// nothing says which of its other keyspaces had data.
+// hasLostRecord reports whether a keyspace of the spec trusts a resource's CA although there is no
+// record. The resource was then in use, and nothing says which of its other keyspaces had data.
 func (p *reconciliation) hasLostRecord() bool {
 	return len(p.record.Claims) == 0 && slices.ContainsFunc(p.wanted(), func(w want) bool {
 		return slices.ContainsFunc(p.state.Keyspaces[w.keyspace].Trust, certauth.MadeByController)
 	})
 }
 
-// refuseMissing is for a keyspace that has had data. A control plane would take an empty one for the truth, and its kubelets would stop all pods.
+// refuseMissing is for a keyspace that has had data. A control plane would take an empty one for
+// the truth, and its kubelets would stop all pods.
 func refuseMissing(keyspace string) error {
 	return refuse(
 		reasonKeyspaceMissing,
@@ -275,7 +280,8 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 	return k, nil
 }
 
-// settingsFor returns the settings of the spec, and the defaults of those that have left it. Any other setting is the operator's.
+// settingsFor returns the settings of the spec, and the defaults of those that have left it. Any
+// other setting is the operator's.
 func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	settings := map[string]string{}
 	defaults := declared.Keyspace{}.WithDefaults().Settings
@@ -315,14 +321,16 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	return settings, nil
 }
 
-// isRetention reports whether a value of the setting compaction is a duration or a number of revisions.
+// isRetention reports whether a value of the setting compaction is a duration or a number of
+// revisions.
 func isRetention(value string) bool {
 	kept, err := retention.Parse(value)
 	return err == nil && !kept.IsOff()
 }
 
-// replicas returns how many copies a keyspace has under the given settings. Later settings override earlier ones.
-// A value that is not a number counts as unset: it either inherits, or is refused before it takes effect.
+// replicas returns how many copies a keyspace has under the given settings. Later settings override
+// earlier ones. A value that is not a number counts as unset: it either inherits, or is refused
+// before it takes effect.
 func (p *reconciliation) replicas(layers ...map[string]string) int64 {
 	settings := map[string]string{}
 	for _, layer := range layers {

@@ -16,14 +16,16 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// labelAsOwn gives a record or a shard's Service the labels of the chart, so that an uninstall and a backup find it, and the annotations
-// that keep Argo CD from pruning it. A tenant's Secret gets neither, because it belongs to the tenant.
+// labelAsOwn gives a record or a shard's Service the labels of the chart, so that an uninstall and
+// a backup find it, and the annotations that keep Argo CD from pruning it. A tenant's Secret gets
+// neither, because it belongs to the tenant.
 func (r Release) labelAsOwn(o kube.Object) {
 	o.SetLabels(labels.Merge(o.GetLabels(), helm.Labels(r.Name)))
 	o.SetAnnotations(labels.Merge(helm.KeepAnnotations(), o.GetAnnotations()))
 }
 
-// keepLabelling runs until ctx ends, because a restore can bring unlabelled objects back at any time.
+// keepLabelling runs until ctx ends, because a restore can bring unlabelled objects back at
+// any time.
 func (c *Controller) keepLabelling(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := c.labelOlderObjects(ctx); err != nil && ctx.Err() == nil {

@@ -13,11 +13,13 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// A restored resource has a new UID and no status, and its record may come back after it. Only its mark, an annotation, then says
-// that it has had data. A tenant can forge the mark, and gains nothing: any resource of this name may have the record's data.
+// A restored resource has a new UID and no status, and its record may come back after it. Only its
+// mark, an annotation, then says that it has had data. A tenant can forge the mark, and gains
+// nothing: any resource of this name may have the record's data.
 
-// syncMark adds the finalizer, and marks the resource with those keyspaces of its spec that it is known to have had.
-// The first write has both, even if the mark is empty. So a finalizer without a mark is from version 0.4.
+// syncMark adds the finalizer, and marks the resource with those keyspaces of its spec that it is
+// known to have had. The first write has both, even if the mark is empty. So a finalizer without a
+// mark is from version 0.4.
 func (p *reconciliation) syncMark(ctx context.Context) error {
 	var had []string
 	for _, w := range p.wanted() {
@@ -72,8 +74,8 @@ func (p *reconciliation) isMarked(keyspace string) bool {
 	return slices.Contains(strings.Split(p.resource.Annotations[markAnnotation], ","), keyspace)
 }
 
-// wasReported reports whether the status names a keyspace. That stands in for a mark that version 0.4 has not written, or that
-// `kubectl replace` has dropped.
+// wasReported reports whether the status names a keyspace. That stands in for a mark that version
+// 0.4 has not written, or that `kubectl replace` has dropped.
 func (p *reconciliation) wasReported(keyspace string) bool {
 	status := &p.resource.Status
 	return status.Keyspace == keyspace ||
@@ -82,8 +84,8 @@ func (p *reconciliation) wasReported(keyspace string) bool {
 		})
 }
 
-// hasOldSecret reports whether a Secret of the spec was written for a resource of this name. GitOps creates a resource again without
-// its mark, while the Secret stays or is restored.
+// hasOldSecret reports whether a Secret of the spec was written for a resource of this name. GitOps
+// creates a resource again without its mark, while the Secret stays or is restored.
 func (p *reconciliation) hasOldSecret(ctx context.Context) (bool, error) {
 	for _, name := range p.secretNames() {
 		if s, err := p.readSecret(ctx, name); err != nil || p.owns(s) {
@@ -102,8 +104,9 @@ func (p *reconciliation) secretNames() (names []string) {
 	return names
 }
 
-// isStranger reports whether an earlier resource of this name still has access, and nothing shows that this one is the same tenant.
-// It may be, so that access is not revoked. It may be another team, so it gets no keyspace that the earlier certificates open.
+// isStranger reports whether an earlier resource of this name still has access, and nothing shows
+// that this one is the same tenant. It may be, so that access is not revoked. It may be another
+// team, so it gets no keyspace that the earlier certificates open.
 func (p *reconciliation) isStranger() bool {
 	_, main := p.record.given()
 	if main == nil || p.record.UID == p.resource.UID {

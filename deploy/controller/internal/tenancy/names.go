@@ -12,22 +12,26 @@ import (
 )
 
 const (
-	// releaseLabel is on every object that the controller writes. It selects the Secrets that are watched.
+	// releaseLabel is on every object that the controller writes. It selects the Secrets that are
+	// watched.
 	releaseLabel = v1alpha1.Group + "/release"
 	// recordLabel is on records only, and has the namespace of the resource.
 	recordLabel = v1alpha1.Group + "/record-of"
 	// resourceAnnotation has NAMESPACE/NAME of the resource that an object was written for.
 	resourceAnnotation = v1alpha1.Group + "/resource"
-	// markAnnotation is on resources, and has the keyspaces that one was given, separated by commas.
+	// markAnnotation is on resources, and has the keyspaces that one was given, separated
+	// by commas.
 	markAnnotation = v1alpha1.Group + "/keyspaces"
-	// revokeAnnotation is "true" on a record if the operator wants to end the access of a resource that is absent.
+	// revokeAnnotation is "true" on a record if the operator wants to end the access of a resource
+	// that is absent.
 	revokeAnnotation = v1alpha1.Group + "/revoke"
 	// finalizerSuffix follows NAME.NAMESPACE of the release that has taken a resource.
 	finalizerSuffix = "." + v1alpha1.Group + "/keyspace"
 )
 
-// keyspaceName returns the name of a resource's keyspace, or of a shard. It is also a valid name for a Service. The readable
-// part is ambiguous (a-b/c and a/b-c) and may be cut, so a hash follows. The record store refuses a collision of hashes.
+// keyspaceName returns the name of a resource's keyspace, or of a shard. It is also a valid name
+// for a Service. The readable part is ambiguous (a-b/c and a/b-c) and may be cut, so a hash
+// follows. The record store refuses a collision of hashes.
 func keyspaceName(resource types.NamespacedName, shard string) string {
 	suffix := "-" + digest(resource.Namespace, resource.Name, shard)[:12]
 	readable := strings.ReplaceAll(resource.Namespace+"-"+resource.Name+"-"+shard, ".", "-")

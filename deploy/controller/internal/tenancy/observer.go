@@ -18,8 +18,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// observer polls what Kubernetes cannot watch: the flotilla cluster and the mounted files. A poll writes nothing and wakes no keyspace.
-// One goroutine calls its methods, and any may load latest.
+// observer polls what Kubernetes cannot watch: the flotilla cluster and the mounted files. A poll
+// writes nothing and wakes no keyspace. One goroutine calls its methods, and any may load latest.
 type observer struct {
 	cfg    *Config
 	latest atomic.Pointer[observation]
@@ -44,7 +44,8 @@ type conditions struct {
 	revoked   certauth.Revocations
 	settings  map[string]string
 	reachable bool
-	// mainFault and shardFault say why a client would refuse the nodes' certificates at those addresses, or are empty.
+	// mainFault and shardFault say why a client would refuse the nodes' certificates at those
+	// addresses, or are empty.
 	mainFault, shardFault string
 }
 
@@ -65,7 +66,8 @@ func lastRevoked(all certauth.Revocations, claims []*claim) (at uint64) {
 	return at
 }
 
-// poll replaces the latest observation. What it cannot read keeps its previous value. claimed are the keyspaces of all records.
+// poll replaces the latest observation. What it cannot read keeps its previous value. claimed are
+// the keyspaces of all records.
 func (o *observer) poll(ctx context.Context, claimed []string) error {
 	reading, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
@@ -87,8 +89,9 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 	return errors.Join(filesErr, err)
 }
 
-// readOutage follows a failed poll, and reports whether group 0 has no quorum. It asks for the survey of `flotilla status`, which needs
-// none, and keeps only the obstacles that this shows. The next poll that succeeds restores the other facts.
+// readOutage follows a failed poll, and reports whether group 0 has no quorum. It asks for the
+// survey of `flotilla status`, which needs none, and keeps only the obstacles that this shows. The
+// next poll that succeeds restores the other facts.
 func (o *observer) readOutage(ctx context.Context, into *observation) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()
@@ -119,7 +122,8 @@ func (o *observer) readFiles(into *observation) error {
 	return errors.Join(limitsErr, reloadErr, caErr)
 }
 
-// readServerCAs returns only the certificates of the file, so that a key in it never reaches a tenant.
+// readServerCAs returns only the certificates of the file, so that a key in it never reaches
+// a tenant.
 func readServerCAs(path string) (string, error) {
 	if path == "" {
 		return "", nil
@@ -179,7 +183,8 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 	return nil
 }
 
-// connect dials if there is no client, or if the certificates have changed. Reconciles that still use the old client fail and are retried.
+// connect dials if there is no client, or if the certificates have changed. Reconciles that still
+// use the old client fail and are retried.
 func (o *observer) connect(ctx context.Context) error {
 	credentials := o.cfg.Credentials.Current()
 	certificates := string(certPEM(credentials.Certificate.Leaf)) + string(certPEM(credentials.CAs...))
@@ -206,7 +211,8 @@ func (o *observer) close() {
 	}
 }
 
-// changedSince returns a function that reports whether anything has changed for the holder of some keyspaces.
+// changedSince returns a function that reports whether anything has changed for the holder of some
+// keyspaces.
 func (o *observation) changedSince(before *observation) func(recordUsage) bool {
 	forAll := !reflect.DeepEqual(o.conditions, before.conditions)
 	return func(h recordUsage) bool {

@@ -15,8 +15,9 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// checkPast refuses to create a keyspace that the backup knows, unless an earlier resource had given that up before it was deleted. Even
-// that deletion may have been a mistake, so each gets a warning that names its restore.
+// checkPast refuses to create a keyspace that the backup knows, unless an earlier resource had
+// given that up before it was deleted. Even that deletion may have been a mistake, so each gets a
+// warning that names its restore.
 func (p *reconciliation) checkPast(
 	ctx context.Context,
 	plan *declared.Plan,
@@ -48,14 +49,15 @@ func (p *reconciliation) checkPast(
 	return warnings, err
 }
 
-// pastQuestion is a resource and those of its keyspaces that are missing. So restoring or creating one makes it another question.
+// pastQuestion is a resource and those of its keyspaces that are missing. So restoring or creating
+// one makes it another question.
 type pastQuestion struct {
 	resource types.UID
 	missing  string
 }
 
-// pastRefusals remembers refusals for resyncInterval, so that a waiting resource does not have the bucket listed at each retry.
-// It is safe for concurrent use.
+// pastRefusals remembers refusals for resyncInterval, so that a waiting resource does not have the
+// bucket listed at each retry. It is safe for concurrent use.
 type pastRefusals struct {
 	mu  sync.Mutex
 	all map[pastQuestion]pastRefusal

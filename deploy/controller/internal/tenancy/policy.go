@@ -32,7 +32,8 @@ type namespaceLimits struct {
 	quotaBytes int64
 	// adopt has the names that spec.existingKeyspace may give.
 	adopt []string
-	// reclaim lets a resource adopt a keyspace that has its derived name and no record, as after the loss of Kubernetes.
+	// reclaim lets a resource adopt a keyspace that has its derived name and no record, as after
+	// the loss of Kubernetes.
 	reclaim bool
 	// trust has the fingerprints of the CAs that spec.trust may give.
 	trust []string

@@ -115,7 +115,8 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	return p.schedule(err)
 }
 
-// serves reports whether a resource is this release's. Among several default releases, the first to add its finalizer has it.
+// serves reports whether a resource is this release's. Among several default releases, the first to
+// add its finalizer has it.
 func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if k.Spec.Cluster != "" {
 		return k.Spec.Cluster == c.Release.String()
@@ -133,8 +134,9 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	return c.DefaultCluster
 }
 
-// ensureDeclared brings a resource to its declared state. If a part of the spec is refused, the rest is still kept up. In particular, a
-// running control plane does not lose its renewals over a quota that is too large.
+// ensureDeclared brings a resource to its declared state. If a part of the spec is refused, the
+// rest is still kept up. In particular, a running control plane does not lose its renewals over a
+// quota that is too large.
 func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.syncMark(ctx); err != nil {
 		return err
@@ -179,8 +181,8 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	return cmp.Or(firstErr, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.save(ctx))
 }
 
-// keepWaiting is all that is done for a record that no resource can use now. Its clients keep their access, but what the operator has
-// distrusted or revoked must reach the shards too.
+// keepWaiting is all that is done for a record that no resource can use now. Its clients keep their
+// access, but what the operator has distrusted or revoked must reach the shards too.
 func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
 		obsolete := func(ca *x509.Certificate) bool {

@@ -20,24 +20,29 @@ type record struct {
 	// UID is that of the resource that holds the claims. It is empty once its access is revoked.
 	UID    types.UID `json:"uid,omitempty"`
 	Claims []*claim  `json:"claims"`
-	// CA has the certificate and key of the resource's CA, in PEM. The key is erased once the main keyspace distrusts it.
+	// CA has the certificate and key of the resource's CA, in PEM. The key is erased once the main
+	// keyspace distrusts it.
 	CA string `json:"ca,omitempty"`
-	// RevokedAt is the time of the last `cert revoke keyspace:NAME` before the CA was made. A later one replaces the CA.
-	// Both times come from flotilla, so the controller's clock does not matter.
+	// RevokedAt is the time of the last `cert revoke keyspace:NAME` before the CA was made. A later
+	// one replaces the CA. Both times come from flotilla, so the controller's clock does
+	// not matter.
 	RevokedAt uint64 `json:"revokedAt,omitempty"`
-	// Secrets and Trust have the names and fingerprints that must be removed when the spec no longer has them.
+	// Secrets and Trust have the names and fingerprints that must be removed when the spec no
+	// longer has them.
 	Secrets []string `json:"secrets,omitempty"`
 	Trust   []string `json:"trust,omitempty"`
-	// Deleted says that the resource's deletion was seen, and that its access is yet to be revoked. So the revocation is finished even if
-	// someone removes the finalizer.
+	// Deleted says that the resource's deletion was seen, and that its access is yet to be revoked.
+	// So the revocation is finished even if someone removes the finalizer.
 	Deleted bool `json:"deleted,omitempty"`
-	// Earlier has the fingerprints of the CAs that the keyspace trusted when the record was lost or out of date. Their keys are gone, but
-	// clients still have their certificates. They stay trusted until CA is replaced.
+	// Earlier has the fingerprints of the CAs that the keyspace trusted when the record was lost or
+	// out of date. Their keys are gone, but clients still have their certificates. They stay
+	// trusted until CA is replaced.
 	Earlier []string `json:"earlier,omitempty"`
 
 	// revoke says that the Secret has revokeAnnotation. The next write removes it.
 	revoke bool
-	// stored and version are the JSON and the resourceVersion at the API server. They are empty for a new record.
+	// stored and version are the JSON and the resourceVersion at the API server. They are empty for
+	// a new record.
 	stored, version string
 }
 
@@ -47,10 +52,12 @@ type claim struct {
 	// Shard is empty for the main keyspace.
 	Shard string `json:"shard,omitempty"`
 	Phase phase  `json:"phase"`
-	// Group is the Raft group that the resource was last given under this name. It is 0 before that, and once the claim is retained. It
-	// distinguishes a lost keyspace from one that is yet to be created, and an adopted keyspace from a later one of the same name.
+	// Group is the Raft group that the resource was last given under this name. It is 0 before
+	// that, and once the claim is retained. It distinguishes a lost keyspace from one that is yet
+	// to be created, and an adopted keyspace from a later one of the same name.
 	Group wire.GroupID `json:"group,omitempty"`
-	// Bytes is the larger of quota and size. During a change, Bytes and Replicas are the larger of the old and new values.
+	// Bytes is the larger of quota and size. During a change, Bytes and Replicas are the larger of
+	// the old and new values.
 	Bytes    int64 `json:"bytes"`
 	Replicas int64 `json:"replicas"`
 	// Settings names those that must be reset when the spec no longer has them.
@@ -80,8 +87,8 @@ func (r *record) claim(keyspace string) *claim {
 	return nil
 }
 
-// active returns the claims that the tenant may use, or none if the main keyspace is not among them. The main keyspace comes first,
-// because a CA is bound to the first keyspace that trusts it.
+// active returns the claims that the tenant may use, or none if the main keyspace is not among
+// them. The main keyspace comes first, because a CA is bound to the first keyspace that trusts it.
 func (r *record) active() []*claim {
 	var main, shards []*claim
 	for _, c := range r.Claims {
@@ -97,7 +104,8 @@ func (r *record) active() []*claim {
 	return append(main, shards...)
 }
 
-// given returns the claims on the keyspaces that Secrets may have reached, and among them the main one, or nil.
+// given returns the claims on the keyspaces that Secrets may have reached, and among them the main
+// one, or nil.
 func (r *record) given() (all []*claim, main *claim) {
 	for _, c := range r.Claims {
 		if c.Group == 0 {

@@ -57,7 +57,8 @@ func (w *testEnv) loseObjects() {
 	w.restart()
 }
 
-// restoreObject skips an object that exists. It returns the resources that the controller's watches then name.
+// restoreObject skips an object that exists. It returns the resources that the controller's watches
+// then name.
 func (w *testEnv) restoreObject(saved kube.Object) (resources []string) {
 	o := saved.DeepCopyObject().(kube.Object)
 	w.check(kube.IgnoreAlreadyExists(w.cfg.API.Create(w.Context(), o)))
@@ -72,7 +73,8 @@ func (w *testEnv) restoreObject(saved kube.Object) (resources []string) {
 	return nil
 }
 
-// restoreObjects restores the objects for which wanted is true. After each, it runs the reconcile that the controller's watches would cause.
+// restoreObjects restores the objects for which wanted is true. After each, it runs the reconcile
+// that the controller's watches would cause.
 func (w *testEnv) restoreObjects(all []kube.Object, wanted func(kube.Object) bool) {
 	for _, o := range all {
 		if wanted(o) {
@@ -186,7 +188,8 @@ func (w *testEnv) tenantWithData(name, spec string) savedTenant {
 	return tenant
 }
 
-// wantData checks that a tenant's old certificate finds its data. Like a real client, it names only the shards.
+// wantData checks that a tenant's old certificate finds its data. Like a real client, it names only
+// the shards.
 func (w *testEnv) wantData(tenant savedTenant) {
 	w.Helper()
 	w.equal("main keyspace of "+tenant.name, w.swap(tenant.client, "", tenant.keyspaces[0]), tenant.keyspaces[0])
@@ -195,7 +198,8 @@ func (w *testEnv) wantData(tenant savedTenant) {
 	}
 }
 
-// The first orders find the data intact. The others begin on new volumes, and restore the keyspaces after or among the objects.
+// The first orders find the data intact. The others begin on new volumes, and restore the keyspaces
+// after or among the objects.
 func TestRestoresInSeededOrders(t *testing.T) {
 	const withData, withoutData = 8, 4
 	w := newTestEnv(t)
@@ -391,7 +395,8 @@ func TestReclaimKeepsTheOldCertificates(t *testing.T) {
 	w.equal("shard after a distrust", w.swap(tenant.client, tenant.keyspaces[1], ""), "refused")
 }
 
-// GitOps creates the resource without its mark, while the operator restores one keyspace after the other.
+// GitOps creates the resource without its mark, while the operator restores one keyspace after
+// the other.
 func TestReclaimWaitsForAllKeyspaces(t *testing.T) {
 	const spec = "shards: [{name: events}]"
 	w := newTestEnv(t)

@@ -33,7 +33,8 @@ func (p *reconciliation) reportAbsence(ctx context.Context) {
 			key.Namespace, key.Name, revokeAnnotation))
 }
 
-// finalize handles a resource that is being deleted or is absent. An absent one may be about to come back from a backup.
+// finalize handles a resource that is being deleted or is absent. An absent one may be about to
+// come back from a backup.
 func (p *reconciliation) finalize(ctx context.Context) error {
 	if p.record.UID != "" && (p.resource != nil || p.record.revoke) {
 		p.record.Deleted = true
@@ -45,7 +46,8 @@ func (p *reconciliation) finalize(ctx context.Context) error {
 		return err
 	}
 
-	// A restored Secret has no owner, and may have no record. If it stayed, a later resource would be taken for this one.
+	// A restored Secret has no owner, and may have no record. If it stayed, a later resource would
+	// be taken for this one.
 	p.record.Secrets = p.secretNames()
 	if err := p.deleteSecretsExcept(ctx, nil); err != nil {
 		return err
@@ -58,7 +60,8 @@ func (p *reconciliation) finalize(ctx context.Context) error {
 	return kube.IgnoreNotFound(p.patchResource(ctx, before, finalizerRemoved))
 }
 
-// settleClaims revokes access if a deletion was seen. Data is deleted only for the resource that has been admitted to it.
+// settleClaims revokes access if a deletion was seen. Data is deleted only for the resource that
+// has been admitted to it.
 func (p *reconciliation) settleClaims(ctx context.Context) error {
 	if len(p.record.Claims) == 0 {
 		return nil
@@ -91,8 +94,8 @@ func (p *reconciliation) discardsData() bool {
 		p.resource.Spec.DeletionPolicy == v1alpha1.PolicyDelete
 }
 
-// followRestores records the new group of a keyspace that a restore has replaced. It is known by the resource's CA, so this must be
-// stored before that CA is distrusted.
+// followRestores records the new group of a keyspace that a restore has replaced. It is known by
+// the resource's CA, so this must be stored before that CA is distrusted.
 func (p *reconciliation) followRestores(ctx context.Context) error {
 	if ca, err := p.record.parseCA(); err == nil {
 		for _, c := range p.record.Claims {
@@ -104,15 +107,17 @@ func (p *reconciliation) followRestores(ctx context.Context) error {
 	return p.save(ctx)
 }
 
-// ownsKeyspace reports whether a keyspace exists, and is the resource's to lock or delete. Retained data is not. Neither is a keyspace
-// whose adoption did not take effect, or one that the operator has since created under an adopted name, perhaps for somebody else.
+// ownsKeyspace reports whether a keyspace exists, and is the resource's to lock or delete. Retained
+// data is not. Neither is a keyspace whose adoption did not take effect, or one that the operator
+// has since created under an adopted name, perhaps for somebody else.
 func (p *reconciliation) ownsKeyspace(c *claim) bool {
 	actual, exists := p.state.Keyspaces[c.Keyspace]
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
 }
 
-// deleteData revokes all access first, because that works without the keyspaces' quorum and the deletion does not. It spares a keyspace
-// that is not the one which the resource was given, since a record from a backup knows nothing of later keyspaces of that name.
+// deleteData revokes all access first, because that works without the keyspaces' quorum and the
+// deletion does not. It spares a keyspace that is not the one which the resource was given, since a
+// record from a backup knows nothing of later keyspaces of that name.
 func (p *reconciliation) deleteData(ctx context.Context) error {
 	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
 		return !p.ownsKeyspace(c) || c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group
@@ -167,7 +172,8 @@ func (p *reconciliation) retireExcept(ctx context.Context, keep []string) error 
 	return nil
 }
 
-// leavesNothing reports whether a claim has no data to wait for: its keyspace was never created, or is missing and would be deleted.
+// leavesNothing reports whether a claim has no data to wait for: its keyspace was never created, or
+// is missing and would be deleted.
 func (p *reconciliation) leavesNothing(c *claim) bool {
 	_, exists := p.state.Keyspaces[c.Keyspace]
 	named := slices.ContainsFunc(p.wanted(), func(w want) bool { return w.keyspace == c.Keyspace })
@@ -193,7 +199,8 @@ func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 	return p.readState(ctx)
 }
 
-// dropDeleted gives up the claims on retained keyspaces that were deleted. One that is only missing, as on new volumes, may be restored.
+// dropDeleted gives up the claims on retained keyspaces that were deleted. One that is only
+// missing, as on new volumes, may be restored.
 func (p *reconciliation) dropDeleted() {
 	p.record.Claims = slices.DeleteFunc(p.record.Claims, func(c *claim) bool {
 		return c.Phase == retained && slices.Contains(p.state.Deleted, c.Keyspace)
@@ -207,8 +214,9 @@ func (p *reconciliation) revokeAccess(ctx context.Context, c *claim) error {
 	return p.lockOutPasswords(ctx, c)
 }
 
-// revokeCertificates distrusts every CA, which needs no entry in the cluster's list of revocations. Only an adopted keyspace needs one,
-// because its clients may have certificates of the cluster. The operator chooses those names, so a tenant cannot fill the list.
+// revokeCertificates distrusts every CA, which needs no entry in the cluster's list of revocations.
+// Only an adopted keyspace needs one, because its clients may have certificates of the cluster. The
+// operator chooses those names, so a tenant cannot fill the list.
 func (p *reconciliation) revokeCertificates(ctx context.Context, c *claim) error {
 	err := p.observed.client.DistrustAuthorities(ctx, c.Keyspace)
 	if err == nil && c.Adopted {
@@ -220,8 +228,8 @@ func (p *reconciliation) revokeCertificates(ctx context.Context, c *claim) error
 	return err
 }
 
-// lockOutPasswords suspends a keyspace that clients may reach without a certificate. Other keyspaces are not suspended, because
-// `flotilla status` warns of each one that is.
+// lockOutPasswords suspends a keyspace that clients may reach without a certificate. Other
+// keyspaces are not suspended, because `flotilla status` warns of each one that is.
 func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 	if p.state.Keyspaces[c.Keyspace].Suspended {
 		return nil
@@ -241,13 +249,15 @@ func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 	return nil
 }
 
-// RemoveFinalizers lets the resources of an uninstalled release be deleted. It changes no keyspace, record or Secret, so a controller
-// that is installed later carries on with them. An empty namespace stands for all.
+// RemoveFinalizers lets the resources of an uninstalled release be deleted. It changes no keyspace,
+// record or Secret, so a controller that is installed later carries on with them. An empty
+// namespace stands for all.
 func RemoveFinalizers(ctx context.Context, api kube.Client, release Release, namespace string) error {
 	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		var list v1alpha1.KeyspaceList
 		if err := api.List(ctx, &list, kube.InNamespace(namespace)); meta.IsNoMatchError(err) {
-			// the installation failed before it made the CustomResourceDefinition, or that has been deleted
+			// the installation failed before it made the CustomResourceDefinition, or that has
+			// been deleted
 			return nil
 		} else if err != nil {
 			return fmt.Errorf("list the Keyspace resources: %w", err)

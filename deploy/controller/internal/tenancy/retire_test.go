@@ -13,7 +13,8 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// The fake client knows every kind, so this test has a real one, and a server without any API group.
+// The fake client knows every kind, so this test has a real one, and a server without any
+// API group.
 func TestUninstallNeedsNoDefinition(t *testing.T) {
 	scheme := runtime.NewScheme()
 	v1alpha1.AddToScheme(scheme)

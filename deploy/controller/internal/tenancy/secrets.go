@@ -17,7 +17,8 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// syncSecrets writes the Secrets of the spec, and deletes those that have left it. One that fails does not block the others.
+// syncSecrets writes the Secrets of the spec, and deletes those that have left it. One that fails
+// does not block the others.
 func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	layouts, firstErr := layoutsOf(p.resource)
 	names := p.secretNames()
@@ -96,8 +97,8 @@ func (p *reconciliation) readSecret(ctx context.Context, name string) (*corev1.S
 	return s, nil
 }
 
-// owns reports whether s was written for a resource of this name. The annotation counts too, because a restore may drop owner
-// references.
+// owns reports whether s was written for a resource of this name. The annotation counts too,
+// because a restore may drop owner references.
 func (p *reconciliation) owns(s *corev1.Secret) bool {
 	if _, isRecord := s.Labels[recordLabel]; isRecord {
 		return false
@@ -112,8 +113,9 @@ func (p *reconciliation) namesResource(o metav1.OwnerReference) bool {
 		o.Name == p.record.Resource.Name
 }
 
-// checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a node would check: p.ca is
-// trusted by the keyspace now, and the revocations are the cluster's. A request with the certificate could wake the keyspace.
+// checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a
+// node would check: p.ca is trusted by the keyspace now, and the revocations are the cluster's. A
+// request with the certificate could wake the keyspace.
 func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity time.Duration) (_ *keyPair, why string) {
 	client, err := parseKeyPair(s.Data[l.keys[clientCert]], s.Data[l.keys[clientKey]])
 	switch {
@@ -133,7 +135,8 @@ func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity t
 	return client, ""
 }
 
-// stillWorks reports whether clients get in with a Secret that could not be written, as they do if it is only due for renewal.
+// stillWorks reports whether clients get in with a Secret that could not be written, as they do if
+// it is only due for renewal.
 func (p *reconciliation) stillWorks(s *corev1.Secret, l layout) bool {
 	if _, needed := l.keys[clientCert]; !needed {
 		return s.ResourceVersion != ""

@@ -11,8 +11,9 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// A node chooses the keyspace by the first label of the host that a client dials. So each shard gets a Service with its keyspace's
-// name, which is only a DNS alias of the release's Service. The main keyspace needs none, because the CA is bound to it.
+// A node chooses the keyspace by the first label of the host that a client dials. So each shard
+// gets a Service with its keyspace's name, which is only a DNS alias of the release's Service. The
+// main keyspace needs none, because the CA is bound to it.
 
 // etcdPort is that of the chart's Service.
 const etcdPort = ":2379"

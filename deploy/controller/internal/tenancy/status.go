@@ -23,7 +23,8 @@ const (
 	conditionCompaction = "Compaction"
 )
 
-// The reasons of the condition Ready, besides those of package serving. docs/reference/keyspace-resource.md says what to do about each.
+// The reasons of the condition Ready, besides those of package serving.
+// docs/reference/keyspace-resource.md says what to do about each.
 const (
 	reasonAvailable         = "Available"
 	reasonInvalid           = "InvalidSpec"
@@ -120,7 +121,8 @@ func readiness(outcome error) metav1.Condition {
 	return c
 }
 
-// describe fills in all but the condition Ready. If no replica has answered, the last size and quota stay.
+// describe fills in all but the condition Ready. If no replica has answered, the last size and
+// quota stay.
 func (p *reconciliation) describe(status *v1alpha1.Status) {
 	last := map[string]v1alpha1.KeyspaceStatus{status.Keyspace: status.KeyspaceStatus}
 	for _, s := range status.Shards {
@@ -151,7 +153,8 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 	p.describeCompaction(status)
 }
 
-// shownQuota writes a quota in binary units, which scripts have compared since version 0.4, unless the spec has it with a suffix like that of 8G.
+// shownQuota writes a quota in binary units, which scripts have compared since version 0.4, unless
+// the spec has it with a suffix like that of 8G.
 func (p *reconciliation) shownQuota(keyspace string, bytes int64) string {
 	format := resource.BinarySI
 	for _, w := range p.wanted() {

@@ -20,10 +20,11 @@ const recordDataKey = "record.json"
 
 // recordStore stores the records, and decides whether one may grow.
 //
-// Reconciles of one namespace run concurrently, and must not both take the rest of its limits. So the decision is made in memory
-// under one lock. A record's usage grows in memory before its record is written, and shrinks only afterwards. That is enough
-// because only the leader writes records, it loads them after its election, and one resource is never reconciled twice at a time.
-// A record that a restore adds later causes a reconcile, which counts it.
+// Reconciles of one namespace run concurrently, and must not both take the rest of its limits. So
+// the decision is made in memory under one lock. A record's usage grows in memory before its record
+// is written, and shrinks only afterwards. That is enough because only the leader writes records,
+// it loads them after its election, and one resource is never reconciled twice at a time. A record
+// that a restore adds later causes a reconcile, which counts it.
 type recordStore struct {
 	api     kube.Client
 	release Release
@@ -33,7 +34,8 @@ type recordStore struct {
 	usages map[types.NamespacedName]recordUsage
 }
 
-// load reads all records, unless it has done so before. It must succeed before any other method is called.
+// load reads all records, unless it has done so before. It must succeed before any other method
+// is called.
 func (l *recordStore) load(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -79,8 +81,8 @@ func asksToRevoke(record kube.Object) bool {
 	return record.GetAnnotations()[revokeAnnotation] == "true"
 }
 
-// read returns the record of a resource, or an empty one. It also counts a record that was restored after load, and corrects a
-// reservation whose write has failed.
+// read returns the record of a resource, or an empty one. It also counts a record that was restored
+// after load, and corrects a reservation whose write has failed.
 func (l *recordStore) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
 	var s corev1.Secret
 	r := &record{Format: recordFormat, Resource: resource}
@@ -95,7 +97,8 @@ func (l *recordStore) read(ctx context.Context, resource types.NamespacedName) (
 	return r, nil
 }
 
-// write stores r, or deletes it if it has no claims. It returns the step that it took, or "" if r is unchanged.
+// write stores r, or deletes it if it has no claims. It returns the step that it took, or "" if r
+// is unchanged.
 func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	encoded, err := json.Marshal(r)
 	if err != nil || string(encoded) == r.stored && !r.revoke || len(r.Claims) == 0 && r.version == "" {
@@ -157,8 +160,8 @@ func (l *recordStore) reserve(r *record, held, claims []*claim, limit namespaceL
 	return err
 }
 
-// check decides whether a resource may go from the claims that it holds to others, which include those. Only growth is refused, so a
-// namespace whose limits were lowered keeps what it has.
+// check decides whether a resource may go from the claims that it holds to others, which include
+// those. Only growth is refused, so a namespace whose limits were lowered keeps what it has.
 func (l *recordStore) check(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

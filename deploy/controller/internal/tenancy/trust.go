@@ -17,8 +17,9 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// loadCA sets p.ca if the recorded CA is still good. A CA that has lost the trust of the main keyspace is never trusted again, because
-// the operator may have distrusted it after a leak. While that keyspace is missing or being restored, the CA stays, and so do its clients.
+// loadCA sets p.ca if the recorded CA is still good. A CA that has lost the trust of the main
+// keyspace is never trusted again, because the operator may have distrusted it after a leak. While
+// that keyspace is missing or being restored, the CA stays, and so do its clients.
 func (p *reconciliation) loadCA() error {
 	given, main := p.record.given()
 	if main == nil || p.record.CA == "" {
@@ -41,7 +42,8 @@ func (p *reconciliation) loadCA() error {
 		main.Phase = pending
 		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given))
 		if len(later) > 0 {
-			// The record is from a backup, and its CA was replaced after that. Clients have certificates of the later one.
+			// The record is from a backup, and its CA was replaced after that. Clients have
+			// certificates of the later one.
 			p.record.CA, p.record.Earlier = "", later
 			return nil
 		}
@@ -63,8 +65,9 @@ func (p *reconciliation) loadCA() error {
 	return nil
 }
 
-// unrevokedCAs returns the fingerprints of the CAs that a controller has made after a time and that the main keyspace trusts. It leaves out
-// those that were made by revokedAt. If the record lacks their keys, they stay trusted for the sake of their clients.
+// unrevokedCAs returns the fingerprints of the CAs that a controller has made after a time and that
+// the main keyspace trusts. It leaves out those that were made by revokedAt. If the record lacks
+// their keys, they stay trusted for the sake of their clients.
 func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt uint64) (fingerprints []string) {
 	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
 		if certauth.MadeByController(ca) &&
@@ -76,7 +79,8 @@ func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt ui
 	return fingerprints
 }
 
-// readLastRevoked is lastRevoked at this moment. The last poll may lack a recent revocation, and any of a keyspace that was missing then.
+// readLastRevoked is lastRevoked at this moment. The last poll may lack a recent revocation, and
+// any of a keyspace that was missing then.
 func (p *reconciliation) readLastRevoked(ctx context.Context, claims []*claim) (uint64, error) {
 	revoked, err := p.observed.client.RevocationsInUse(ctx, usageOf(claims).keyspaces...)
 	return lastRevoked(revoked, claims), err
@@ -141,7 +145,8 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 		return err
 	}
 
-	// A mistake in the list must not lock clients out. Until it is fixed, only CAs that the operator no longer allows are distrusted.
+	// A mistake in the list must not lock clients out. Until it is fixed, only CAs that the
+	// operator no longer allows are distrusted.
 	obsolete := func(ca *x509.Certificate) bool {
 		return slices.Contains(p.record.Trust, fingerprint(ca)) &&
 			(firstErr == nil || !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)))
@@ -157,8 +162,9 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 	return firstErr
 }
 
-// admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first keyspace that trusts it or its
-// parent receives its clients (ADR 0033). So only the operator can say whose CA it is.
+// admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first
+// keyspace that trusts it or its parent receives its clients (ADR 0033). So only the operator can
+// say whose CA it is.
 func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	if certauth.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared",
@@ -199,8 +205,9 @@ func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) erro
 	return err
 }
 
-// changeTrust makes a keyspace trust the wanted CAs, and distrust those others that are obsolete. It names each CA, because a complete
-// list could bring back one that the operator has just distrusted.
+// changeTrust makes a keyspace trust the wanted CAs, and distrust those others that are obsolete.
+// It names each CA, because a complete list could bring back one that the operator has just
+// distrusted.
 func (p *reconciliation) changeTrust(
 	ctx context.Context,
 	c *claim,
@@ -218,7 +225,8 @@ func (p *reconciliation) changeTrust(
 		}
 	}
 
-	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses it, the removal must still happen.
+	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses
+	// it, the removal must still happen.
 	var addErr error
 	if len(add) > 0 {
 		addErr = p.observed.client.TrustAuthorities(ctx, c.Keyspace, add...)

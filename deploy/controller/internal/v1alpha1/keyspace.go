@@ -1,5 +1,5 @@
-// Package v1alpha1 has the Go types of the Keyspace resource. The schema, with a description of each field, is in
-// deploy/helm/flotilla/files/keyspace-crd.yaml.
+// Package v1alpha1 has the Go types of the Keyspace resource. The schema, with a description of
+// each field, is in deploy/helm/flotilla/files/keyspace-crd.yaml.
 package v1alpha1
 
 import (
@@ -83,7 +83,8 @@ const (
 	FormatKamaji     = "Kamaji"
 )
 
-// Status is a report only. The controller grants nothing because of it, since a tenant may be able to write it.
+// Status is a report only. The controller grants nothing because of it, since a tenant may be able
+// to write it.
 type Status struct {
 	KeyspaceStatus `json:",inline"`
 
@@ -113,8 +114,9 @@ type ShardStatus struct {
 // Scalar is text that may also be written as a number or a boolean.
 type Scalar string
 
-// UnmarshalJSON accepts every JSON value, so that a wrong one is reported in the status and does not make the resource unreadable.
-// kubectl turns an unquoted on or off into a boolean, which is turned back here.
+// UnmarshalJSON accepts every JSON value, so that a wrong one is reported in the status and does
+// not make the resource unreadable. kubectl turns an unquoted on or off into a boolean, which is
+// turned back here.
 func (s *Scalar) UnmarshalJSON(value []byte) error {
 	switch text := string(value); {
 	case text == "true":

@@ -19,7 +19,8 @@ type property struct {
 	Default    any
 }
 
-// The API server silently drops a field that the schema lacks, and the controller ignores one that the types lack.
+// The API server silently drops a field that the schema lacks, and the controller ignores one that
+// the types lack.
 func TestSchemaHasTheFieldsOfTheTypes(t *testing.T) {
 	var crd struct {
 		Spec struct {
@@ -39,7 +40,8 @@ func TestSchemaHasTheFieldsOfTheTypes(t *testing.T) {
 	root := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
 	compare(t, "spec", reflect.TypeFor[Spec](), root.Properties["spec"])
 	compare(t, "status", reflect.TypeFor[Status](), root.Properties["status"])
-	// Helm and Flux wait for a new resource only if its status names another generation than the first.
+	// Helm and Flux wait for a new resource only if its status names another generation than
+	// the first.
 	if got := fmt.Sprint(root.Properties["status"].Default); got != "map[observedGeneration:-1]" {
 		t.Errorf("the default status is %s", got)
 	}

@@ -1,4 +1,5 @@
-// Package bars draws the charts of the docs, so that those of the library and of keyspaces look alike.
+// Package bars draws the charts of the docs, so that those of the library and of keyspaces
+// look alike.
 package bars
 
 import (

@@ -32,8 +32,9 @@ func (k *keyspace) Members() (members []interfaces.Member) {
 
 func (k *keyspace) Endpoints() []string { return k.runner.cluster.Endpoints()[:len(k.members)] }
 
-// Client connects as a tenant would. At a closed keyspace, a client that is made while Auth is off has the keyspace's certificate,
-// since nothing else lets it in. One that is made while Auth is on has only its password, if any.
+// Client connects as a tenant would. At a closed keyspace, a client that is made while Auth is off
+// has the keyspace's certificate, since nothing else lets it in. One that is made while Auth is on
+// has only its password, if any.
 func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, error) {
 	cfg := rig.Config(k.owner, k.name, k.Endpoints()...)
 	for _, option := range options {
@@ -55,7 +56,8 @@ func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, er
 	return k.runner.Adapt(c), nil
 }
 
-// WaitLeader waits until all running members name one of themselves as the leader, and returns its index.
+// WaitLeader waits until all running members name one of themselves as the leader, and returns
+// its index.
 func (k *keyspace) WaitLeader(t testing.TB) (leader int) {
 	must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
 		leader = -1

@@ -1,5 +1,6 @@
-// Package runner implements the runner interface of etcd's tests. A test process has one cluster of flotilla, and each test that
-// asks for a cluster of etcd gets a new keyspace in it. The tests of a process run one at a time, so each may stop nodes.
+// Package runner implements the runner interface of etcd's tests. A test process has one cluster of
+// flotilla, and each test that asks for a cluster of etcd gets a new keyspace in it. The tests of a
+// process run one at a time, so each may stop nodes.
 package runner
 
 import (
@@ -91,8 +92,9 @@ func (r *Runner) start(dir string) (err error) {
 // BeforeTest creates the first keyspace.
 func (r *Runner) BeforeTest(t testing.TB) { r.prepareNext(t) }
 
-// prepareNext creates the keyspace for the next call of NewCluster, and waits until every node serves it. It runs between tests,
-// because etcd's tests call NewCluster within their deadline, which is often only ten seconds.
+// prepareNext creates the keyspace for the next call of NewCluster, and waits until every node
+// serves it. It runs between tests, because etcd's tests call NewCluster within their deadline,
+// which is often only ten seconds.
 func (r *Runner) prepareNext(t testing.TB) {
 	if r.next != nil {
 		return
@@ -122,8 +124,9 @@ func (r *Runner) prepareNext(t testing.TB) {
 	r.next = k
 }
 
-// NewCluster returns a new keyspace with a replica at every node. A test that asks for fewer members is shown only that many nodes.
-// Of the other options only the quota counts, since the rest are flags of etcd.
+// NewCluster returns a new keyspace with a replica at every node. A test that asks for fewer
+// members is shown only that many nodes. Of the other options only the quota counts, since the rest
+// are flags of etcd.
 func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config.ClusterOption) interfaces.Cluster {
 	cfg := config.NewClusterConfig(options...)
 	r.prepareNext(t)
@@ -143,7 +146,8 @@ func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config
 	return k
 }
 
-// issueCertificate does what `flotilla cert client --keyspace` does, without the cost of a process for each test.
+// issueCertificate does what `flotilla cert client --keyspace` does, without the cost of a process
+// for each test.
 func (r *Runner) issueCertificate(t testing.TB, keyspace string) *tls.Config {
 	ca, err := pki.LoadCA(filepath.Join(r.cluster.Dir, "ca"))
 	must(t, err)

@@ -1,7 +1,8 @@
 // Package alarm makes a timer or a deadline punctual.
 //
-// An idle Go process on Linux waits in epoll, whose timeout counts whole milliseconds. So a timer is up to a millisecond late, which
-// would double a simulated delay of that size. An Alarm is a timerfd that ends the wait. The runtime then runs the timers that are due.
+// An idle Go process on Linux waits in epoll, whose timeout counts whole milliseconds. So a timer
+// is up to a millisecond late, which would double a simulated delay of that size. An Alarm is a
+// timerfd that ends the wait. The runtime then runs the timers that are due.
 package alarm
 
 import (

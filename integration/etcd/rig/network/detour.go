@@ -19,16 +19,20 @@ import (
 
 const (
 	deviceName = "detour"
-	// deviceQueue is how many packets wait in the kernel while this process has no processor. More are lost.
+	// deviceQueue is how many packets wait in the kernel while this process has no processor. More
+	// are lost.
 	deviceQueue = 8192
-	// maxHeld bounds the delayed packets to 24 MiB. More are lost, as in a router whose buffer is full.
+	// maxHeld bounds the delayed packets to 24 MiB. More are lost, as in a router whose buffer
+	// is full.
 	maxHeld = 16384
-	// ipHeader is the minimum size of an IPv4 header. Its last eight bytes are the source and the destination.
+	// ipHeader is the minimum size of an IPv4 header. Its last eight bytes are the source and the
+	// destination.
 	ipHeader = 20
 )
 
-// The detour reads the packets of faulty links from a TUN device, and writes back those that are to arrive. The device announces
-// no offloads, so the kernel cuts batches of TCP and UDP into packets of the wire's size before they come here.
+// The detour reads the packets of faulty links from a TUN device, and writes back those that are to
+// arrive. The device announces no offloads, so the kernel cuts batches of TCP and UDP into packets
+// of the wire's size before they come here.
 type detour struct {
 	device     *os.File
 	injections atomic.Pointer[[]*injection]

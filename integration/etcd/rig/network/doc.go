@@ -1,6 +1,8 @@
-// Package network gives each node of a cluster a network of its own on one Linux machine, and injects faults between the nodes.
+// Package network gives each node of a cluster a network of its own on one Linux machine, and
+// injects faults between the nodes.
 //
-// Isolate moves the program into new namespaces. The program's network namespace then is a router with one wire to each node:
+// Isolate moves the program into new namespaces. The program's network namespace then is a router
+// with one wire to each node:
 //
 //	node 1 ---+                      +--- node 2
 //	          +--- router, clients --+
@@ -8,11 +10,13 @@
 //	                  v      |           only the packets of links that have a fault
 //	                 the detour
 //
-// The kernel forwards the packets of a healthy link. A routing rule sends those of a faulty link to a TUN device, where this
-// process drops, delays or doubles them. They have left the sender by then, so it never gets an error. The clients run in the
-// router's namespace, and no rule matches their packets or the answers to them.
+// The kernel forwards the packets of a healthy link. A routing rule sends those of a faulty link to
+// a TUN device, where this process drops, delays or doubles them. They have left the sender by
+// then, so it never gets an error. The clients run in the router's namespace, and no rule matches
+// their packets or the answers to them.
 //
-// The only outside program is ip(8). Without it, or without root, nodes get loopback addresses and there are no faults.
+// The only outside program is ip(8). Without it, or without root, nodes get loopback addresses and
+// there are no faults.
 //
 //	isolation := network.Isolate()
 //	n, err := network.New(isolation, seed)

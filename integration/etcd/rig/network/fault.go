@@ -22,8 +22,9 @@ func OneWay(from, to []int) []Link {
 	return links
 }
 
-// Between returns the links between two sides, in both directions. If the sides hold all nodes, cutting these links is a whole
-// partition. A node that is on neither side is a bridge, which still reaches both. Between(all, all) is every link.
+// Between returns the links between two sides, in both directions. If the sides hold all nodes,
+// cutting these links is a whole partition. A node that is on neither side is a bridge, which still
+// reaches both. Between(all, all) is every link.
 func Between(a, b []int) []Link { return append(OneWay(a, b), OneWay(b, a)...) }
 
 // A Fault says what happens to each IP packet on a link. The zero value does nothing.
@@ -34,11 +35,13 @@ type Fault struct {
 	Delay     time.Duration // each packet is held this long
 	Jitter    time.Duration // and up to this much longer, at random, so packets overtake each other
 
-	// If MTU is not 0, a packet of more bytes, headers included, is lost. No ICMP message tells the sender, as in a tunnel behind
-	// a firewall. So a TCP connection stalls at its first full segment. A healthy link carries 1,500 bytes.
+	// If MTU is not 0, a packet of more bytes, headers included, is lost. No ICMP message tells the
+	// sender, as in a tunnel behind a firewall. So a TCP connection stalls at its first full
+	// segment. A healthy link carries 1,500 bytes.
 	MTU int
 
-	// If Flap is not 0, the fault acts for this long, is off for as long, and so on until it is healed.
+	// If Flap is not 0, the fault acts for this long, is off for as long, and so on until it
+	// is healed.
 	Flap time.Duration
 }
 
@@ -58,7 +61,8 @@ func (f Fault) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Counts says what faults have done to packets since the network was made. A fault that met no traffic changes nothing here.
+// Counts says what faults have done to packets since the network was made. A fault that met no
+// traffic changes nothing here.
 type Counts struct {
 	Seen       uint64 // packets that went through the detour, the TUN device that applies faults
 	Dropped    uint64

@@ -15,17 +15,20 @@ import (
 // An isolated program is three processes of one executable:
 //
 //   - The outer one is what the user started. It stays in the machine's namespaces.
-//   - The keeper is process 1 of the new namespaces. When it ends, the kernel kills all that is in them, and their mounts and
-//     devices go. It ends when the worker or the outer process does, and meanwhile collects orphans.
+//   - The keeper is process 1 of the new namespaces. When it ends, the kernel kills all that is in
+//     them, and their mounts and devices go. It ends when the worker or the outer process does, and
+//     meanwhile collects orphans.
 //   - The worker returns from Isolate and does the program's work.
 //
 // roleVariable tells the last two which they are.
 const roleVariable = "FLOTILLA_CHAOS_ROLE"
 
-// The keeper reads this descriptor. Only the outer process holds its other end, so the read returns when that has gone.
+// The keeper reads this descriptor. Only the outer process holds its other end, so the read returns
+// when that has gone.
 const parentPipeFD = 3
 
-// exitBroken is the exit code if the namespaces exist but the worker cannot be run in them. env(1) uses the same.
+// exitBroken is the exit code if the namespaces exist but the worker cannot be run in them. env(1)
+// uses the same.
 const exitBroken = 125
 
 var passedSignals = []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2}
@@ -44,9 +47,10 @@ func (i Isolation) Err() error {
 	return errors.New("the program has not asked for namespaces")
 }
 
-// Isolate runs the program again, with the same arguments, in network, mount and pid namespaces of its own, and returns there.
-// Call it before anything that must happen only once. The calling process passes signals on, and exits with the program's code,
-// or with 128 plus the number of the signal that ended it. However either ends, every process and mount inside ends too.
+// Isolate runs the program again, with the same arguments, in network, mount and pid namespaces of
+// its own, and returns there. Call it before anything that must happen only once. The calling
+// process passes signals on, and exits with the program's code, or with 128 plus the number of the
+// signal that ended it. However either ends, every process and mount inside ends too.
 //
 // Inside there is no standard input and no route to the outside, so download modules before.
 // If the namespaces cannot be made, Isolate returns in the calling process, and Err says why.
@@ -80,7 +84,8 @@ func Restarted() bool {
 	return role == "worker" && os.Getppid() == 1 || role == "keeper" && os.Getpid() == 1
 }
 
-// runKeeper is the main function of the outer process. It returns an error only if nothing was started.
+// runKeeper is the main function of the outer process. It returns an error only if nothing was
+// started.
 func runKeeper() (code int, err error) {
 	theirs, ours, err := os.Pipe()
 	if err != nil {
@@ -91,7 +96,8 @@ func runKeeper() (code int, err error) {
 
 	keeper := reexec("keeper")
 	keeper.ExtraFiles = []*os.File{theirs}
-	// Without a process group of its own, the worker would get a terminal's Ctrl-C three times, and the nodes would get it too.
+	// Without a process group of its own, the worker would get a terminal's Ctrl-C three times, and
+	// the nodes would get it too.
 	keeper.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID,
 		Setpgid:    true,

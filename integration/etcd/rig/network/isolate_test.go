@@ -17,7 +17,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// If guestVariable is set, the test binary is the program that is isolated, and mounts on the directory that it names.
+// If guestVariable is set, the test binary is the program that is isolated, and mounts on the
+// directory that it names.
 const guestVariable = "FLOTILLA_CHAOS_GUEST"
 
 // All tests run inside namespaces, if they can.
@@ -31,7 +32,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// guest leaves behind what it can: a mount, and a process in a session of its own that shares its standard output.
+// guest leaves behind what it can: a mount, and a process in a session of its own that shares its
+// standard output.
 func guest(dir string) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGUSR1)
@@ -71,7 +73,8 @@ func needIsolation(t testing.TB) {
 
 func TestNothingOutlivesAnIsolatedProgram(t *testing.T) {
 	must(t, needFaults(t).Close())
-	// Most machines share their mounts with new namespaces. The test's own namespace, which shares nothing, imitates that.
+	// Most machines share their mounts with new namespaces. The test's own namespace, which shares
+	// nothing, imitates that.
 	must(t, syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_SHARED, ""))
 	for sig, want := range map[syscall.Signal]int{syscall.SIGTERM: 7, syscall.SIGUSR1: 128 + 9, syscall.SIGKILL: -1} {
 		t.Run(sig.String(), func(t *testing.T) {

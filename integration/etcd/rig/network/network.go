@@ -11,7 +11,8 @@ import (
 	"sync"
 )
 
-// The addresses are from the range that RFC 2544 sets aside for tests. The last two bytes of a node's address are its number.
+// The addresses are from the range that RFC 2544 sets aside for tests. The last two bytes of a
+// node's address are its number.
 const (
 	nodeRange  = "198.18.0.0/16"
 	routerAddr = "198.19.0.1"
@@ -25,8 +26,8 @@ var ErrNoFaults = errors.New("this network has no faults")
 
 // A Network connects nodes and clients. Its methods may be called from any goroutine.
 //
-// A link has a routing rule exactly while an injection names it. The detour passes on a packet that no injection acts on, so the
-// two need not change in the same instant.
+// A link has a routing rule exactly while an injection names it. The detour passes on a packet that
+// no injection acts on, so the two need not change in the same instant.
 type Network struct {
 	prefix  [2]byte // of every node's address
 	detour  *detour // nil on loopback
@@ -41,15 +42,17 @@ type Network struct {
 	}
 }
 
-// New makes a network without nodes. A process can have one at a time. The seed draws which packets a fault hits.
-// If faults are not possible here, the network has loopback addresses, and LeftOut says why.
+// New makes a network without nodes. A process can have one at a time. The seed draws which packets
+// a fault hits. If faults are not possible here, the network has loopback addresses, and LeftOut
+// says why.
 func New(isolation Isolation, seed uint64) (*Network, error) {
 	n := &Network{prefix: [2]byte{198, 18}}
 	n.mu.nodes = map[int]*Node{}
 	n.mu.diverted = map[Link]bool{}
 	device, err := prepare(isolation)
 	if err != nil {
-		// The second byte does not come from the seed, so that two runs on one machine seldom want the same address.
+		// The second byte does not come from the seed, so that two runs on one machine seldom want
+		// the same address.
 		n.prefix = [2]byte{127, byte(2 + rand.IntN(253))}
 		n.leftOut = "network faults: " + err.Error()
 		return n, nil
@@ -73,7 +76,8 @@ func prepare(isolation Isolation) (*os.File, error) {
 }
 
 func becomeRouter() error {
-	// These settings belong to the namespace. The check of the reverse path would drop all that comes back from the detour.
+	// These settings belong to the namespace. The check of the reverse path would drop all that
+	// comes back from the detour.
 	for name, value := range map[string]string{
 		"ip_forward":                        "1",
 		"conf/all/rp_filter":                "0",
@@ -90,10 +94,12 @@ func becomeRouter() error {
 	)
 }
 
-// LeftOut says what the network cannot do and why, in words for the user. It is empty if faults can be injected.
+// LeftOut says what the network cannot do and why, in words for the user. It is empty if faults can
+// be injected.
 func (n *Network) LeftOut() string { return n.leftOut }
 
-// Add returns the node with a number from 1 to 65,534, and makes it if it is new. No fault in force touches a new node.
+// Add returns the node with a number from 1 to 65,534, and makes it if it is new. No fault in force
+// touches a new node.
 func (n *Network) Add(id int) (*Node, error) {
 	if id < 1 || id > maxNode {
 		return nil, fmt.Errorf("add node %d: the number must be from 1 to %d", id, maxNode)
@@ -149,8 +155,9 @@ func connect(node *Node, wire string) (err error) {
 	return err
 }
 
-// Inject puts a fault on links between nodes that have been added. It acts from when Inject returns until heal or Heal is called.
-// Faults on one link add up, and heal ends only its own. A packet that is held at that moment still arrives late.
+// Inject puts a fault on links between nodes that have been added. It acts from when Inject returns
+// until heal or Heal is called. Faults on one link add up, and heal ends only its own. A packet
+// that is held at that moment still arrives late.
 func (n *Network) Inject(fault Fault, links []Link) (heal func() error, err error) {
 	if err := fault.Validate(); err != nil {
 		return nil, err
@@ -218,7 +225,8 @@ func (n *Network) enforce(injections []*injection) error {
 	return n.detour.err()
 }
 
-// rule matches by the wire and not by the source address, so a packet that comes back from the detour does not match again.
+// rule matches by the wire and not by the source address, so a packet that comes back from the
+// detour does not match again.
 func (n *Network) rule(link Link) string {
 	return fmt.Sprintf("priority 100 iif %s to %s table %d", wire(link.From), n.mu.nodes[link.To].addr, detourTable)
 }

@@ -74,8 +74,8 @@ type arrival struct {
 	after  time.Duration // since it was sent
 }
 
-// send sends numbered datagrams that make IP packets of size bytes, and returns what arrives. The sender's socket is connected,
-// so an ICMP message would show as an error, which fails the test.
+// send sends numbered datagrams that make IP packets of size bytes, and returns what arrives. The
+// sender's socket is connected, so an ICMP message would show as an error, which fails the test.
 func (b bench) send(from, to, count, size int) []arrival {
 	b.t.Helper()
 	var in, out *net.UDPConn
@@ -132,7 +132,8 @@ func inOrder(arrivals []arrival) bool {
 	return slices.IsSortedFunc(arrivals, func(a, b arrival) int { return a.number - b.number })
 }
 
-// wantCut checks every link, and the ways to and from the clients. cut lists those that must be dead, such as "1>2 2>1".
+// wantCut checks every link, and the ways to and from the clients. cut lists those that must be
+// dead, such as "1>2 2>1".
 func (b bench) wantCut(cut string) {
 	b.t.Helper()
 	var got []string
@@ -147,7 +148,8 @@ func (b bench) wantCut(cut string) {
 	}
 }
 
-// wantHealthy checks that full packets go from 1 to 2, once each, and that the kernel alone carries them.
+// wantHealthy checks that full packets go from 1 to 2, once each, and that the kernel alone
+// carries them.
 func (b bench) wantHealthy() {
 	b.t.Helper()
 	before := b.Counts()
@@ -176,7 +178,8 @@ func (b bench) stream(from, to int) (out, in net.Conn) {
 	return out, in
 }
 
-// begin writes size random bytes in the background. The result reads on for a while, and reports whether they have all come.
+// begin writes size random bytes in the background. The result reads on for a while, and reports
+// whether they have all come.
 func (b bench) begin(out, in net.Conn, size int) (arrived func(within time.Duration) bool) {
 	sent, got, n := make([]byte, size), make([]byte, size), 0
 	_, _ = rand.NewChaCha8([32]byte{}).Read(sent)

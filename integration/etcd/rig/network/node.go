@@ -14,19 +14,23 @@ import (
 
 const threadNamespace = "/proc/thread-self/ns/net"
 
-// A Node is a host in the network, with its own address. It outlives the processes that are started there.
+// A Node is a host in the network, with its own address. It outlives the processes that are
+// started there.
 type Node struct {
 	addr      netip.Addr
 	namespace *os.File // nil on loopback
 }
 
-// Addr returns the address at which clients and other nodes reach the node. No other node shares its ports.
+// Addr returns the address at which clients and other nodes reach the node. No other node shares
+// its ports.
 func (n *Node) Addr() netip.Addr { return n.addr }
 
-// Start is cmd.Start in the node's network namespace. No wrapper lies between, so cmd.Process is the program itself.
+// Start is cmd.Start in the node's network namespace. No wrapper lies between, so cmd.Process is
+// the program itself.
 func (n *Node) Start(cmd *exec.Cmd) error { return n.Do(cmd.Start) }
 
-// Do calls f in the node's network namespace. The sockets that f opens stay there. Goroutines that it starts are not there.
+// Do calls f in the node's network namespace. The sockets that f opens stay there. Goroutines that
+// it starts are not there.
 func (n *Node) Do(f func() error) error {
 	if n.namespace == nil {
 		return f()
@@ -43,8 +47,8 @@ func newNamespace() (namespace *os.File, err error) {
 	return namespace, err
 }
 
-// inNamespace calls f on a thread that move has put into another network namespace. The thread then returns and lives on,
-// because a child with Pdeathsig dies with the thread that started it.
+// inNamespace calls f on a thread that move has put into another network namespace. The thread then
+// returns and lives on, because a child with Pdeathsig dies with the thread that started it.
 func inNamespace(move, f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

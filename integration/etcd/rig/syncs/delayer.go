@@ -17,8 +17,9 @@ import (
 // maxHeld syncs wait side by side. Any more wait longer.
 const maxHeld = 4096
 
-// delayer is notified of each sync by the kernel, and lets it go on after a delay (seccomp_unotify(2)). The caller sleeps meanwhile, as it
-// would for a slow disk, and then makes the real sync. It pays for one more wake-up. With FUSE it would pay for each read and write.
+// delayer is notified of each sync by the kernel, and lets it go on after a delay
+// (seccomp_unotify(2)). The caller sleeps meanwhile, as it would for a slow disk, and then makes
+// the real sync. It pays for one more wake-up. With FUSE it would pay for each read and write.
 type delayer struct {
 	listener *os.File
 	raw      syscall.RawConn
@@ -76,7 +77,8 @@ func installFilter() (*os.File, error) {
 		return nil, err
 	}
 
-	// A signal must not restart the delay. And some kernels slow down a process that has a filter, unless it has SPEC_ALLOW.
+	// A signal must not restart the delay. And some kernels slow down a process that has a filter,
+	// unless it has SPEC_ALLOW.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV | unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(
@@ -108,7 +110,8 @@ func (h *delayer) receive(delay time.Duration) {
 	})
 }
 
-// pending reports whether a notification waits. Receiving would block otherwise, whatever the mode of fd.
+// pending reports whether a notification waits. Receiving would block otherwise, whatever the mode
+// of fd.
 func pending(fd uintptr) bool {
 	for {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}

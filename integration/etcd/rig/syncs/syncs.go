@@ -1,7 +1,8 @@
-// Package syncs counts and delays the calls of fsync and fdatasync of programs that know nothing of it. It needs Linux.
+// Package syncs counts and delays the calls of fsync and fdatasync of programs that know nothing of
+// it. It needs Linux.
 //
-// Counters of tracepoints and a seccomp filter are put on one thread. The processes that this thread starts inherit both, so every
-// program is treated alike, and no other process is touched.
+// Counters of tracepoints and a seccomp filter are put on one thread. The processes that this
+// thread starts inherit both, so every program is treated alike, and no other process is touched.
 package syncs
 
 import (
@@ -26,7 +27,8 @@ type Parent struct {
 	delayer   *delayer // nil without a delay
 }
 
-// NewParent returns a thread whose syncs, and those of its children, begin late by delay. A delay needs Linux 5.19.
+// NewParent returns a thread whose syncs, and those of its children, begin late by delay. A delay
+// needs Linux 5.19.
 func NewParent(delay time.Duration) (*Parent, error) {
 	p := &Parent{work: make(chan func())}
 	go func() {
@@ -99,7 +101,8 @@ func (p *Parent) Count() (sum uint64, err error) {
 // probes is the number of syncs that Probe makes.
 const probes = 51
 
-// Probe returns the median time that a child would need to sync a page that it has overwritten in dir.
+// Probe returns the median time that a child would need to sync a page that it has overwritten
+// in dir.
 func (p *Parent) Probe(dir string) (time.Duration, error) {
 	file, err := os.CreateTemp(dir, "sync-probe-")
 	if err != nil {
@@ -125,7 +128,8 @@ func (p *Parent) Probe(dir string) (time.Duration, error) {
 	return took[probes/2], errors.Join(err, file.Close(), os.Remove(file.Name()))
 }
 
-// Close ends the thread. Call it once, after the children have ended: their delayed syncs would fail.
+// Close ends the thread. Call it once, after the children have ended: their delayed syncs
+// would fail.
 func (p *Parent) Close() (err error) {
 	if p.delayer != nil {
 		err = p.delayer.stop()

@@ -11,7 +11,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// needKernel skips the test if err comes from missing rights or a missing feature of the kernel. Other errors fail it.
+// needKernel skips the test if err comes from missing rights or a missing feature of the kernel.
+// Other errors fail it.
 func needKernel(t *testing.T, err error) {
 	t.Helper()
 	for _, lack := range []error{

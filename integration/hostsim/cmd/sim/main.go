@@ -1,4 +1,5 @@
-// Command sim simulates clusters of whole hosts: many seeds until one fails, or one seed with its trace.
+// Command sim simulates clusters of whole hosts: many seeds until one fails, or one seed with
+// its trace.
 //
 //	go run ./integration/hostsim/cmd/sim -seeds 1000              # seeds 1 to 1000, stops at the first failure
 //	go run ./integration/hostsim/cmd/sim -seed 17 -v              # replays one seed, every event in a line

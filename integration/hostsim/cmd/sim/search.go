@@ -59,7 +59,8 @@ func (o *options) search(out *bufio.Writer) searchResult {
 	return f
 }
 
-// runs returns the results of the seeds in the order in which they come, until ctx or the minutes end.
+// runs returns the results of the seeds in the order in which they come, until ctx or the
+// minutes end.
 func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 	seeds := make(chan uint64)
 	results := make(chan hostsim.Result)

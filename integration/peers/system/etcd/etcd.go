@@ -1,4 +1,5 @@
-// Package etcd runs embedded etcd with its default settings. Requests call the server directly, without gRPC.
+// Package etcd runs embedded etcd with its default settings. Requests call the server directly,
+// without gRPC.
 package etcd
 
 import (
@@ -51,7 +52,8 @@ func start(_ context.Context, dir string, _ int) (system.Cluster, error) {
 	return &c, nil
 }
 
-// freeURLs finds n free ports. They are not on 127.0.0.1, where an outgoing connection could take one before etcd listens.
+// freeURLs finds n free ports. They are not on 127.0.0.1, where an outgoing connection could take
+// one before etcd listens.
 func freeURLs(n int) (urls []url.URL, err error) {
 	for range n {
 		l, err := net.Listen("tcp", "127.0.23.79:0")

@@ -17,7 +17,8 @@ import (
 	"flotilla/integration/peers/system"
 )
 
-// WAL and Bolt have the library's default settings. TunedWAL has the largest batches that it allows.
+// WAL and Bolt have the library's default settings. TunedWAL has the largest batches that
+// it allows.
 var (
 	WAL      = system.System{Name: "raft-wal", Start: variant{open: openWAL}.start}
 	TunedWAL = system.System{Name: "raft-wal-tuned", Start: variant{open: openWAL, tuned: true}.start}
@@ -99,7 +100,8 @@ func (c *cluster) Write(_ context.Context, node, _ int, command []byte) error {
 	return c[node].raft.Apply(command, 0).Error()
 }
 
-// Read needs no barrier, because each client has had a write applied by this leader before it reads.
+// Read needs no barrier, because each client has had a write applied by this leader before
+// it reads.
 func (c *cluster) Read(_ context.Context, node, _ int, key []byte) ([]byte, error) {
 	if err := c[node].raft.VerifyLeader().Error(); err != nil {
 		return nil, err

@@ -75,7 +75,8 @@ func open(ctx context.Context, ca *pki.Authority, cfg flotilla.Config) (*flotill
 	return host, system.Await(ctx, "a node to serve", host.Serving)
 }
 
-// Leaders counts only preferred leaders, because placement would replace the others during the load.
+// Leaders counts only preferred leaders, because placement would replace the others during
+// the load.
 func (c *cluster) Leaders() (leaders []int) {
 	view := c.hosts[0].View()
 	for _, g := range c.hosts[0].Replicas() {

@@ -1,5 +1,5 @@
-// Package reported reads the facts that package voters needs out of a cluster's status. A status lists only the new voters of a joint
-// configuration.
+// Package reported reads the facts that package voters needs out of a cluster's status. A status
+// lists only the new voters of a joint configuration.
 package reported
 
 import (
@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Replica returns what a survey reports as wrong with the replica of g on a node. That is nothing if it lists none there.
+// Replica returns what a survey reports as wrong with the replica of g on a node. That is nothing
+// if it lists none there.
 func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 	i := slices.IndexFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == node })
 	if i < 0 {
@@ -33,8 +34,8 @@ func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 // Running says which nodes run. To ask what would happen without a node, delete it.
 type Running map[wire.NodeID]bool
 
-// RunningIn returns the nodes that run according to st. Only a survey, which has an overall result, tells whether a draining or leaving
-// node does.
+// RunningIn returns the nodes that run according to st. Only a survey, which has an overall result,
+// tells whether a draining or leaving node does.
 func RunningIn(st *protocol.Status) Running {
 	running := Running{}
 	for _, n := range st.Nodes {
@@ -50,7 +51,8 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	if len(g.Replicas) > 0 || g.State == "" || g.State == protocol.GroupOK {
 		return t
 	}
-	// The survey was too large to list replicas. It still says how many voters work, but any of them may be the one that fails.
+	// The survey was too large to list replicas. It still says how many voters work, but any of
+	// them may be the one that fails.
 	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
 		unnamed := max(t.Working-(cmp.Or(g.VotersDue, len(g.Voters))-g.Short), 0)
@@ -61,8 +63,8 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	return t
 }
 
-// CountWanted applies the rule to the voters that g will have after its move. A replica that has yet to vote is promoted only when it has
-// caught up, so only its node matters.
+// CountWanted applies the rule to the voters that g will have after its move. A replica that has
+// yet to vote is promoted only when it has caught up, so only its node matters.
 func (r Running) CountWanted(g *protocol.GroupStatus) voters.Tally {
 	return voters.Count(g.WantedVoters, func(id wire.NodeID) voters.Facts {
 		if slices.Contains(g.Voters, id) {

@@ -1,4 +1,5 @@
-// Package emit makes the findings of a status from their kinds. It is apart from package findings, which client/protocol imports.
+// Package emit makes the findings of a status from their kinds. It is apart from package findings,
+// which client/protocol imports.
 package emit
 
 import (
@@ -7,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Finding returns a finding about the cluster. text says what is wrong, and next what to do about it.
+// Finding returns a finding about the cluster. text says what is wrong, and next what to do
+// about it.
 func Finding(kind *findings.Kind, text, next string) protocol.Finding {
 	return OnNode(wire.NoNode, kind, text, next)
 }

@@ -1,5 +1,6 @@
-// Package active is the run-time switch of planted faults. Patched copies of the product import it under the name mutant.
-// It is apart from the table so that a changed row recompiles only the code that the row patches.
+// Package active is the run-time switch of planted faults. Patched copies of the product import it
+// under the name mutant. It is apart from the table so that a changed row recompiles only the code
+// that the row patches.
 package active
 
 import "os"

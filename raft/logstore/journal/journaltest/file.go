@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// File is a journal.File in memory whose writes are durable only after Sync. The zero value is an empty file.
+// File is a journal.File in memory whose writes are durable only after Sync. The zero value is an
+// empty file.
 type File struct {
 	// SyncErr, if set, fails every Sync.
 	SyncErr error
@@ -56,7 +57,8 @@ func (f *File) Sync() error {
 // Unsynced returns how many sectors were written since the last Sync.
 func (f *File) Unsynced() int { return len(f.data) / journal.SectorBytes }
 
-// Cut returns what a power cut would leave of f. kept says how many leading bytes of each unsynced sector reach the disk.
+// Cut returns what a power cut would leave of f. kept says how many leading bytes of each unsynced
+// sector reach the disk.
 func (f *File) Cut(kept func(sector int) int) []byte {
 	image, sector := bytes.Clone(f.durable), 0
 	for _, w := range f.unsynced {

@@ -1,4 +1,5 @@
-// Package s3test runs a server of S3 in memory, which fails when a test tells it to. It checks no signatures.
+// Package s3test runs a server of S3 in memory, which fails when a test tells it to. It checks no
+// signatures.
 package s3test
 
 import (
@@ -49,8 +50,8 @@ func Start(t testing.TB) *Server {
 	return serve(t, l)
 }
 
-// Simulate is Start for a bubble of simulated time. Until the test ends, every new S3 client of the process dials a simulated network,
-// so the test must not be a parallel one.
+// Simulate is Start for a bubble of simulated time. Until the test ends, every new S3 client of the
+// process dials a simulated network, so the test must not be a parallel one.
 func Simulate(t testing.TB) *Server {
 	t.Helper()
 	network := simtcp.NewNetwork(time.Millisecond)
@@ -117,7 +118,8 @@ func serve(t testing.TB, l net.Listener) *Server {
 // Fail gives all further requests to f. If f is nil, the server is healthy again.
 func (s *Server) Fail(f Fault) { s.fault.Store(&f) }
 
-// These faults are the errors of a server that is busy, of one that has no space, and of one that does not accept the key.
+// These faults are the errors of a server that is busy, of one that has no space, and of one that
+// does not accept the key.
 var (
 	Unavailable = Refuse(http.StatusServiceUnavailable, "ServiceUnavailable")
 	Full        = Refuse(http.StatusInsufficientStorage, "InsufficientStorage")
@@ -139,7 +141,8 @@ func Answer(status int, body string) Fault {
 	}
 }
 
-// Hang is the Fault that gives no answer until the client gives up, even if the server is healthy again by then.
+// Hang is the Fault that gives no answer until the client gives up, even if the server is healthy
+// again by then.
 func Hang(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
 	_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice that the client has left
 	<-r.Context().Done()

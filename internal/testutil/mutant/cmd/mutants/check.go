@@ -23,20 +23,23 @@ type check struct {
 	// source is what is built: a package relative to the module's root, tests or command.
 	source string
 	args   []string
-	// passed is a line of output without which a green run has tested nothing: the test was renamed or skipped.
+	// passed is a line of output without which a green run has tested nothing: the test was renamed
+	// or skipped.
 	passed *regexp.Regexp
-	// broad says that the check searches through many runs, so a timeout does not count as finding the mutant.
+	// broad says that the check searches through many runs, so a timeout does not count as finding
+	// the mutant.
 	broad bool
 }
 
-// timeout is the longest that a check may take. A mutant that makes a named test hang is found as well; a broad check
-// that times out proves nothing.
+// timeout is the longest that a check may take. A mutant that makes a named test hang is found as
+// well; a broad check that times out proves nothing.
 const timeout = 5 * time.Minute
 
 // memory runs a command with 2 GiB of address space at most.
 const memory = `ulimit -v 2097152; exec "$0" "$@"`
 
-// killer returns the check that runs the test which the table names for a mutant, as package and test.
+// killer returns the check that runs the test which the table names for a mutant, as package
+// and test.
 func killer(s string) (check, error) {
 	pkg, test, ok := strings.Cut(s, " ")
 	if !ok {
@@ -63,7 +66,8 @@ func wholePackage(pkg string) check {
 	}
 }
 
-// broad returns the check of a general search, which knows nothing of single faults, with the budget that each gets to find one.
+// broad returns the check of a general search, which knows nothing of single faults, with the
+// budget that each gets to find one.
 func broad(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {

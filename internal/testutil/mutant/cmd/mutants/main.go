@@ -1,5 +1,6 @@
-// Command mutants plants every fault of internal/testutil/mutant, one at a time, and shows which check finds it and how fast. It
-// exits with 1 if a mutant survives, or if a check fails without any mutant.
+// Command mutants plants every fault of internal/testutil/mutant, one at a time, and shows which
+// check finds it and how fast. It exits with 1 if a mutant survives, or if a check fails without
+// any mutant.
 //
 //	scripts/mutants.sh                        # everything: named test, package, and the broad proofs of the core
 //	scripts/mutants.sh -quick                 # each mutant against the one test named in the table

@@ -8,8 +8,8 @@ import (
 	"flotilla/internal/testutil/mutant"
 )
 
-// writeOverlay writes patched copies of the source and returns the file to pass to go build -overlay.
-// It plants all faults, whichever are chosen, so that runs share the build cache.
+// writeOverlay writes patched copies of the source and returns the file to pass to go build
+// -overlay. It plants all faults, whichever are chosen, so that runs share the build cache.
 func (rn *runner) writeOverlay() (string, error) {
 	patched, err := mutant.Plant(os.DirFS(rn.root), mutant.All())
 	if err != nil {

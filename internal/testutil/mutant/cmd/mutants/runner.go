@@ -55,7 +55,8 @@ type row struct {
 	Missed []string `json:"missed,omitempty"`
 }
 
-// try verifies that every check passes without a mutant, and then runs the checks against each mutant.
+// try verifies that every check passes without a mutant, and then runs the checks against
+// each mutant.
 func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
@@ -133,7 +134,8 @@ func distinct(checks []check, key func(check) string) []check {
 	return slices.CompactFunc(sorted, func(a, b check) bool { return key(a) == key(b) })
 }
 
-// baseline demands that every check is green on the code as it is: a failing one would seem to kill every mutant.
+// baseline demands that every check is green on the code as it is: a failing one would seem to kill
+// every mutant.
 func (rn *runner) baseline(checks []check) error {
 	once := distinct(checks, func(c check) string { return c.name })
 	return rn.each(len(once), func(i int) error {

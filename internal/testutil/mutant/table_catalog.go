@@ -231,7 +231,7 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
-			"d.change(wire.ChangeAddLearner, fresh",
+			"d.change(\n\t\twire.ChangeAddLearner,\n\t\tfresh",
 			"d.change(mutant.If(FAULT, wire.ChangePromote, wire.ChangeAddLearner), fresh",
 		}},
 	},
@@ -240,7 +240,7 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
-			"return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })",
+			"return len(d.g.Voters) > 0 &&\n\t\t!slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool {\n\t\t\treturn !slices.Contains(d.m.Voters, n)\n\t\t})",
 			"if FAULT { return true }; return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })",
 		}},
 	},

@@ -102,7 +102,7 @@ var coreFaults = []Mutant{
 		Killer: "raft TestNothingHappensDuringInstall",
 		Edits: []Edit{{
 			"raft/apply.go",
-			"return !c.install.active && min(c.commit, c.log.durable) > a.handedOut && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
+			"return !c.install.active &&\n\t\tmin(c.commit, c.log.durable) > a.handedOut &&\n\t\t(a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
 			"return (!c.install.active || FAULT) && min(c.commit, c.log.durable) > a.handedOut && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
 		}},
 	},
@@ -207,7 +207,7 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/change_not_applied",
 		Edits: []Edit{{
 			"raft/candidate.go",
-			"return c.membership.IsVoter(c.self) && !c.diskHangs() && !c.unappliedChange() && !c.install.active && c.term < wire.MaxNumber",
+			"return c.membership.IsVoter(c.self) &&\n\t\t!c.diskHangs() &&\n\t\t!c.unappliedChange() &&\n\t\t!c.install.active &&\n\t\tc.term < wire.MaxNumber",
 			"return c.membership.IsVoter(c.self) && !c.diskHangs() && (!c.unappliedChange() || FAULT) && !c.install.active && c.term < wire.MaxNumber",
 		}},
 	},
@@ -465,7 +465,7 @@ var coreFaults = []Mutant{
 		Killer: "raft/membership TestJointEndsWhereTheSetSays", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/membership/membership.go",
-			"return wire.Membership{Index: index, Voters: m.Voters, Learners: merge(m.Learners, m.Demoted)}, nil",
+			"return wire.Membership{\n\t\tIndex:    index,\n\t\tVoters:   m.Voters,\n\t\tLearners: merge(m.Learners, m.Demoted),\n\t}, nil",
 			"if FAULT { return wire.Membership{Index: index, Voters: m.Voters, Learners: m.Learners}, nil }; return wire.Membership{Index: index, Voters: m.Voters, Learners: merge(m.Learners, m.Demoted)}, nil",
 		}},
 	},
@@ -475,7 +475,7 @@ var coreFaults = []Mutant{
 		Killer: "raft TestCanSleep",
 		Edits: []Edit{{
 			"raft/sleep.go",
-			"if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit || f.Quiet() >= c.cfg.ElectionTicks {",
+			"if f.State() != progress.Replicate ||\n\t\t\tf.Match() != c.commit ||\n\t\t\tf.Commit() != c.commit ||\n\t\t\tf.Quiet() >= c.cfg.ElectionTicks {",
 			"if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit && !FAULT || f.Quiet() >= c.cfg.ElectionTicks {",
 		}},
 	},

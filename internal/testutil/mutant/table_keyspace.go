@@ -143,8 +143,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "server/etcd TestLeaderWithoutAMajorityRenewsNothing",
 		Edits: []Edit{{
 			"server/keyspaces/renewal.go",
-			"; i == 0 {",
-			"; i == 0 && !FAULT {",
+			"if i == 0 {",
+			"if i == 0 && !FAULT {",
 		}},
 	},
 	{

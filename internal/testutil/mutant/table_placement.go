@@ -61,7 +61,7 @@ var placementFaults = []Mutant{
 		Killer: "catalog/placement TestAFillingDiskSheds",
 		Edits: []Edit{{
 			"catalog/placement/rebalance.go",
-			"s.acceptsOptionalMove() && s.hasSpaceFor(g) && (best == nil",
+			"s.acceptsOptionalMove() &&\n\t\t\ts.hasSpaceFor(g) &&\n\t\t\t(best == nil",
 			"s.acceptsOptionalMove() && (s.hasSpaceFor(g) || FAULT) && (best == nil",
 		}},
 	},

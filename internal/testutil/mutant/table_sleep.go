@@ -7,8 +7,8 @@ var sleepFaults = []Mutant{
 		Killer: "raft/multiraft TestLossOfTheLeadersNode", Also: ByHosts,
 		Edits: []Edit{{
 			"raft/multiraft/beacon.go",
-			"if p.alive = alive; !alive {",
-			"if p.alive = alive; !alive && !FAULT {",
+			"if !alive {",
+			"if !alive && !FAULT {",
 		}},
 	},
 	{

@@ -41,12 +41,13 @@ func TestUpgradeWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 	wantResults(t, apply(t, c, 1, joiner), Result{Done, 5})
 }
 
-// Version 0.2 refuses every format above 4, version 0.3 every one above 5, and version 0.4 every
-// one above 6.
+// Each version refuses the formats above its own: 4 for version 0.2, 5 for 0.3, 6 for 0.4, and 7
+// for 0.5.
 func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, Upgrade{Seen: nodes(1, 2, 3)}, level.Tenants, 5)
 	wantFormatAfter(t, RaiseLevel{To: level.Numbered, Founders: nodes(1, 2, 3)}, level.Numbered, 6)
 	wantFormatAfter(t, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, level.Version05, 7)
+	wantFormatAfter(t, RaiseLevel{To: level.Version06, Founders: nodes(1, 2, 3)}, level.Version06, 8)
 }
 
 func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
@@ -76,46 +77,72 @@ func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
 	wantRoundTrips(t, c, path)
 }
 
-// The file is the catalog of a single node of version 0.4, after `flotilla keyspace create team`.
-func TestCatalogOfVersion04KeepsItsFormatUntilTheLevelRises(t *testing.T) {
-	packed, err := os.ReadFile("testdata/catalog-0.4.db.gz")
+// Each file is the catalog of a single node of that version, after `flotilla keyspace create team`.
+func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
+	for _, release := range []struct {
+		version string
+		level   Level
+		format  uint64
+	}{
+		{"0.4", level.Numbered, 6},
+		{"0.5", level.Version05, 7},
+	} {
+		t.Run(release.version, func(t *testing.T) {
+			path := unpackCatalog(t, "testdata/catalog-"+release.version+".db.gz")
+			c := open(t, path, Options{})
+			node := c.View().Topology.Nodes[0]
+			upgraded := RegisterNode{
+				ID:         node.ID,
+				Generation: node.Generation,
+				Addr:       node.Addr,
+				Version:    MarkVersion("0.6"),
+			}
+
+			for _, step := range []struct {
+				change Change
+				level  Level
+				format uint64
+			}{
+				{RaiseLevel{To: level.Version06}, release.level, release.format},
+				{upgraded, release.level, release.format},
+				{RaiseLevel{To: level.Version06}, level.Version06, 8},
+			} {
+				apply(t, c, 1, step.change)
+				v := c.View()
+				_, found := v.Keyspace("team")
+				if !found || v.Level() != step.level || v.Format != step.format {
+					t.Fatalf("after %+v: level %d, format %d, keyspaces %v", step.change, v.Level(), v.Format, v.Names)
+				}
+			}
+			wantRoundTrips(t, c, path)
+		})
+	}
+}
+
+// unpackCatalog writes a compressed catalog file to a temporary directory, and returns its path.
+func unpackCatalog(t *testing.T, fixture string) string {
+	t.Helper()
+	packed, err := os.ReadFile(fixture)
 	must(t, err)
 	r, err := gzip.NewReader(bytes.NewReader(packed))
 	must(t, err)
 	content, err := io.ReadAll(r)
 	must(t, err)
+
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, os.WriteFile(path, content, 0o600))
-	c := open(t, path, Options{})
-	node := c.View().Topology.Nodes[0]
-	upgraded := RegisterNode{ID: node.ID, Generation: node.Generation, Addr: node.Addr, Version: MarkVersion("0.5")}
-	for _, step := range []struct {
-		change Change
-		level  Level
-		format uint64
-	}{
-		{RaiseLevel{To: level.Version05}, level.Numbered, 6},
-		{upgraded, level.Numbered, 6},
-		{RaiseLevel{To: level.Version05}, level.Version05, 7},
-	} {
-		apply(t, c, 1, step.change)
-		v := c.View()
-		if _, found := v.Keyspace("team"); !found || v.Level() != step.level || v.Format != step.format {
-			t.Fatalf("after %+v: level %d, format %d, keyspaces %v", step.change, v.Level(), v.Format, v.Names)
-		}
-	}
-	wantRoundTrips(t, c, path)
+	return path
 }
 
 func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
-	for _, older := range []string{"0.3+born+c5", "0.4+l4+born+c5"} {
+	for _, older := range []string{"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5"} {
 		t.Run(older, func(t *testing.T) { wantRaiseLevelToReject(t, older) })
 	}
 }
 
 func wantRaiseLevelToReject(t *testing.T, older string) {
 	c, _ := bootstrapped(t)
-	this, raise := MarkVersion("0.5"), RaiseLevel{To: level.Top}
+	this, raise := MarkVersion("0.6"), RaiseLevel{To: level.Top}
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
 	lateBootstrap := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}

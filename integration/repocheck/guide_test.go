@@ -73,7 +73,7 @@ func TestEveryPageIsInTheContents(t *testing.T) {
 
 // release matches a number like that of a release. It also takes the unit of a measurement, so that
 // those can be distinguished.
-var release = regexp.MustCompile(`(?:[\s(]v?0\.[1-4]|(?i:before|since|from)\s(?:version\s)?0\.5)(\.?\d|(?: to [\d.]+)?\s?(?:%|(?:[mµ]?s|cores?|[KMG]iB)\b))?`)
+var release = regexp.MustCompile(`(?:[\s(]v?0\.[1-5]|(?i:before|since|from)\s(?:version\s)?0\.6)(\.?\d|(?: to [\d.]+)?\s?(?:%|(?:[mµ]?s|cores?|[KMG]iB)\b))?`)
 
 // A new user has no old nodes, and one who upgrades must find all that concerns them on one page.
 func TestOldVersionsAreNamedOnOnePage(t *testing.T) {

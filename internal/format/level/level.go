@@ -37,9 +37,11 @@ const (
 	Numbered Level = 4
 	// Version05 is the level of version 0.5.
 	Version05 Level = 5
+	// Version06 is the level of version 0.6.
+	Version06 Level = 6
 
 	// Top is the highest level that this program knows.
-	Top = Version05
+	Top = Version06
 	// LastAutomatic is the highest level that a cluster reaches by the first use of one of its
 	// features, as released versions promise.
 	LastAutomatic = Tenants

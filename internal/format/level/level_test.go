@@ -8,7 +8,13 @@ import (
 
 // released has a checksum of the rows of each level that a release knows. A release adds those of
 // its levels.
-var released = map[Level]uint32{Base: 0xc87f91b9, Keyspaces: 0xdeb74b2b, Tenants: 0x2f619a11, Numbered: 0xd4a288e1}
+var released = map[Level]uint32{
+	Base:      0xc87f91b9,
+	Keyspaces: 0xdeb74b2b,
+	Tenants:   0x2f619a11,
+	Numbered:  0xd4a288e1,
+	Version05: 0xed53083,
+}
 
 // A row that is copied from its neighbour would tell the cluster that a released version knows
 // something new.

@@ -139,4 +139,9 @@ var table = [Top + 1]additions{
 		keyspaceOps: map[byte]string{29: "Recover"},
 		formats:     map[string]uint64{"catalog": 7},
 	},
+	Version06: {
+		release: "0.6",
+		summary: "the catalog format of version 0.6",
+		formats: map[string]uint64{"catalog": 8},
+	},
 }

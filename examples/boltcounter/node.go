@@ -19,8 +19,9 @@ const kind = "counters"
 // Config returns the part of a node's configuration that concerns the machines.
 func (s *Store) Config() flotilla.Config {
 	return flotilla.Config{
-		Groups: 1, OpenMachine: s.Machine, // every cluster has a group 1, which stays empty here
-		Kinds: map[string]flotilla.Kind{kind: {}},
+		Groups:      1, // every cluster has a group 1, which stays empty here
+		OpenMachine: s.Machine,
+		Kinds:       map[string]flotilla.Kind{kind: {}},
 		OpenKind: func(_ string, id flotilla.GroupID) (flotilla.StateMachine, error) {
 			return s.Machine(id)
 		},
@@ -72,7 +73,7 @@ func Send(ctx context.Context, group *flotilla.Group, c Increment) (uint64, erro
 
 	result, err := group.ProposeWait(ctx, command)
 	for flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome && ctx.Err() == nil {
-		// safe only because the machine recognises a repeat
+		// Sending the command again is safe only because the machine recognises a repeat.
 		result, err = group.ProposeWait(ctx, command)
 	}
 	if err != nil {

@@ -32,7 +32,7 @@ func Example() {
 			return err // the disk has failed, the cluster refuses the node, or ctx has ended
 		}
 
-		// at any node; applied once a majority has it on disk
+		// Propose at any node. The command is applied once a majority has it on disk.
 		result, err := node.Group(1).ProposeWait(ctx, []byte("visits"))
 		switch {
 		case err == nil:
@@ -42,7 +42,8 @@ func Example() {
 		default:
 			// It was not applied, and never will be.
 		}
-		// sees every write that was answered before
+
+		// A query sees every write that was answered before it.
 		count, err := node.Group(1).Query(ctx, []byte("visits"))
 		fmt.Printf("%s\n", count)
 		return err

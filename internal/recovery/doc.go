@@ -1,5 +1,20 @@
 // Package recovery brings groups back that have lost their majority permanently, while the nodes
-// and all other groups go on (ADR 0032).
+// and all other groups go on (ADR 0032). Its folder also has the other ways back from a disaster.
+//
+// # The folder
+//
+//	.                what the nodes do during `flotilla cluster recover`
+//	disaster         what that command does at the client: plan, ask for consent, fall back on the backup
+//	clusterrestore   `flotilla cluster restore`: a new cluster from what is left of a lost one
+//	keyspacerestore  `flotilla keyspace restore`: one keyspace from a backup or an archive
+//	saved            a backup, an archive or data directories, described in one form
+//	carry            which properties of a keyspace each way back keeps, and the notes on the others
+//	revisions        the revision at which a restored keyspace goes on
+//
+// Two packages of this feature are public, and so keep their released paths. flotilla/salvage reads
+// damaged data directories, and flotilla/catalog/restore writes those of a new cluster.
+//
+// # Recovery at the nodes
 //
 // The node that the operator asks collects a [Report] from every survivor, takes the [Step] that
 // [Next] derives from them, and repeats that until none is left. It remembers nothing between
@@ -9,13 +24,13 @@
 //     connections from then on.
 //  2. The survivor with the most up-to-date log is elected by all others (raft.Core.Rescue). It
 //     commits catalog.Recover, and removes the lost nodes from the voters.
-//  3. The reconcilers (package steward) replace the lost replicas, as after any removal of a node.
+//  3. The stewards replace the lost replicas, as after any removal of a node.
 //
 // If group 0 has its quorum among the survivors, it removes the lost nodes by ordinary commits in
 // step 2. Once they are removed, [Groups] brings back the data groups by the same election, side by
 // side (ADR 0046).
 //
-// The files:
+// # Files
 //
 //	survivor.go   what a node reports and does when it is asked; it has no clock, so the simulator runs it too
 //	next.go       the checks and the next step, as a pure function

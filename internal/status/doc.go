@@ -1,0 +1,23 @@
+// Package status is the folder of everything that tells an operator how a cluster is doing. It has
+// no code of its own.
+//
+// A status is made in three steps:
+//
+//  1. Each node reports on itself, and each part of a node adds its own findings. A finding is one
+//     thing that is wrong, with a code, a level and a next step.
+//  2. The node that is asked surveys all others, and judges the nodes and groups together.
+//  3. The findings are folded under their causes, for `flotilla status` and the status page.
+//
+// # Packages
+//
+//	findings       declares every kind of finding, and links it to the troubleshooting guide
+//	findings/emit  makes a finding of a declared kind
+//	headroom       the findings about fixed limits that can be used up over time
+//	serving        whether the clients of a keyspace can read and write
+//	causes         step 3
+//	diagnose       why a keyspace is slow: its busiest clients and slow requests
+//	bundle         a node's files for `flotilla debug bundle`
+//
+// Two packages of this feature are public, and so keep their released paths: flotilla/server/survey
+// does step 2, and flotilla/client/protocol has the records of a status.
+package status

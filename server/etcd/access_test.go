@@ -3,7 +3,6 @@ package etcd_test
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"encoding/base64"
 	"fmt"
 	"net"
@@ -15,14 +14,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -120,43 +117,21 @@ var (
 	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|may not use a keyspace|a standby needs a certificate`)
 )
 
-// endpoint is a port of a node, with the TLS configuration of its client, or nil.
-type endpoint struct {
-	cluster *etcdtest.Cluster
-	addr    string
-	tls     *tls.Config
-}
-
 // anotherPort serves a node's keyspaces on one more port.
-func anotherPort(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node, cfg etcd.Config) endpoint {
+func anotherPort(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node, cfg etcd.Config) etcdcaller.Endpoint {
 	s := mustValue(etcd.Serve(c.Listen(), n.Keyspaces, cfg))
 	t.Cleanup(func() {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()
 		_ = s.Close(ended)
 	})
-	return endpoint{cluster: c, addr: s.Addr()}
-}
-
-// dial connects under a host name, or by address if host is empty.
-func (d endpoint) dial(t *testing.T, host string) *grpc.ClientConn {
-	security := insecure.NewCredentials()
-	if d.tls != nil {
-		security = credentials.NewTLS(d.tls)
-	}
-	options := []grpc.DialOption{grpc.WithTransportCredentials(security), grpc.WithContextDialer(d.cluster.DialTCP)}
-	if host != "" {
-		options = append(options, grpc.WithAuthority(host))
-	}
-	conn := mustValue(grpc.NewClient("passthrough:///"+d.addr, options...))
-	t.Cleanup(func() { _ = conn.Close() })
-	return conn
+	return etcdcaller.Endpoint{Cluster: c, Addr: s.Addr()}
 }
 
 // testCaller is one kind of caller that selects one keyspace by its host name.
 type testCaller struct {
 	name            string
-	endpoint        endpoint
+	endpoint        etcdcaller.Endpoint
 	keyspace, token string
 	allowed         permissions
 }
@@ -164,7 +139,7 @@ type testCaller struct {
 // overGRPC returns a function that makes a call, and returns its first message or its error
 // as text.
 func (v testCaller) overGRPC(t *testing.T) func(etcd.Method, string) string {
-	conn := v.endpoint.dial(t, v.keyspace+"."+etcdtest.Domain)
+	conn := v.endpoint.Dial(t, v.keyspace+"."+etcdtest.Domain)
 	return func(m etcd.Method, body string) string {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -187,13 +162,13 @@ func (v testCaller) overGRPC(t *testing.T) func(etcd.Method, string) string {
 
 // overJSON is overGRPC for the gateway. It returns "" for a method that has no path there.
 func (v testCaller) overJSON(t *testing.T) func(etcd.Method, string) string {
-	transport := &http.Transport{TLSClientConfig: v.endpoint.tls.Clone(), ForceAttemptHTTP2: false}
+	transport := &http.Transport{TLSClientConfig: v.endpoint.TLS.Clone(), ForceAttemptHTTP2: false}
 	scheme := "http"
 	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return v.endpoint.cluster.DialTCP(ctx, v.endpoint.addr)
+		return v.endpoint.Cluster.DialTCP(ctx, v.endpoint.Addr)
 	}
 	t.Cleanup(transport.CloseIdleConnections)
-	if v.endpoint.tls != nil {
+	if v.endpoint.TLS != nil {
 		scheme = "https"
 	}
 
@@ -244,11 +219,11 @@ func everyCaller(
 	tokens map[string]string,
 ) []testCaller {
 	n := c.Node(node)
-	ours := func(rights pki.Rights) endpoint { return endpoint{c, n.Addr, c.ClientTLS(rights)} }
-	foreign := func(name string) endpoint { return endpoint{c, n.Addr, c.ForeignTLS(ca, name)} }
+	ours := func(rights pki.Rights) etcdcaller.Endpoint { return etcdcaller.At(c, n.Addr, c.ClientTLS(rights)) }
+	foreign := func(name string) etcdcaller.Endpoint { return etcdcaller.At(c, n.Addr, c.ForeignTLS(ca, name)) }
 	admin := ours(pki.AllRights())
 	tenant := ours(tenantOf("on"))
-	anonymous := endpoint{c, n.Addr, c.AnonymousTLS()}
+	anonymous := etcdcaller.At(c, n.Addr, c.AnonymousTLS())
 	reader := ours(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "on", ReadOnly: true})
 	loopback := anotherPort(t, c, n, etcd.Config{Plain: true})
 	unsafe := anotherPort(t, c, n, etcd.Config{UnsafePlain: true})
@@ -275,7 +250,7 @@ func everyCaller(
 		{"loopback", loopback, "on", "", mayReach},
 		{"loopback with Auth off", loopback, "off", "", everything},
 	}
-	for name, d := range map[string]endpoint{"loopback": loopback, "TLS": anonymous, "plain text": unsafe} {
+	for name, d := range map[string]etcdcaller.Endpoint{"loopback": loopback, "TLS": anonymous, "plain text": unsafe} {
 		all = append(all,
 			testCaller{name + " as root", d, "on", root, everything},
 			testCaller{name + " as app", d, "on", app, limited},
@@ -398,8 +373,4 @@ func (v testCaller) tryAll(t *testing.T, transport string, call func(etcd.Method
 			}
 		}
 	}
-}
-
-func withToken(ctx context.Context, token string) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, "token", token)
 }

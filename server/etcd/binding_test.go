@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -16,21 +15,12 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )
-
-// dropBinding leaves the trust in ca as version 0.3 has stored it.
-func dropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
-	for _, r := range c.Node(1).Host.View().Revocations() {
-		if strings.Contains(r.Name, string(certauth.IDOf(ca.Certificate))) {
-			wantError(t, c.Node(1).Host.Admin().Unrevoke(t.Context(), r), nil)
-		}
-	}
-}
 
 // namedKeyspaces is a node whose keyspaces hold their names.
 type namedKeyspaces struct {
@@ -43,7 +33,7 @@ func startNamed(t *testing.T, names ...string) namedKeyspaces {
 	c := etcdtest.Simulate(unfinalized{t}, etcdtest.Options{TLS: true})
 	for _, name := range append(names, "default") {
 		c.Create(name)
-		wantError(t, tryPut(t.Context(), c.Dial(1, name), nameKey, name), nil)
+		wantError(t, tryPut(t.Context(), c.Dial(1, name), etcdcaller.NameKey, name), nil)
 	}
 	return namedKeyspaces{c, t, c.Node(1).Host.Admin()}
 }
@@ -52,14 +42,14 @@ func startNamed(t *testing.T, names ...string) namedKeyspaces {
 // an empty keyspace is a refusal.
 func (c namedKeyspaces) wantKeyspace(conf *tls.Config, host, login, keyspace string) {
 	c.t.Helper()
-	var got access
-	l := grpcConn(c.t, endpoint{c.Cluster, c.Node(1).Addr, conf}, host)
-	err := l.logIn(login)
+	var got etcdcaller.Access
+	l := etcdcaller.GRPCConn(c.t, etcdcaller.At(c.Cluster, c.Node(1).Addr, conf), host)
+	err := l.LogIn(login)
 	if err == nil {
-		got, err = l.probeAccess()
+		got, err = l.ProbeAccess()
 	}
-	if got.keyspace != keyspace {
-		c.t.Errorf("host %q and login %q lead to %q, want %q (%v)", host, login, got.keyspace, keyspace, err)
+	if got.Keyspace != keyspace {
+		c.t.Errorf("host %q and login %q lead to %q, want %q (%v)", host, login, got.Keyspace, keyspace, err)
 	}
 }
 
@@ -68,7 +58,7 @@ func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
 		ctx := t.Context()
 		c := startNamed(t, "prod", "staging")
 		ca := etcdtest.NewAuthority(t, "theirs")
-		addHostNames(t, c.Cluster, 1, "staging.test")
+		etcdcaller.AddHostNames(t, c.Cluster, 1, "staging.test")
 		wantError(t, equal(strings.Contains(c.admin.NameWarning("staging"), "dial staging.test"), true), nil)
 		c.Trust("prod", ca)
 		c.Trust("staging", ca)
@@ -114,7 +104,7 @@ func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
 			for _, name := range names {
 				c.Trust(name, ca)
 			}
-			dropBinding(t, c.Cluster, ca)
+			etcdcaller.DropBinding(t, c.Cluster, ca)
 			return ca, c.ForeignTLS(ca, "app")
 		}
 		ca, sole := inherit("a")
@@ -258,7 +248,7 @@ func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 		g, _ := view.FindGroup(id)
 		survivors := g.Members.Voters[:2]
 		write := func(host string) error {
-			addHostNames(t, c, survivors[0], "balancer.test", "new.test")
+			etcdcaller.AddHostNames(t, c, survivors[0], "balancer.test", "new.test")
 			conf := c.ForeignTLS(ca, "app")
 			conf.ServerName = host
 			return tryPut(
@@ -298,11 +288,4 @@ type unfinalized struct{ testing.TB }
 
 func (u unfinalized) Context() context.Context {
 	return probe.With(u.TB.Context(), &probe.Node{TopLevel: level.Tenants})
-}
-
-// addHostNames gives a node a certificate that lists further hosts.
-func addHostNames(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
-	address, _, _ := net.SplitHostPort(c.Node(id).Addr)
-	bundle := mustValue(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))
-	wantError(t, c.Node(id).Host.TLS().Swap(mustValue(bundle.Credentials())), nil)
 }

@@ -3,10 +3,8 @@ package etcd_test
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -17,45 +15,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
-
-// browserResponse has the fields of all answers of the browser of keys.
-type browserResponse struct {
-	Keys []struct {
-		Key, Value []byte
-		ValueBytes int `json:"value_bytes"`
-	}
-	Next           []byte
-	Older          int64
-	Compacted      bool
-	Token, Message string
-	Space          ops.Space
-}
-
-// browse asks as a local caller of the HTTP port, unless an edit changes that. A body makes the
-// request a POST.
-func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (response browserResponse) {
-	r := httptest.NewRequest(
-		map[bool]string{true: "GET", false: "POST"}[body == ""],
-		"http://localhost/"+path,
-		strings.NewReader(body),
-	)
-	r.RemoteAddr = "127.0.0.1:1"
-	for _, edit := range edits {
-		edit(r)
-	}
-	mux, w := http.NewServeMux(), httptest.NewRecorder()
-	mux.HandleFunc("/{keyspace}/{what}", s.Browse)
-	mux.ServeHTTP(w, r)
-	mustValue(0, json.Unmarshal(w.Body.Bytes(), &response))
-	return response
-}
 
 func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
@@ -97,7 +63,7 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		)
 		ann := header(
 			"Keyspace-Token",
-			browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token,
+			etcdcaller.Browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token,
 		)
 		for i, row := range []struct {
 			port    *etcd.Server
@@ -127,12 +93,12 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 			{plain, func(r *http.Request) { r.Host = "rebound.example" }, "default/keys", "only its own machine"},
 			{unsafe, local, "default/keys", "user name is empty"},
 		} {
-			got := browse(row.port, row.path, "", row.caller)
+			got := etcdcaller.Browse(row.port, row.path, "", row.caller)
 			if !strings.Contains(got.Message, row.refusal) || (len(got.Keys) == 1) != (row.refusal == "") {
 				t.Errorf("row %d: got %+v, want %q", i, got, row.refusal)
 			}
 			if keyspace, listsAll := strings.CutSuffix(row.path, "/keys"); listsAll {
-				got = browse(row.port, keyspace+"/diagnosis", "", row.caller)
+				got = etcdcaller.Browse(row.port, keyspace+"/diagnosis", "", row.caller)
 				if !strings.Contains(got.Message, row.refusal) ||
 					(len(got.Space.Prefixes.Rows) == 1) != (row.refusal == "") {
 					t.Errorf("row %d: the diagnosis is %+v, want %q", i, got, row.refusal)
@@ -140,7 +106,7 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 			}
 		}
 
-		got := browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`)
+		got := etcdcaller.Browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`)
 		if got.Token != "" || !strings.Contains(got.Message, "authentication failed") {
 			t.Errorf("with a wrong password: %+v", got)
 		}
@@ -159,19 +125,19 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 			wantError(t, tryPut(ctx, conn, "\xff"+string([]byte{byte(i)}), ""), nil)
 		}
 		wantError(t, tryPut(ctx, conn, "large", strings.Repeat("v", 1<<20)), nil)
-		first := browse(s, "default/keys?prefix=%ff", "")
-		rest := browse(s, "default/keys?prefix=%ff&from="+url.QueryEscape(string(first.Next)), "")
+		first := etcdcaller.Browse(s, "default/keys?prefix=%ff", "")
+		rest := etcdcaller.Browse(s, "default/keys?prefix=%ff&from="+url.QueryEscape(string(first.Next)), "")
 		if len(first.Keys) != 50 || len(rest.Keys) != 1 || string(rest.Keys[0].Key) != "\xff\x32" || rest.Next != nil {
 			t.Errorf("%d keys, then %+v", len(first.Keys), rest)
 		}
 
-		k := browse(s, "default/history?key=large", "").Keys[0]
+		k := etcdcaller.Browse(s, "default/history?key=large", "").Keys[0]
 		if len(k.Value) != 32<<10 || k.ValueBytes != 1<<20 {
 			t.Errorf("%d bytes of %d", len(k.Value), k.ValueBytes)
 		}
 
 		versions := func(revision int) string {
-			page := browse(s, fmt.Sprint("default/history?key=k&revision=", revision), "")
+			page := etcdcaller.Browse(s, fmt.Sprint("default/history?key=k&revision=", revision), "")
 			text := ""
 			for _, k := range page.Keys {
 				text += string(k.Value) + " "
@@ -199,19 +165,20 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 		withCertificate := func(r *http.Request) {
 			r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
 		}
-		refused := func(got browserResponse, want string) {
+		refused := func(got etcdcaller.BrowserResponse, want string) {
 			t.Helper()
 			if !strings.Contains(got.Message, want) {
 				t.Errorf("got %+v, want %q", got, want)
 			}
 		}
-		refused(browse(s, "a/login", `{"name":"secret","password":"secret"}`), "authentication failed")
-		refused(browse(s, "a/keys", "", func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }), "plain HTTP")
+		refused(etcdcaller.Browse(s, "a/login", `{"name":"secret","password":"secret"}`), "authentication failed")
+		fromAfar := func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
+		refused(etcdcaller.Browse(s, "a/keys", "", fromAfar), "plain HTTP")
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
-		refused(browse(s, "a/keys", "", withCertificate), "suspended")
-		refused(browse(s, "a/history?key=secret", "", withCertificate), "suspended")
+		refused(etcdcaller.Browse(s, "a/keys", "", withCertificate), "suspended")
+		refused(etcdcaller.Browse(s, "a/history?key=secret", "", withCertificate), "suspended")
 		wantError(t, admin.RevokeCertificate(ctx, leaf), nil)
-		refused(browse(s, "default/keys", "", withCertificate), "was revoked")
+		refused(etcdcaller.Browse(s, "default/keys", "", withCertificate), "was revoked")
 		wantError(t, log.Close(), nil)
 		want := []string{
 			`"login","action":"Authenticate","keyspace":"a","port":"http"`,

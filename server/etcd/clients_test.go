@@ -16,6 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/status/diagnose"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -39,14 +40,14 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 		wantError(t, tryPut(t.Context(), c.Dial(1, "default"), "app/a", "secret"), nil)
 		both := []flotilla.NodeID{1, 2}
 		for _, node := range both {
-			for _, p := range protocols {
-				l := p.connect(t, endpoint{c, c.Node(node).Addr, c.AnonymousTLS()}, "")
-				wantError(t, l.logIn("app"), nil)
+			for _, p := range etcdcaller.Protocols {
+				l := p.Connect(t, etcdcaller.At(c, c.Node(node).Addr, c.AnonymousTLS()), "")
+				wantError(t, l.LogIn("app"), nil)
 				wantError(
 					t,
-					l.call(
-						rangeMethod,
-						l.token,
+					l.Call(
+						etcdcaller.RangeMethod,
+						l.Token,
 						&pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app0")},
 						&pb.RangeResponse{},
 					),

@@ -7,6 +7,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/status/diagnose"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -27,7 +28,7 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 		}
 
 		check := func(when string) {
-			got := browse(c.Node(outsider).Server, "default/diagnosis", "")
+			got := etcdcaller.Browse(c.Node(outsider).Server, "default/diagnosis", "")
 			rows := got.Space.Prefixes.Rows
 			if len(rows) != 1 || string(rows[0].Prefix) != "hot" || rows[0].HistoryBytes != got.Space.HistoryBytes {
 				t.Errorf("%s: got %+v", when, got)

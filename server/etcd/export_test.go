@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
@@ -24,17 +23,6 @@ func (s *Server) BeforeEachHash(f func()) {
 	s.compareHash = func(hash, password []byte) error {
 		f()
 		return compare(hash, password)
-	}
-}
-
-// SkipDecoyHashes makes the logins of unknown users fail without the cost of a hash. Call it before
-// the first login.
-func (s *Server) SkipDecoyHashes() {
-	s.compareHash = func(hash, password []byte) error {
-		if string(hash) == decoyHash {
-			return bcrypt.ErrMismatchedHashAndPassword
-		}
-		return bcrypt.CompareHashAndPassword(hash, password)
 	}
 }
 

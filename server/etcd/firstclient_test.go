@@ -15,6 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -30,18 +31,18 @@ func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing
 			Host:   func(c *flotilla.Config) { c.EtcdAddr = "http://etcd:2379" },
 			Server: func(c *etcd.Config) { c.UnsafePlain, c.Logger = true, slog.New(slog.NewTextHandler(log, nil)) },
 		})
-		port := endpoint{cluster: c, addr: c.Node(1).Addr}
+		port := etcdcaller.Endpoint{Cluster: c, Addr: c.Node(1).Addr}
 		c.SetOpen("default", true)
-		wantError(t, tryPut(ctx, port.dial(t, "etcd:2379"), "k", "default"), nil)
+		wantError(t, tryPut(ctx, port.Dial(t, "etcd:2379"), "k", "default"), nil)
 
 		c.Create("etcd")
 		c.SetOpen("etcd", true)
-		if got := mustValue(valueAt(ctx, port.dial(t, "etcd:2379"), "k")); got != "default" {
+		if got := mustValue(valueAt(ctx, port.Dial(t, "etcd:2379"), "k")); got != "default" {
 			t.Errorf("a keyspace with the node's name has taken its clients: they read %q", got)
 		}
 
-		token := mustValue(logIn(ctx, port.dial(t, "etcd:2379"), "any@etcd", "any"))
-		if got := mustValue(valueAt(withToken(ctx, token), port.dial(t, "etcd:2379"), "k")); got != "" {
+		token := mustValue(logIn(ctx, port.Dial(t, "etcd:2379"), "any@etcd", "any"))
+		if got := mustValue(valueAt(withToken(ctx, token), port.Dial(t, "etcd:2379"), "k")); got != "" {
 			t.Errorf("a login for keyspace etcd reads %q", got)
 		}
 
@@ -49,10 +50,10 @@ func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing
 		c.Create("gone")
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "gone"), nil)
 		for _, host := range []string{"confstore", "closed.etcd", "gone", "confstore", "shpo.keyspace.invalid"} {
-			wantError(t, tryPut(ctx, port.dial(t, host+":2379"), "k", "v"), rpctypes.ErrGRPCUserEmpty)
+			wantError(t, tryPut(ctx, port.Dial(t, host+":2379"), "k", "v"), rpctypes.ErrGRPCUserEmpty)
 		}
 
-		wantError(t, errOf(logIn(ctx, port.dial(t, "etcd:2379"), "p@ssword", "any")), rpctypes.ErrGRPCAuthFailed)
+		wantError(t, errOf(logIn(ctx, port.Dial(t, "etcd:2379"), "p@ssword", "any")), rpctypes.ErrGRPCAuthFailed)
 		logged := string(mustValue(os.ReadFile(log.Name())))
 		for text, want := range map[string]int{
 			"--etcd-advertise confstore:PORT": 1, "flotilla keyspace open closed": 1, "the deleted keyspace gone": 1,

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -36,7 +37,7 @@ func TestAKeyspacesOwnServerCertificateLeadsOnlyToIt(t *testing.T) {
 				tryPut(
 					t.Context(),
 					dialAs(cluster, c.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}), etcdtest.Domain),
-					nameKey,
+					etcdcaller.NameKey,
 					name,
 				),
 				nil,

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/status/diagnose"
+	"flotilla/internal/testutil/probe"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -32,6 +33,20 @@ const (
 	// against it, to take as long as others.
 	decoyHash = "$2a$10$....................................................."
 )
+
+func init() {
+	probe.SkipDecoyHashes = func(server any) { server.(*Server).skipDecoyHashes() }
+}
+
+// skipDecoyHashes is for tests; see probe.SkipDecoyHashes.
+func (s *Server) skipDecoyHashes() {
+	s.compareHash = func(hash, password []byte) error {
+		if string(hash) == decoyHash {
+			return bcrypt.ErrMismatchedHashAndPassword
+		}
+		return bcrypt.CompareHashAndPassword(hash, password)
+	}
+}
 
 var errCostlyHash = status.Errorf(
 	codes.InvalidArgument,

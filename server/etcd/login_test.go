@@ -19,16 +19,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
-
-func passwordOf(user string) string { return "password of " + user }
 
 // setHash gives a user a password by its hash.
 func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byte) error {
@@ -36,46 +33,11 @@ func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byt
 	return errOf(pb.NewAuthClient(conn).UserChangePassword(ctx, r))
 }
 
-// addUser proposes a user whose password is cheap to check. The etcd port would hash it at bcrypt's
-// default cost, which takes about a second under the race detector.
-func addUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user string) {
-	hash := mustValue(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))
-	request := mustValue(proto.Marshal(&pb.AuthUserAddRequest{
-		Name:           user,
-		HashedPassword: base64.StdEncoding.EncodeToString(hash),
-	}))
-	result := mustValue(n.Host.Group(keyspace).ProposeWait(
-		t.Context(), mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(request)),
-	))
-	mustValue(mvccwire.ReadAnswer(result.Value))
-}
-
 // enableAuth adds root and the users, who may read and write below their names, and switches
 // Auth on.
 func enableAuth(t testing.TB, c *etcdtest.Cluster, keyspace string, users ...string) {
 	t.Helper()
-	enableAuthAt(t, c.Node(1), c.Create(keyspace), c.Dial(1, keyspace), users...)
-}
-
-// enableAuthAt is enableAuth at any node, with a connection to the keyspace.
-func enableAuthAt(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, conn *grpc.ClientConn, users ...string) {
-	t.Helper()
-	ctx, auth := t.Context(), pb.NewAuthClient(conn)
-	eventuallyEquals(t, nil, func() error { return errOf(auth.UserList(ctx, &pb.AuthUserListRequest{})) })
-	for _, user := range append(users, "root") {
-		mustValue(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
-		addUser(t, n, keyspace, user)
-		mustValue(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
-			Name: user,
-			Perm: &authpb.Permission{
-				PermType: authpb.Permission_READWRITE,
-				Key:      []byte(user + "/"),
-				RangeEnd: []byte(user + "0"),
-			},
-		}))
-		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: user}))
-	}
-	mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+	etcdcaller.EnableAuth(t, c.Node(1), c.Create(keyspace), c.Dial(1, keyspace), users...)
 }
 
 func logIn(ctx context.Context, conn *grpc.ClientConn, name, password string) (string, error) {
@@ -101,7 +63,7 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 		}
 
 		byAddress := func(node flotilla.NodeID) *grpc.ClientConn {
-			return anotherPort(t, c, c.Node(node), etcd.Config{UnsafePlain: true}).dial(t, "")
+			return anotherPort(t, c, c.Node(node), etcd.Config{UnsafePlain: true}).Dial(t, "")
 		}
 		first, second := byAddress(1), byAddress(2)
 		token := mustValue(logIn(ctx, first, "root@a", passwordOf("root")))
@@ -140,7 +102,7 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		owner := c.Dial(1, "default")
-		anonymous := endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
+		anonymous := etcdcaller.At(c, c.Node(1).Addr, c.AnonymousTLS()).Dial(t, "")
 		auth := pb.NewAuthClient(owner)
 		early := withToken(ctx, mustValue(logIn(ctx, owner, "app", "anything")))
 		wantError(t, tryPut(early, owner, "k", "v"), nil)
@@ -201,7 +163,7 @@ func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 		)
 		defer cancel()
 
-		err := read(app, anotherPort(t, c, c.Node(3), etcd.Config{UnsafePlain: true}).dial(t, ""))
+		err := read(app, anotherPort(t, c, c.Node(3), etcd.Config{UnsafePlain: true}).Dial(t, ""))
 		if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
 			t.Errorf("got %v, want the client to try another node with the same token", err)
 		}
@@ -226,14 +188,14 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 			Name:    "bare",
 			Options: &authpb.UserAddOptions{NoPassword: true},
 		}))
-		anonymous, foreign, inC := endpoint{c, addr, c.AnonymousTLS()}, endpoint{
+		anonymous, foreign, inC := etcdcaller.At(c, addr, c.AnonymousTLS()), etcdcaller.At(
 			c, addr, c.ForeignTLS(ca, "u"),
-		}, endpoint{
+		), etcdcaller.At(
 			c, addr, c.ClientTLS(tenantOf("c")),
-		}
+		)
 		const failed = "authentication failed, invalid user ID or password"
 		for _, x := range []struct {
-			endpoint                endpoint
+			endpoint                etcdcaller.Endpoint
 			host, login, user, want string
 		}{
 			{anonymous, "", "u@a", "u", "a"},
@@ -258,7 +220,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 			{inC, "", "u@example.com", "u", "c"},
 			{inC, "", "u@b", "u", "different keyspaces"},
 		} {
-			conn := x.endpoint.dial(t, x.host)
+			conn := x.endpoint.Dial(t, x.host)
 			got, err := logIn(ctx, conn, x.login, passwordOf(x.user))
 			if err == nil {
 				got, err = valueAt(withToken(ctx, got), conn, x.user+"/name")
@@ -356,7 +318,7 @@ func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 	var checked atomic.Int64
 	const connections, each = 8, 50
 	for range connections {
-		conn := port.dial(t, "")
+		conn := port.Dial(t, "")
 		for i := range each {
 			flooders.Go(func() {
 				for flood.Err() == nil {
@@ -375,7 +337,7 @@ func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 		}
 		return nil
 	})
-	before, conn := checked.Load(), port.dial(t, "")
+	before, conn := checked.Load(), port.Dial(t, "")
 	wantError(t, tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root", passwordOf("root")))), conn, "k", "v"), nil)
 	if n := checked.Load() - before; n > connections*each/4 {
 		t.Errorf("a login and a put have waited for %d wrong passwords of another keyspace", n)

@@ -3,10 +3,15 @@ package etcd_test
 import (
 	"testing"
 
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 )
 
-var must = testenv.Must
+var (
+	must       = testenv.Must
+	passwordOf = etcdcaller.PasswordOf
+	withToken  = etcdcaller.WithToken
+)
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()

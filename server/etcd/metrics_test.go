@@ -139,7 +139,7 @@ func TestAnAnonymousCallerScrapesWithAPassword(t *testing.T) {
 		// no login on a plain loopback port
 		awaitMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0})
 
-		url := "http://" + anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true}).addr + "/metrics"
+		url := "http://" + anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true}).Addr + "/metrics"
 		want := func(name, password string, code int, text string) {
 			t.Helper()
 			r := mustValue(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -39,7 +40,7 @@ func TestLockedOutPasswordsAreReported(t *testing.T) {
 		}})
 		enableAuth(t, c, "default")
 		ctx, owner := t.Context(), pb.NewAuthClient(c.Dial(1, "default"))
-		tenant := endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
+		tenant := etcdcaller.At(c, c.Node(1).Addr, c.AnonymousTLS()).Dial(t, "")
 		mustValue(owner.AuthDisable(ctx, &pb.AuthDisableRequest{}))
 		wantNotice(t, c, "")
 		for range 2 {

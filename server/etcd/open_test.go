@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -22,7 +23,7 @@ import (
 // connects such a client.
 func passwordCluster(t *testing.T) (*etcdtest.Cluster, func() *grpc.ClientConn) {
 	c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-	return c, func() *grpc.ClientConn { return endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "") }
+	return c, func() *grpc.ClientConn { return etcdcaller.At(c, c.Node(1).Addr, c.AnonymousTLS()).Dial(t, "") }
 }
 
 func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {

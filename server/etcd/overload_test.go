@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -53,7 +54,7 @@ func TestNodesShareTheHashesOfConcurrentLogins(t *testing.T) {
 		enableAuth(t, c, "default")
 		logInAll := func(prefix string, nodes ...flotilla.NodeID) {
 			for i := range users {
-				addUser(t, c.Node(1), c.Create("default"), fmt.Sprint(prefix, i))
+				etcdcaller.AddUser(t, c.Node(1), c.Create("default"), fmt.Sprint(prefix, i))
 			}
 			var all sync.WaitGroup
 			defer all.Wait()

@@ -30,7 +30,7 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn := mustValue(grpc.NewClient(
-		"passthrough:///"+port.addr,
+		"passthrough:///"+port.Addr,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			return otherMachine.DialContext(ctx, "tcp", addr)
@@ -45,7 +45,7 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 
 	var flood [10]*grpc.ClientConn
 	for i := range flood {
-		flood[i] = port.dial(t, "")
+		flood[i] = port.Dial(t, "")
 		wantError(t, check(flood[i]), nil)
 	}
 
@@ -77,7 +77,7 @@ func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
 		})
 		c.Kill(2)
 		c.Kill(3)
-		guesser := port.dial(t, "missing.example.com")
+		guesser := port.Dial(t, "missing.example.com")
 		outcomes := make(chan error, limit+1)
 		for range limit + 1 {
 			go func() { outcomes <- tryPut(ctx, guesser, "k", "v") }()
@@ -87,7 +87,7 @@ func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
 			t.Fatalf("a lookup beyond the limit ended with %v", err)
 		}
 		// A health check counts where a login does, and needs no leader.
-		wantError(t, errOf(healthpb.NewHealthClient(port.dial(t, "")).Check(ctx, &healthpb.HealthCheckRequest{})), nil)
+		wantError(t, errOf(healthpb.NewHealthClient(port.Dial(t, "")).Check(ctx, &healthpb.HealthCheckRequest{})), nil)
 	})
 }
 
@@ -102,7 +102,7 @@ func TestMemberListHidesKeyspacesFromAnonymousCallers(t *testing.T) {
 		)
 		urlUnder := func(name string) string {
 			members := mustValue(
-				pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{}),
+				pb.NewClusterClient(port.Dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{}),
 			).Members
 			return strings.ReplaceAll(members[0].ClientURLs[0], name, "NAME")
 		}

@@ -169,7 +169,7 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "keyspace-deleted-host-ignored",
 		Breaks: "leads clients that dial a deleted keyspace to another that trusts their CA",
-		Killer: "server/etcd TestClientsKeepTheirKeyspaceAndRights",
+		Killer: "integration/crossings TestClientsKeepTheirKeyspaceAndRights",
 		Edits: []Edit{{
 			"server/etcd/selection.go",
 			"certauth.IsKeyspaceName(view, s.host)",

@@ -49,6 +49,10 @@ type Node struct {
 	Paused func()
 }
 
+// SkipDecoyHashes makes an *etcd.Server refuse the logins of unknown users without the cost of a
+// hash. Call it before the server's first login. Package etcd sets the variable.
+var SkipDecoyHashes func(server any)
+
 type key struct{}
 
 // With returns a context that carries n.

@@ -1,25 +1,6 @@
 //go:build integration
 
-package etcd_test
-
-// TestCrossings draws administrative operations, faults and recoveries in any order, and holds the
-// cluster against a model after each. Some seeds have two sites. Each site has its own cluster,
-// backup and model, and every step can happen at either. TestClientsKeepTheirKeyspaceAndRights runs
-// the same model with the steps about rights alone, and tries every client after each.
-//
-//	crossings_test.go         the tests, and how steps are drawn
-//	crossingsmodel_test.go    the model, and the ways to the cluster
-//	crossingschecks_test.go   what must hold after each step
-//	crossingsrights_test.go   the clients, and what each may do
-//	crossingspages_test.go    the same for metrics and the browser of keys
-//	crossingsstandby_test.go  what must hold of standbys and of fenced sources
-//	crossingstenants_test.go  steps: keyspaces, rights, settings and the backup
-//	crossingslinks_test.go    steps: following, switching and the way back
-//	crossingssites_test.go    the second site; steps: the loss of a site, or of the network between the two
-//	crossingsdeclared_test.go steps: declaring a standby site, and failing over all of it; what the declaration must do
-//	crossingsnodes_test.go    steps: members, groups and faults
-//	crossingsrecover_test.go  steps: recoveries, and what they may lose
-//	crossingsreads_test.go    the operations that change nothing
+package crossings
 
 import (
 	"cmp"
@@ -265,7 +246,7 @@ func (w *crossing) must(err error) {
 		fmt.Fprintf(&steps, "\n%3d %s", i, s)
 	}
 	test, _, _ := strings.Cut(w.t.Name(), "/")
-	w.t.Fatalf("%s%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./server/etcd -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-sites %d -crossing-steps %d -crossing-log",
+	w.t.Fatalf("%s%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./integration/crossings -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-sites %d -crossing-steps %d -crossing-log",
 		w.prefix(), err, w.seed, &steps, test, w.seed, len(w.sites), *crossingLength)
 }
 

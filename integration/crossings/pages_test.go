@@ -1,6 +1,6 @@
 //go:build integration
 
-package etcd_test
+package crossings
 
 import (
 	"cmp"
@@ -12,18 +12,19 @@ import (
 	"strings"
 
 	"flotilla"
+	"flotilla/internal/testutil/etcdcaller"
 )
 
 // checkMetrics checks that a scrape shows the client's keyspace if that lets it in, and is refused
 // otherwise. A scrape has no name, so the quota tells whose figures they are.
 func (w *crossing) checkMetrics(c *modelClient, id flotilla.NodeID) {
 	_, d := w.portFor(c, id)
-	r := mustValue(http.NewRequest(http.MethodGet, "http://"+cmp.Or(c.host, d.addr)+"/metrics", nil))
+	r := mustValue(http.NewRequest(http.MethodGet, "http://"+cmp.Or(c.host, d.Addr)+"/metrics", nil))
 	if c.login != "" {
-		r.SetBasicAuth(c.login, passwordOf("app"))
+		r.SetBasicAuth(c.login, etcdcaller.PasswordOf("app"))
 	}
 
-	transport := &http.Transport{DialContext: d.dialHTTP1(c.host), DisableKeepAlives: true, DisableCompression: true}
+	transport := &http.Transport{DialContext: d.DialHTTP1(c.host), DisableKeepAlives: true, DisableCompression: true}
 	var text string
 	response, err := transport.RoundTrip(r)
 	if err == nil {
@@ -35,7 +36,7 @@ func (w *crossing) checkMetrics(c *modelClient, id flotilla.NodeID) {
 	k := w.tenant(c.keyspace)
 	// as in etcd, the others need no login here
 	auth := k.auth && (c.credential == ofNobody || c.credential == ofPlainText)
-	admitted := c.expected(k, auth) != access{}
+	admitted := c.expected(k, auth) != etcdcaller.Access{}
 	if strings.Contains(text, quota) != admitted ||
 		admitted && !strings.Contains(text, fmt.Sprintln(quota, float64(k.quota))) {
 		w.failf("a client of %s with %s, host %q and login %q is due its metrics: %t (%v, %.200q)",
@@ -59,25 +60,25 @@ func (w *crossing) checkBrowser(c *modelClient, id flotilla.NodeID, keyspaces []
 		if name != c.keyspace { // it has a password only for its own keyspace
 			browser.keyspace, browser.login = name, ""
 		} else if c.login != "" {
-			token = browse(
+			token = etcdcaller.Browse(
 				s,
 				name+"/login",
-				fmt.Sprintf(`{"name":%q,"password":%q}`, c.login, passwordOf("app")),
+				fmt.Sprintf(`{"name":%q,"password":%q}`, c.login, etcdcaller.PasswordOf("app")),
 				asClient,
 			).Token
 		}
 
-		var got, want access
+		var got, want etcdcaller.Access
 		if name == c.keyspace || !c.credential.namesKeyspace() {
 			want = browser.expected(k, k.auth)
-			want.writes = false
+			want.Writes = false
 		}
 
-		page := browse(s, name+"/history?key="+nameKey, "", asClient)
+		page := etcdcaller.Browse(s, name+"/history?key="+etcdcaller.NameKey, "", asClient)
 		if len(page.Keys) > 0 {
-			got = access{
-				keyspace: string(page.Keys[0].Value),
-				readsAll: browse(s, name+"/keys", "", asClient).Message == "",
+			got = etcdcaller.Access{
+				Keyspace: string(page.Keys[0].Value),
+				ReadsAll: etcdcaller.Browse(s, name+"/keys", "", asClient).Message == "",
 			}
 		}
 		if got != want {

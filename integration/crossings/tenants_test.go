@@ -1,6 +1,6 @@
 //go:build integration
 
-package etcd_test
+package crossings
 
 import (
 	"bytes"
@@ -25,6 +25,7 @@ import (
 	"flotilla/internal/format/property"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/server/backup"
 )
 
@@ -314,7 +315,7 @@ var rightsSteps = []crossingStep{
 		ca := oneOf(w, 0, 1)
 		trusting := filtered(w.tenants, func(k *tenant) bool { return k.trusts[ca] })
 		if slices.Contains(trusting, w.tenant(w.homes[ca])) && (len(trusting) == 1 || w.homes[ca] == "default") {
-			dropBinding(w.t, w.cluster, w.cas[ca])
+			etcdcaller.DropBinding(w.t, w.cluster, w.cas[ca])
 		}
 	}},
 }
@@ -395,7 +396,7 @@ func (w *crossing) switchAuth(k *tenant) {
 	case k.hasUsers:
 		w.must(errOf(auth.AuthEnable(w.ctx(), &pb.AuthEnableRequest{})))
 	default:
-		enableAuthAt(w.t, w.cluster.Node(id), k.group, w.owner(id, k), "app")
+		etcdcaller.EnableAuth(w.t, w.cluster.Node(id), k.group, w.owner(id, k), "app")
 	}
 	k.hasUsers, k.auth, k.changed = true, !k.auth, k.revision
 }

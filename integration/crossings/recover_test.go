@@ -1,6 +1,6 @@
 //go:build integration
 
-package etcd_test
+package crossings
 
 import (
 	"crypto/x509"

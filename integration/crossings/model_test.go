@@ -1,6 +1,6 @@
 //go:build integration
 
-package etcd_test
+package crossings
 
 import (
 	"bytes"
@@ -29,6 +29,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/probe"
 	"flotilla/mvcc"
 	"flotilla/mvcc/state"
@@ -89,7 +90,7 @@ type content struct {
 	follows, forwards, switched bool
 	// changed is the revision at which one of the fields above, other than writes, last changed.
 	changed int64
-	// labelled is the revision at which the keyspace got its name under nameKey, and the lease of
+	// labelled is the revision at which the keyspace got its name under NameKey, and the lease of
 	// the writes. It is 0 until then.
 	labelled int64
 	// heldFrom and held are the first and the last revision that were restored from the backup's
@@ -413,8 +414,8 @@ type waysToNode struct {
 }
 
 func (w *crossing) started(id flotilla.NodeID) {
-	addHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
-	w.cluster.Node(id).Server.SkipDecoyHashes()
+	etcdcaller.AddHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
+	probe.SkipDecoyHashes(w.cluster.Node(id).Server)
 	w.nodes[id], w.ways[id] = up, &waysToNode{
 		owners: map[string]*grpc.ClientConn{},
 		plain:  map[clientCredential]*etcd.Server{},

@@ -1,6 +1,6 @@
 //go:build integration
 
-package etcd_test
+package crossings
 
 import (
 	"crypto/tls"
@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/testutil/etcdcaller"
+	"flotilla/internal/testutil/probe"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 )
@@ -36,12 +38,12 @@ type modelClient struct {
 	revoked, nameRevoked bool
 
 	tls   *tls.Config
-	conns [len(protocols)]*modelConn
+	conns [len(etcdcaller.Protocols)]*modelConn
 }
 
 // modelConn is a connection that a client keeps between steps.
 type modelConn struct {
-	*clientConn
+	*etcdcaller.Conn
 	node flotilla.NodeID
 	// interrupted says that a step since its last use may have ended it, or its login.
 	interrupted bool
@@ -56,16 +58,20 @@ func (c *modelClient) certificate() *x509.Certificate {
 }
 
 // expected is the model's rule: the first table of docs/reference/access.md.
-func (c *modelClient) expected(k *tenant, auth bool) access {
+func (c *modelClient) expected(k *tenant, auth bool) etcdcaller.Access {
 	ours := c.credential == ofAdministrator || c.credential == ofTenant || c.credential == ofReader
 	anonymous := c.credential == ofNobody || c.credential == ofPlainText
 	switch {
 	case !k.exists(), k.suspended, c.revoked, c.nameRevoked, c.credential == ofTrustedCA && !k.trusts[c.ca],
 		!auth && anonymous && !k.open,
 		auth && c.login == "" && (anonymous || c.credential == ofLoopback || c.credential == ofProxy):
-		return access{}
+		return etcdcaller.Access{}
 	}
-	return access{keyspace: c.keyspace, writes: c.credential != ofReader, readsAll: !auth || ours && c.login == ""}
+	return etcdcaller.Access{
+		Keyspace: c.keyspace,
+		Writes:   c.credential != ofReader,
+		ReadsAll: !auth || ours && c.login == "",
+	}
 }
 
 func (w *crossing) addClient(c *modelClient) {
@@ -133,10 +139,10 @@ func (w *crossing) interrupt(which func(*modelClient) bool) {
 }
 
 // portFor returns a node's server for a client, and its address.
-func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, endpoint) {
+func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, etcdcaller.Endpoint) {
 	n := w.cluster.Node(id)
 	if c.tls != nil {
-		return n.Server, endpoint{w.cluster, n.Addr, c.tls}
+		return n.Server, etcdcaller.At(w.cluster, n.Addr, c.tls)
 	}
 	s := w.ways[id].plain[c.credential]
 	if s == nil {
@@ -144,16 +150,20 @@ func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, en
 			Plain:       c.credential == ofLoopback,
 			UnsafePlain: c.credential == ofPlainText,
 		}))
-		s.SkipDecoyHashes()
+		probe.SkipDecoyHashes(s)
 		w.ways[id].plain[c.credential] = s
 	}
-	return s, endpoint{cluster: w.cluster, addr: s.Addr()}
+	return s, etcdcaller.Endpoint{Cluster: w.cluster, Addr: s.Addr()}
 }
 
 // checkClients tries every client on every way in. Handshakes are dear, so TestCrossings tries two
 // clients on one way each.
 func (w *crossing) checkClients() {
-	const metrics, browser, ways = len(protocols), len(protocols) + 1, len(protocols) + 2
+	const (
+		metrics = len(etcdcaller.Protocols)
+		browser = metrics + 1
+		ways    = metrics + 2
+	)
 	judged := func(k *tenant) bool {
 		return !k.forgotten &&
 			(!k.exists() || w.hasQuorum(k.group) && (k.labelled > 0 && k.fence == unfenced || k.suspended))
@@ -187,31 +197,31 @@ func (w *crossing) checkClients() {
 func (w *crossing) checkConnection(c *modelClient, id flotilla.NodeID, way int) {
 	k := w.tenant(c.keyspace)
 	want := c.expected(k, k.auth)
-	fail := func(connection string, got access, err error) {
+	fail := func(connection string, got etcdcaller.Access, err error) {
 		w.failf("a client of %s with %s, host %q and login %q, on %s connection of %s: got %+v, want %+v (%v)",
-			c.keyspace, c.credential, c.host, c.login, connection, protocols[way].name, got, want, err)
+			c.keyspace, c.credential, c.host, c.login, connection, etcdcaller.Protocols[way].Name, got, want, err)
 	}
 	if old := c.conns[way]; old != nil && w.nodes[old.node] == up {
-		got, err := old.probeAccess()
+		got, err := old.ProbeAccess()
 		// a client with a password logs in again when it is refused
-		if got == want && (c.login == "" || want != access{}) {
+		if got == want && (c.login == "" || want != etcdcaller.Access{}) {
 			old.interrupted = false
 			return
-		} else if got != want && (!got.within(want) || !old.interrupted) {
+		} else if got != want && (!got.Within(want) || !old.interrupted) {
 			fail("its old", got, err)
 		}
 	}
 
 	c.disconnect(way)
-	var got access
+	var got etcdcaller.Access
 	_, port := w.portFor(c, id)
-	conn := protocols[way].connect(w.t, port, c.host)
-	err := conn.logIn(c.login)
+	conn := etcdcaller.Protocols[way].Connect(w.t, port, c.host)
+	err := conn.LogIn(c.login)
 	if err == nil {
-		c.conns[way] = &modelConn{clientConn: conn, node: id}
-		got, err = conn.probeAccess()
+		c.conns[way] = &modelConn{Conn: conn, node: id}
+		got, err = conn.ProbeAccess()
 	} else {
-		conn.close()
+		conn.Close()
 	}
 	if got != want {
 		fail("a new", got, err)
@@ -221,7 +231,7 @@ func (w *crossing) checkConnection(c *modelClient, id flotilla.NodeID, way int) 
 func (c *modelClient) disconnect(ways ...int) {
 	for way, conn := range c.conns {
 		if conn != nil && (len(ways) == 0 || slices.Contains(ways, way)) {
-			conn.close()
+			conn.Close()
 			c.conns[way] = nil
 		}
 	}

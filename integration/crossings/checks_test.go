@@ -1,6 +1,6 @@
 //go:build integration
 
-package etcd_test
+package crossings
 
 import (
 	"cmp"
@@ -23,6 +23,7 @@ import (
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -180,7 +181,7 @@ func (w *crossing) put(id flotilla.NodeID, k *tenant) error {
 		// a copy has it already
 		_, _ = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: writeLease, TTL: 1e6})
 		r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{
-			Key:   []byte(nameKey),
+			Key:   []byte(etcdcaller.NameKey),
 			Value: []byte(k.name),
 			Lease: writeLease,
 		})

@@ -1,0 +1,36 @@
+// Package crossings tests that features which work alone also work together. It has only tests,
+// which need the build tag integration:
+//
+//	go test -tags integration ./integration/crossings -crossing-seeds 100
+//
+// TestCrossings runs complete nodes on simulated time. Each seed draws a sequence of steps:
+// administrative operations, faults and recoveries, in any order. After each step, the test
+// compares the cluster with a model of what it has promised. Some seeds have two sites. Each site
+// has its own cluster, backup and model, and every step can happen at either.
+//
+// TestClientsKeepTheirKeyspaceAndRights runs the same model with only the steps about rights, and
+// tries every client after each. TestEveryOperationIsInTheCrossings demands a step for each
+// operation of package ops.
+//
+// # Files
+//
+// The tests and the model:
+//   - crossings_test.go: the tests, their flags, and how steps are drawn
+//   - model_test.go: the model, and its connections to the cluster
+//   - main_test.go: TestMain and two small helpers
+//
+// The steps:
+//   - tenants_test.go: keyspaces, rights, settings and the backup
+//   - nodes_test.go: members, groups and faults
+//   - recover_test.go: recoveries, and what they may lose
+//   - links_test.go: following a source, switching, and the way back
+//   - sites_test.go: the second site, and the loss of a site or of the network between the two
+//   - declared_test.go: declaring a standby site and failing over, and what a declaration must do
+//
+// The checks after each step:
+//   - checks_test.go: what must hold of every site
+//   - rights_test.go: the clients, and what each may do
+//   - pages_test.go: the same for metrics and the browser of keys
+//   - standby_test.go: what must hold of standbys and of fenced sources
+//   - reads_test.go: the operations that change nothing
+package crossings

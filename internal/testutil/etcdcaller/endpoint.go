@@ -1,0 +1,58 @@
+package etcdcaller
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"net"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"flotilla/server/etcd/etcdtest"
+)
+
+// Endpoint is a port of a node, with the TLS configuration of its client, or nil.
+type Endpoint struct {
+	Cluster *etcdtest.Cluster
+	Addr    string
+	TLS     *tls.Config
+}
+
+// At returns the endpoint at addr for a client with the configuration conf.
+func At(c *etcdtest.Cluster, addr string, conf *tls.Config) Endpoint {
+	return Endpoint{Cluster: c, Addr: addr, TLS: conf}
+}
+
+// Dial connects under a host name, or by address if host is empty.
+func (d Endpoint) Dial(t *testing.T, host string) *grpc.ClientConn {
+	security := insecure.NewCredentials()
+	if d.TLS != nil {
+		security = credentials.NewTLS(d.TLS)
+	}
+	options := []grpc.DialOption{grpc.WithTransportCredentials(security), grpc.WithContextDialer(d.Cluster.DialTCP)}
+	if host != "" {
+		options = append(options, grpc.WithAuthority(host))
+	}
+	conn := mustValue(grpc.NewClient("passthrough:///"+d.Addr, options...))
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// DialHTTP1 returns a dialer that does the TLS itself, if the endpoint has any.
+func (d Endpoint) DialHTTP1(host string) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, _, _ string) (net.Conn, error) {
+		conn, err := d.Cluster.DialTCP(ctx, d.Addr)
+		if err != nil || d.TLS == nil {
+			return conn, err
+		}
+		conf := d.TLS.Clone()
+		address, _, _ := net.SplitHostPort(d.Addr)
+		conf.ServerName = cmp.Or(host, address)
+		secure := tls.Client(conn, conf)
+		// later, a reader and a writer would share its mutex, which stops simulated time
+		return secure, secure.Handshake()
+	}
+}

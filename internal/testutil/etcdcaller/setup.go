@@ -1,0 +1,107 @@
+package etcdcaller
+
+import (
+	"context"
+	"encoding/base64"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// PasswordOf returns the password that AddUser gives a user.
+func PasswordOf(user string) string { return "password of " + user }
+
+// WithToken returns a context whose gRPC calls carry the token of a login.
+func WithToken(ctx context.Context, token string) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "token", token)
+}
+
+// AddUser proposes a user whose password is cheap to check. The etcd port would hash it at bcrypt's
+// default cost, which takes about a second under the race detector.
+func AddUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user string) {
+	hash := mustValue(bcrypt.GenerateFromPassword([]byte(PasswordOf(user)), bcrypt.MinCost))
+	request := mustValue(proto.Marshal(&pb.AuthUserAddRequest{
+		Name:           user,
+		HashedPassword: base64.StdEncoding.EncodeToString(hash),
+	}))
+	result := mustValue(n.Host.Group(keyspace).ProposeWait(
+		t.Context(), mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(request)),
+	))
+	mustValue(mvccwire.ReadAnswer(result.Value))
+}
+
+// EnableAuth adds root and the users, who may read and write below their names, and switches Auth
+// on. conn leads to the keyspace with all rights.
+func EnableAuth(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, conn *grpc.ClientConn, users ...string) {
+	t.Helper()
+	ctx, auth := t.Context(), pb.NewAuthClient(conn)
+	awaitService(t, auth)
+	for _, user := range append(users, "root") {
+		mustValue(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
+		AddUser(t, n, keyspace, user)
+		mustValue(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
+			Name: user,
+			Perm: &authpb.Permission{
+				PermType: authpb.Permission_READWRITE,
+				Key:      []byte(user + "/"),
+				RangeEnd: []byte(user + "0"),
+			},
+		}))
+		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: user}))
+	}
+	mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+}
+
+// awaitService waits for up to a minute until a keyspace answers.
+func awaitService(t testing.TB, auth pb.AuthClient) {
+	t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for {
+		_, err := auth.UserList(t.Context(), &pb.AuthUserListRequest{})
+		if err == nil {
+			return
+		}
+		if !time.Now().Before(deadline) {
+			t.Fatal(err)
+		}
+		testenv.Must(t, syncutil.Sleep(t.Context(), 10*time.Millisecond))
+	}
+}
+
+// DropBinding leaves the trust in ca as version 0.3 has stored it.
+func DropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
+	for _, r := range c.Node(1).Host.View().Revocations() {
+		if strings.Contains(r.Name, string(certauth.IDOf(ca.Certificate))) {
+			testenv.Must(t, c.Node(1).Host.Admin().Unrevoke(t.Context(), r))
+		}
+	}
+}
+
+// AddHostNames gives a node a certificate that lists further hosts.
+func AddHostNames(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
+	address, _, _ := net.SplitHostPort(c.Node(id).Addr)
+	bundle := mustValue(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))
+	testenv.Must(t, c.Node(id).Host.TLS().Swap(mustValue(bundle.Credentials())))
+}
+
+func mustValue[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}

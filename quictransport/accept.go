@@ -11,15 +11,16 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// handshakeKey finds, in a connection's context, the function that keeps its end from counting as a
-// failed handshake.
+// handshakeKey is the key of a func() bool in an incoming connection's context. Until accept calls
+// that function, the end of the context counts as a failed handshake.
 type handshakeKey struct{}
 
 // errTooManyHandshakes refuses a handshake before it costs anything.
 var errTooManyHandshakes = errors.New("too many handshakes under way")
 
-// connContext counts an incoming handshake, or refuses it at the limit. The address may be forged;
-// under load QUIC's Retry validates it.
+// connContext is called by QUIC when an incoming handshake begins. It counts the handshake as in
+// progress, or refuses it at Limits.Handshakes. The addresses of known peers are exempt from that
+// limit. An address may be forged; under load QUIC's Retry validates it.
 func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	udp, ok := info.RemoteAddr.(*net.UDPAddr)
 	known := ok && (*t.peerAddrs.Load())[unmapAddr(udp.AddrPort())]
@@ -48,13 +49,14 @@ func (t *Transport) accept() {
 		if stop, ok := qc.Context().Value(handshakeKey{}).(func() bool); ok && stop() {
 			t.handshakes.Add(-1)
 		}
-		if why := t.admitConn(qc); why != nil {
-			t.wg.Go(func() { closeWithReason(qc, why.Reason, why.Text) })
+		if refusal := t.admitConn(qc); refusal != nil {
+			t.wg.Go(func() { closeWithReason(qc, refusal.Reason, refusal.Text) })
 		}
 	}
 }
 
-// admitConn dispatches a connection by its negotiated protocol.
+// admitConn dispatches a connection by its negotiated protocol: it is that of a joining node, a
+// client or a peer. admitConn returns the reason to close the connection, or nil if it is admitted.
 func (t *Transport) admitConn(qc *quic.Conn) *CloseError {
 	state := qc.ConnectionState().TLS
 	switch state.NegotiatedProtocol {
@@ -75,7 +77,8 @@ func (t *Transport) admitConn(qc *quic.Conn) *CloseError {
 	return &CloseError{Reason: ReasonRefused, Text: fmt.Sprintf("protocol %q", state.NegotiatedProtocol)}
 }
 
-// serveClient runs a client's connection to its end.
+// serveClient starts a goroutine that serves a client's connection until it ends, or returns the
+// reason to refuse the client.
 func (t *Transport) serveClient(qc *quic.Conn) *CloseError {
 	if t.cfg.ClientConn == nil {
 		return &CloseError{Reason: ReasonRefused, Text: "this node serves no clients"}

@@ -10,15 +10,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// appendLaneSet carries log appends. Senders fill the outboxes, and one goroutine per lane writes
-// them. One mutex guards all lanes, so a batch is queued whole or not at all.
+// appendLaneSet holds the append lanes of a connection: the QUIC streams that carry Raft's log
+// appends. Senders fill the outboxes, and one goroutine per lane writes them. One mutex guards all
+// lanes, so a batch is queued whole or not at all.
 type appendLaneSet struct {
 	mu sync.Mutex
-	// bytes counts what waits and what is being written, in both lanes.
+	// bytes is the size of the frames that are queued or being written, in all lanes together.
 	bytes int
 	lanes [appendLanes]appendLane
 }
 
+// appendLane is one stream, with the frames that wait for its writer.
 type appendLane struct {
 	box    framing.Outbox // guarded by the set's mutex
 	wake   chan struct{}
@@ -36,11 +38,11 @@ func laneOf(g wire.GroupID) int {
 func (c *conn) sendAppends(msgs []wire.Message) error {
 	size := 0
 	for i := range msgs {
-		one := msgs[i].Size()
-		if one > framing.MaxElement {
-			return c.tooLarge("append", one, framing.MaxElement)
+		msgSize := msgs[i].Size()
+		if msgSize > framing.MaxElement {
+			return c.tooLarge("append", msgSize, framing.MaxElement)
 		}
-		size += one
+		size += msgSize
 	}
 
 	set := &c.appends

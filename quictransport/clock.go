@@ -28,7 +28,7 @@ func (t *Transport) tick() {
 		now := clock(time.Since(t.created)) + 1 // never 0, which means "not set"
 		t.coarse.Store(int64(now))
 		// If this process was paused (SIGSTOP, a busy machine), the peers only seem silent: their
-		// frames wait in the socket.
+		// frames are waiting in the socket.
 		paused := now.since(before) > t.limits.Silence/2
 		for _, c := range *t.routes.Load() {
 			if paused {

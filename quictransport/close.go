@@ -25,7 +25,8 @@ func (t *Transport) Close(ctx context.Context) error {
 
 	graceCtx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
-	// first: a peer that receives the goodbye closes the connection
+	// Reset the snapshot streams first, because a peer that receives the goodbye closes the
+	// connection.
 	for _, s := range t.allStreams() {
 		s.Reset(ReasonShutdown)
 	}
@@ -33,11 +34,12 @@ func (t *Transport) Close(ctx context.Context) error {
 	conns := t.allConns()
 	for _, c := range conns {
 		if c.isEstablished() {
-			// the close frame says it too
+			// A failure is harmless: the reason with which the connection closes says goodbye too.
 			_ = c.sendNotice(framing.Notice{Kind: framing.NoticeGoodbye})
 		}
 	}
 
+	// Give the peers time to close their connections.
 	for _, c := range conns {
 		if !c.isEstablished() {
 			continue
@@ -48,6 +50,7 @@ func (t *Transport) Close(ctx context.Context) error {
 		}
 	}
 
+	// Close the remaining connections from this side.
 	var closing sync.WaitGroup
 	for _, c := range conns {
 		c.fail(ReasonShutdown, "node is stopping")

@@ -25,11 +25,11 @@ type Config struct {
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
 	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it.
-	// On Linux, a *net.UDPConn gets IP_RECVERR, by which the death of a peer's process is noticed
-	// at once.
+	// On Linux, IP_RECVERR is set on a *net.UDPConn, so that the death of a peer's process is
+	// noticed immediately.
 	Conn net.PacketConn
-	// Names caches the addresses of the peers' host names. A Host sets it, to keep that over a
-	// restart. If it is nil, the Transport makes its own. The Transport closes it.
+	// Names caches the addresses of the peers' host names. A Host sets it, so that the addresses
+	// survive a restart. If it is nil, the Transport makes its own. The Transport closes it.
 	Names *dnscache.Cache
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
@@ -66,7 +66,8 @@ type Config struct {
 	// Level returns the lowest Profile.Level with which a peer is accepted. It must not block. May
 	// be nil.
 	Level func() uint8
-	// Starts finds data directories that went back in time. Nil checks nothing.
+	// Starts detects data directories that were reverted to an older copy. If nil, nothing is
+	// checked.
 	Starts Starts
 	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at
 	// each start of a node and secret: derive it from the node's private key. Zero turns this off.
@@ -116,7 +117,7 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// validate refuses what would make no sense; zero fields are defaults.
+// validate refuses limits that make no sense. Zero fields stand for their defaults.
 func (l Limits) validate() error {
 	for _, v := range []int{
 		l.LaneBytes, l.Forwards, l.ForwardBytes, l.Peers, l.Clients, l.Handshakes, l.UnvalidatedPerSecond,

@@ -14,9 +14,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// conn is one QUIC connection with an authenticated peer. Its run goroutine owns its lifecycle: it
-// alone closes the QUIC connection and joins the lanes' goroutines. Others request the close
-// with fail.
+// conn is one QUIC connection with an authenticated peer.
+//
+// Each side opens its lanes, which are one-way streams, and begins each with a preface that
+// identifies the node. A conn goes through these stages:
+//
+//   - validated: this side has accepted the peer's preface.
+//   - ready, or established: the peer has accepted ours too, and messages to the peer are routed
+//     over this conn.
+//   - ended: ctx is done.
+//
+// The run goroutine owns the lifecycle: it alone closes the QUIC connection and joins the lanes'
+// goroutines. Others request the close with fail.
 type conn struct {
 	t    *Transport
 	qc   *quic.Conn
@@ -33,8 +42,7 @@ type conn struct {
 	forward forwardLane
 	tail    tail
 
-	// validated is closed once the peer's preface is accepted, ready once the peer has accepted
-	// ours too and the connection is the one in use.
+	// validated and ready are closed when the connection reaches the stage of that name.
 	validated, ready chan struct{}
 	// closeRequest buffers the arguments of the first fail. The method run closes the connection
 	// with them.
@@ -48,13 +56,14 @@ type conn struct {
 	// rejectedProcess is the last process that was refused in favour of this connection; guarded by
 	// the transport's mutex.
 	rejectedProcess rejectedProcess
-	// seen are the lanes the peer has opened; guarded by mu.
+	// seen holds the kind and index of each lane that the peer has opened; guarded by mu.
 	seen map[[2]uint8]bool
 
-	// lastReceived is when the last frame arrived, refusedSince when the fence began to refuse this
-	// peer (0: it does not).
+	// lastReceived is when the last frame arrived. refusedSince is when the epoch fence began to
+	// refuse this peer's frames, or 0 while it admits them. Both are of type clock.
 	lastReceived, refusedSince atomic.Int64
-	// lastFrame is lastReceived without the allowance that is made after a pause of this process.
+	// lastFrame is when the last frame really arrived. Unlike lastReceived, it is not moved forward
+	// after a pause of this process.
 	lastFrame atomic.Int64
 	// goodbye is set once the peer has said that it is stopping.
 	goodbye atomic.Bool
@@ -102,8 +111,8 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 // everything it started is joined.
 func (c *conn) run() {
 	if c.t.ban(c.peer) != nil {
-		// It gets no preface. If this node's disk is newer than the ban, it would refuse that, and
-		// never learn why it is refused.
+		// Send a banned peer no preface. If this node's disk is newer than the ban, the peer would
+		// refuse our preface, and never learn that it is banned.
 		c.wg.Go(c.acceptLanes)
 	} else if err := c.open(); err != nil {
 		// Start no readers: they would answer the peer on streams that do not exist.
@@ -119,12 +128,12 @@ func (c *conn) run() {
 		c.wg.Go(c.probeSuspectedPeer)
 	}
 
-	late := time.AfterFunc(prefaceTimeout, func() {
+	prefaceTimer := time.AfterFunc(prefaceTimeout, func() {
 		if !c.isEstablished() {
 			c.fail(ReasonBadFrame, "no preface in time")
 		}
 	})
-	defer late.Stop()
+	defer prefaceTimer.Stop()
 
 	select {
 	case why := <-c.closeRequest:
@@ -155,17 +164,18 @@ func (c *conn) emit(kind EventKind, err error) {
 
 // open opens this side's lanes and writes their prefaces. Nothing here waits for the peer.
 func (c *conn) open() error {
+	const controlUrgency, forwardUrgency, appendUrgency = 0, 2, 3
 	var err error
-	c.control.stream, err = c.openLane(framing.LaneControl, 0, 0)
+	c.control.stream, err = c.openLane(framing.LaneControl, 0, controlUrgency)
 	if err != nil {
 		return err
 	}
-	c.forward.stream, err = c.openLane(framing.LaneForward, 0, 2)
+	c.forward.stream, err = c.openLane(framing.LaneForward, 0, forwardUrgency)
 	if err != nil {
 		return err
 	}
 	for i := range c.appends.lanes {
-		c.appends.lanes[i].stream, err = c.openLane(framing.LaneAppend, uint8(i), 3)
+		c.appends.lanes[i].stream, err = c.openLane(framing.LaneAppend, uint8(i), appendUrgency)
 		if err != nil {
 			return err
 		}
@@ -192,24 +202,25 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 func (c *conn) markAlive() { c.lastReceived.Store(int64(c.t.now())) }
 
 // checkHealth runs at each tick. It closes the connection if the peer is silent or keeps sending
-// stale frames, or if a lane is stuck. Otherwise it sends a beacon.
+// stale frames, or if a lane is stuck. Otherwise it sends a beacon, an empty frame that shows the
+// peer that this node is alive.
 func (c *conn) checkHealth(now clock) {
-	l := &c.t.limits
-	if now.since(clock(c.lastReceived.Load())) > l.Silence {
-		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", l.Silence))
+	limits := &c.t.limits
+	if now.since(clock(c.lastReceived.Load())) > limits.Silence {
+		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", limits.Silence))
 		return
 	}
-	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > max(refuseTimeout, l.Silence) {
+	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > max(refuseTimeout, limits.Silence) {
 		c.fail(ReasonStaleEpoch, "it keeps sending frames of a stale epoch")
 		return
 	}
 
 	c.expireInbound(now, context.DeadlineExceeded)
-	timeout := max(stallTimeout, l.Silence)
-	limit := now - clock(timeout)
-	stuck := c.forward.stall.stuck(limit)
+	timeout := max(stallTimeout, limits.Silence)
+	stalledBefore := now - clock(timeout)
+	stuck := c.forward.stall.stuck(stalledBefore)
 	for i := range c.appends.lanes {
-		stuck = stuck || c.appends.lanes[i].stall.stuck(limit)
+		stuck = stuck || c.appends.lanes[i].stall.stuck(stalledBefore)
 	}
 	if stuck {
 		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", timeout))

@@ -11,90 +11,93 @@ import (
 	"flotilla/raft/wire"
 )
 
-// minBeaconsToSkip is how many beacon intervals Limits.Silence must span for a beacon to be
-// skipped, which can double the gap between frames.
+// minBeaconsToSkip is how many beacon intervals Limits.Silence must span before a beacon may be
+// skipped. Skipping one can double the gap between frames.
 const minBeaconsToSkip = 5
 
-// controlLane writes votes, heartbeats, acknowledgements, notices and beacons. It has no queue of
-// its own: a frame is stamped and handed to QUIC at once, or refused at once when the stream has
-// no credit.
+// controlLane is the stream that carries votes, heartbeats, acknowledgements, notices and beacons
+// (empty frames that show that this node is alive). It has no queue of its own: a frame is stamped
+// with the node's epochs and handed to QUIC immediately, or refused if the stream has no flow
+// control credit.
 type controlLane struct {
 	mu     sync.Mutex
 	stream *quic.SendStream // set before the connection is known to anybody, then immutable
 	box    framing.Outbox   // empty whenever mu is free
 	// used says that messages were written since the last call of beacon; guarded by mu.
 	used bool
-	// sentCommits is the count of commits that the peer was last sent, 0 if that may not have
-	// arrived.
+	// sentCommits is the count of this node's durable commits that was last sent to the peer (see
+	// queueCommitCount). It is 0 if that notice may not have arrived.
 	sentCommits atomic.Uint64
 }
 
 // sendControl writes msgs as one or few frames, all of them or none.
 func (c *conn) sendControl(msgs []wire.Message) error {
-	l := &c.control
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	lane := &c.control
+	lane.mu.Lock()
+	defer lane.mu.Unlock()
 	c.queueCommitCount()
 	for i := range msgs {
-		l.box.AddMessage(&msgs[i])
+		lane.box.AddMessage(&msgs[i])
 	}
 	err := c.flushControl(len(msgs))
-	l.used = err == nil
+	lane.used = err == nil
 	c.tail.recordWrite()
 	return err
 }
 
 // sendNotice writes one notice.
 func (c *conn) sendNotice(n framing.Notice) error {
-	l := &c.control
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.box.AddNotice(n)
+	lane := &c.control
+	lane.mu.Lock()
+	defer lane.mu.Unlock()
+	lane.box.AddNotice(n)
 	return c.flushControl(1)
 }
 
-// beacon writes an empty frame, unless messages took its place since the last call.
+// beacon writes an empty frame, unless messages were written since the last call and so have shown
+// that this node is alive.
 func (c *conn) beacon() error {
-	l := &c.control
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.used && c.t.limits.Silence >= minBeaconsToSkip*c.t.limits.Beacon {
-		l.used = false
+	lane := &c.control
+	lane.mu.Lock()
+	defer lane.mu.Unlock()
+	if lane.used && c.t.limits.Silence >= minBeaconsToSkip*c.t.limits.Beacon {
+		lane.used = false
 		return nil
 	}
 	c.queueCommitCount()
-	l.box.AddFrame(0, nil)
+	lane.box.AddFrame(0, nil)
 	return c.flushControl(1)
 }
 
 // ping writes an empty frame.
 func (c *conn) ping() {
-	l := &c.control
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.box.AddFrame(0, nil)
+	lane := &c.control
+	lane.mu.Lock()
+	defer lane.mu.Unlock()
+	lane.box.AddFrame(0, nil)
 	_ = c.flushControl(1) // a full lane has frames in flight that need an answer too
 }
 
-// flushControl hands what is in the outbox to QUIC; l.mu is held. QUIC copies or refuses, it does
-// not wait.
+// flushControl hands the frames in the outbox to QUIC, which copies or refuses them without
+// waiting. If they are refused, messages is added to the count of dropped messages. The lane's
+// mutex is held.
 func (c *conn) flushControl(messages int) error {
-	l := &c.control
-	defer l.box.Reset()
+	lane := &c.control
+	defer lane.box.Reset()
 	stamp := c.t.cfg.Fence.Stamp()
-	for i := range l.box.Frames() {
-		l.box.Sealed(i, stamp)
+	for i := range lane.box.Frames() {
+		lane.box.Sealed(i, stamp)
 	}
 
 	stats := &c.t.counters.lanes[framing.LaneControl]
-	err := l.stream.TryWriteAll(l.box.Bytes())
+	err := lane.stream.TryWriteAll(lane.box.Bytes())
 	switch {
 	case err == nil:
-		stats.sentFrames.Add(uint64(l.box.Frames()))
-		stats.sentBytes.Add(uint64(l.box.Len()))
+		stats.sentFrames.Add(uint64(lane.box.Frames()))
+		stats.sentBytes.Add(uint64(lane.box.Len()))
 		return nil
 	case errors.Is(err, quic.ErrWouldBlock):
-		l.sentCommits.Store(0)
+		lane.sentCommits.Store(0)
 		stats.dropped.Add(uint64(messages))
 		return c.overloaded("control lane")
 	}

@@ -8,11 +8,11 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// When a process dies and its machine lives, the machine answers the next datagram with "port
-// unreachable" (icmp_linux.go). Anybody can forge that, and it may be about an earlier process. So
-// it only makes this node probe the peer, which counts as dead if it then fails to acknowledge a
-// frame in time. A peer that is merely paused or hard to reach causes no such report, and keeps
-// Limits.Silence.
+// When a process dies and its machine lives, the machine answers the next datagram with the ICMP
+// report "port unreachable" (icmp_linux.go). Anybody can forge such a report, and it may be about
+// an earlier process. So a report only makes this node probe the peer. The peer counts as dead if
+// it then fails to acknowledge a frame in time. A peer that is merely paused or hard to reach
+// causes no report, and is given the whole of Limits.Silence.
 
 // portClosed handles a report that nobody listens at addr. It does not block.
 func (t *Transport) portClosed(addr netip.AddrPort) {
@@ -38,8 +38,8 @@ func (c *conn) probeSuspectedPeer() {
 }
 
 // probe sends an empty frame, and reports whether any packet of the peer arrives in the time that
-// an acknowledgement may take. QUIC acknowledges by itself, so every release answers, however busy
-// its handler is.
+// an acknowledgement may take. QUIC acknowledges automatically, so a peer of any release answers,
+// however busy its handler is.
 func (c *conn) probe() bool {
 	before := c.qc.ConnectionStats()
 	c.ping()
@@ -48,7 +48,8 @@ func (c *conn) probe() bool {
 	if syncutil.Sleep(c.ctx, timeout) != nil {
 		return true // the connection has ended for another reason
 	}
-	// this process was held up, and the answer may wait in the socket
+	// If the sleep took far too long, this process was held up, and the answer may still be waiting
+	// in the socket.
 	if time.Since(began) > 2*timeout {
 		_ = syncutil.Sleep(c.ctx, timeout)
 	}

@@ -37,9 +37,10 @@ func (p *peer) stop() {
 	}
 }
 
-// Redial closes the connections to all peers, and for the time of Limits.Silence dials each without
-// waiting for it to dial. A node calls it to learn whether its peers still accept it: one that does
-// not will never dial. It may be called before Start.
+// Redial closes the connections to all peers. For the duration of Limits.Silence, it then dials
+// each peer without waiting for the peer to dial first. A node calls Redial to learn whether its
+// peers still accept it, because a peer that does not would never dial. It may be called
+// before Start.
 func (t *Transport) Redial() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -60,18 +61,19 @@ func (p *peer) waitsForPeer() bool {
 	return p.t.cfg.Self > p.id && !time.Now().Before(p.t.urgentUntil)
 }
 
-// keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the
-// other after dialTimeout.
+// keepConnected is the peer's dialling goroutine. It sleeps while the peer is connected, and
+// otherwise dials with back-off. Of two nodes, the one with the lower id dials immediately, and the
+// other only after dialTimeout.
 func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	var (
-		backoff time.Duration
-		up      time.Time // since when connected; zero when not
+		backoff        time.Duration
+		connectedSince time.Time // zero while not connected
 	)
 	for ctx.Err() == nil {
 		addr, connected := p.target()
 		if connected {
-			if up.IsZero() {
-				up = time.Now()
+			if connectedSince.IsZero() {
+				connectedSince = time.Now()
 			}
 			sleep(ctx, wake, nil)
 			continue
@@ -79,11 +81,11 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 
 		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is
 		// not hammered.
-		if !up.IsZero() && time.Since(up) >= p.t.limits.Silence {
+		if !connectedSince.IsZero() && time.Since(connectedSince) >= p.t.limits.Silence {
 			backoff = 0
 		}
 
-		up = time.Time{}
+		connectedSince = time.Time{}
 		if backoff > 0 {
 			_ = syncutil.Sleep(ctx, backoff) // ctx is checked below
 		}
@@ -114,13 +116,13 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// sleep waits until wake is signalled, over fires or ctx ends, and reports whether it was woken.
-// over may be nil.
-func sleep(ctx context.Context, wake <-chan struct{}, over <-chan time.Time) bool {
+// sleep waits until wake is signalled, timeout fires or ctx ends, and reports whether it was woken.
+// timeout may be nil.
+func sleep(ctx context.Context, wake <-chan struct{}, timeout <-chan time.Time) bool {
 	select {
 	case <-wake:
 		return true
-	case <-over:
+	case <-timeout:
 	case <-ctx.Done():
 	}
 	return false
@@ -146,11 +148,12 @@ func (p *peer) recordFailure(err error) bool {
 	return p.t.shouldReportLocked(p.id, err)
 }
 
-// errConnected says that an attempt was given up, because the peer has connected by itself.
+// errConnected says that a dial was given up, because the peer has connected to this node
+// meanwhile.
 var errConnected = errors.New("the peer has connected")
 
-// dialUnlessConnected is dial until the peer connects. A second connection could replace that one,
-// and fail the requests on it.
+// dialUnlessConnected is like dial, but gives up with errConnected as soon as the peer is
+// connected. A second connection could replace the first, and fail the requests on it.
 func (p *peer) dialUnlessConnected(ctx context.Context, addr string) (*conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -230,7 +233,8 @@ func (t *Transport) exemptLocked(addr netip.AddrPort) {
 		return
 	}
 	addrs := map[netip.AddrPort]bool{key: true}
-	// otherwise start afresh, to shed the old addresses of peers that moved
+	// Keep the known addresses unless there are too many. Starting afresh sheds the old addresses
+	// of peers that have moved.
 	if len(known) <= 2*t.limits.Peers {
 		maps.Copy(addrs, known)
 	}

@@ -8,7 +8,8 @@
 // forward lane for requests and replies. Send never blocks. A slow, dead or hostile peer does not
 // hold up the others.
 //
-//	t, err := quictransport.New(quictransport.Config{Cluster: id, ClusterName: "flotilla", Self: 1, ...})
+//	cfg := quictransport.Config{Cluster: id, ClusterName: "flotilla", Self: 1, ...}
+//	t, err := quictransport.New(cfg)
 //	err = t.Start(handler)
 //	err = t.SetPeer(2, "10.0.0.2:7400")
 //	err = t.Send(2, wire.LaneControl, msgs)

@@ -15,30 +15,30 @@ type errorThrottle struct {
 }
 
 // allow reports whether text should be logged, and if so records it.
-func (h *errorThrottle) allow(text string, now time.Time) bool {
+func (e *errorThrottle) allow(text string, now time.Time) bool {
 	switch {
-	case slices.Contains(h.texts, text):
+	case slices.Contains(e.texts, text):
 		return false
-	case len(h.texts) < maxReportedErrors:
-		h.texts = append(h.texts, text)
-	case now.Sub(h.last) < errorReportInterval:
+	case len(e.texts) < maxReportedErrors:
+		e.texts = append(e.texts, text)
+	case now.Sub(e.last) < errorReportInterval:
 		return false
 	default:
-		h.texts = append(h.texts[1:], text)
+		e.texts = append(e.texts[1:], text)
 	}
-	h.last = now
+	e.last = now
 	return true
 }
 
 // shouldReportLocked reports whether to emit an event for a peer's error; mu is held.
 func (t *Transport) shouldReportLocked(id wire.NodeID, err error) bool {
-	h := t.errorThrottles[id]
-	if h == nil {
+	throttle := t.errorThrottles[id]
+	if throttle == nil {
 		if len(t.errorThrottles) >= t.limits.Peers { // bound the map when many nodes come and go
 			clear(t.errorThrottles)
 		}
-		h = &errorThrottle{}
-		t.errorThrottles[id] = h
+		throttle = &errorThrottle{}
+		t.errorThrottles[id] = throttle
 	}
-	return h.allow(err.Error(), time.Now())
+	return throttle.allow(err.Error(), time.Now())
 }

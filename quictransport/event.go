@@ -72,8 +72,8 @@ func (e Event) Trouble() bool {
 	return false
 }
 
-// Said returns the peer's close reason: the one for which the peer closed the connection, 0 when it
-// did not.
+// Said returns the reason that the peer gave for closing the connection, or 0 if the peer did not
+// close it.
 func (e Event) Said() Reason {
 	if closed, ok := errors.AsType[*CloseError](e.Err); ok && closed.Remote {
 		return closed.Reason

@@ -9,11 +9,14 @@ import (
 )
 
 // admit checks a frame's stamp (its sender's epochs) against the epoch fence, before the rest of
-// the frame is decoded. A stale frame is refused with a notice. The notice's own stamp carries the
-// current epoch, so the sender catches up in one round trip. An implausible epoch ends the
+// the frame is decoded, and reports whether the frame may be handled. An epoch counts the
+// leaderships of group 0, and the fence refuses frames from an earlier one than this node has seen.
+//
+// A stale frame is refused with a notice. The notice's own stamp carries the current epoch, so the
+// sender catches up in one round trip. An implausible epoch gives an error, which ends the
 // connection.
-func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
-	err := c.t.cfg.Fence.Admit(s)
+func (c *conn) admit(stamp epoch.Stamp, lane *laneReader) (bool, error) {
+	err := c.t.cfg.Fence.Admit(stamp)
 	if err == nil {
 		if c.refusedSince.Load() != 0 {
 			c.refusedSince.Store(0)
@@ -30,13 +33,13 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 		c.emit(EventStale, err)
 	}
 
-	// A refusal that does not fit into the lane is dropped: the next frame is refused too, and each
-	// beacon carries the epoch.
+	// If the notice does not fit into the control lane, it is dropped. That is harmless: the peer's
+	// next frame is refused too, and each beacon carries the epoch.
 	_ = c.sendNotice(framing.Notice{
 		Kind:  framing.NoticeRefused,
-		Lane:  l.kind,
-		Index: l.index,
-		Seq:   l.seq,
+		Lane:  lane.kind,
+		Index: lane.index,
+		Seq:   lane.seq,
 	})
 	return false, nil
 }
@@ -45,8 +48,9 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 func (c *conn) handleNotice(n framing.Notice) {
 	switch n.Kind {
 	case framing.NoticeRefused:
-		// The epoch was observed when this frame was admitted. Raft repeats its messages by itself;
-		// forwards are written again, with a new stamp.
+		// The peer has refused one of our frames as stale. This node has already observed the
+		// peer's epoch, when it admitted the notice. Raft repeats its messages automatically.
+		// Forwarded requests and replies are written again, with a new stamp.
 		c.t.counters.refusalsReceived.Add(1)
 		c.control.sentCommits.Store(0)
 		if n.Lane == framing.LaneForward {

@@ -14,24 +14,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forwardLane carries requests and replies, matched by an id that the requester chooses. All
-// requests share one stream each way, because opening a stream can block and a half-closed stream
-// leaks credit.
+// forwardLane carries requests to a peer, and this node's replies to the peer's requests. A reply
+// is matched to its request by an id that the requester chooses. This file has the requesting side
+// and the writer; serve.go has the answering side.
+//
+// All requests share one stream each way, because opening a stream can block and a half-closed
+// stream leaks flow control credit.
 type forwardLane struct {
-	stream  *quic.SendStream
-	wake    chan struct{}
-	stall   stallWatch
+	stream *quic.SendStream
+	wake   chan struct{}
+	stall  stallWatch
+	// callers lets the writer gather the next requests of callers that were answered together.
 	callers syncutil.Coalescer
-	// idle holds calls whose result was read. An abandoned call is not reused, because its result
-	// may still come.
+	// idle holds calls for reuse, once their result was read. An abandoned call is not reused,
+	// because its result may still come.
 	idle sync.Pool
 
 	mu sync.Mutex // guards everything below
-	// bytes counts what waits and what is being written.
+	// bytes is the size of the frames that are queued or being written.
 	bytes int
 	box   framing.Outbox
-	items int // in box
-	// written numbers the frames of this lane; sent keeps the latest for a refusal by the fence.
+	items int // the number of items in box
+	// written numbers the frames of this lane. sent keeps the latest frames, so that one can be
+	// sent again if the peer's epoch fence refuses it.
 	written uint64
 	sent    framing.Ring
 	// calls are this side's requests in flight; nil once the connection has ended.
@@ -53,7 +58,7 @@ func (l *forwardLane) init() {
 // call is one request in flight.
 type call struct {
 	bytes int
-	done  chan result // holds one
+	done  chan result // buffered, for the only result
 }
 
 type result struct {
@@ -68,31 +73,31 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 		timeout = uint64(max(1, time.Until(deadline).Milliseconds()))
 	}
 
-	l, lim := &c.forward, &c.t.limits
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	it := framing.Item{Kind: framing.ItemRequest, Number: timeout, Body: body}
+	lane, limits := &c.forward, &c.t.limits
+	lane.mu.Lock()
+	defer lane.mu.Unlock()
+	item := framing.Item{Kind: framing.ItemRequest, Number: timeout, Body: body}
 	switch {
-	case l.calls == nil:
+	case lane.calls == nil:
 		return 0, nil, c.unreachable()
-	case len(l.calls) >= lim.Forwards, l.callBytes > 0 && l.callBytes+len(body) > lim.ForwardBytes:
+	case len(lane.calls) >= limits.Forwards, lane.callBytes > 0 && lane.callBytes+len(body) > limits.ForwardBytes:
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way",
-			len(l.calls), l.callBytes)
-	case l.bytes > 0 && l.bytes+it.Size() > lim.LaneBytes:
+			len(lane.calls), lane.callBytes)
+	case lane.bytes > 0 && lane.bytes+item.Size() > limits.LaneBytes:
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.overloaded("forward lane")
 	}
 
-	l.lastID++
-	k := l.idle.Get().(*call)
-	k.bytes = len(body)
-	l.calls[l.lastID] = k
-	l.callBytes += k.bytes
+	lane.lastID++
+	pending := lane.idle.Get().(*call)
+	pending.bytes = len(body)
+	lane.calls[lane.lastID] = pending
+	lane.callBytes += pending.bytes
 	c.t.counters.forwardsOut.Add(1)
-	it.ID = l.lastID
-	l.add(it)
-	return it.ID, k, nil
+	item.ID = lane.lastID
+	lane.add(item)
+	return item.ID, pending, nil
 }
 
 // add appends one item; mu is held.
@@ -111,10 +116,13 @@ func (l *forwardLane) queued() int {
 	return l.items
 }
 
-// expectsMore reports whether more requests are in flight than items wait for the writer. Requests
-// of many groups come in bursts, each from a goroutine of its own, and so do their replies. Go runs
-// the writer as soon as the first has woken it, so each would get a frame and a datagram, unless
-// the writer lets the others run first. A lone request and its reply never wait.
+// expectsMore reports whether the writer should yield, because more items are likely to follow.
+// That is so if more requests are in flight than items are queued.
+//
+// Requests of many groups come in bursts, each from a goroutine of its own, and so do their
+// replies. Go runs the writer as soon as the first item has woken it. Unless the writer lets the
+// other goroutines run first, each item would get a frame and a datagram of its own. A lone request
+// and its reply never wait.
 func (l *forwardLane) expectsMore() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,23 +132,24 @@ func (l *forwardLane) expectsMore() bool {
 // removeCall removes a pending call and reports whether it existed; the lane's mutex is held.
 func (c *conn) removeCall(id uint64) (*call, bool) {
 	l := &c.forward
-	k, ok := l.calls[id]
+	pending, ok := l.calls[id]
 	if ok {
 		delete(l.calls, id)
-		l.callBytes -= k.bytes
+		l.callBytes -= pending.bytes
 		c.t.counters.forwardsOut.Add(-1)
 	}
-	return k, ok
+	return pending, ok
 }
 
-// complete hands a reply to the caller; one that nobody waits for any more is dropped.
+// complete hands a result to the caller of request id. It drops the result if the caller has
+// stopped waiting.
 func (c *conn) complete(id uint64, r result) {
 	c.forward.mu.Lock()
-	k, ok := c.removeCall(id)
+	pending, ok := c.removeCall(id)
 	c.forward.mu.Unlock()
 	if ok {
 		c.forward.callers.Expect(1)
-		k.done <- r
+		pending.done <- r
 	}
 }
 
@@ -154,11 +163,11 @@ func (c *conn) abandon(id uint64) {
 	}
 }
 
-// reply waits for the reply to a call.
-func (c *conn) reply(ctx, until context.Context, id uint64, k *call) ([]byte, error) {
+// reply waits for the reply to a call. If ctx or until ends first, it abandons the call.
+func (c *conn) reply(ctx, until context.Context, id uint64, pending *call) ([]byte, error) {
 	select {
-	case r := <-k.done:
-		c.forward.idle.Put(k)
+	case r := <-pending.done:
+		c.forward.idle.Put(pending)
 		if r.err != nil {
 			return nil, r.err
 		}
@@ -182,45 +191,48 @@ func (c *conn) endForwards() {
 	l.callBytes = 0
 	l.mu.Unlock()
 	c.t.counters.forwardsOut.Add(-int64(len(calls)))
-	for _, k := range calls {
-		k.done <- result{err: c.peerError(wire.CodeUnknownOutcome, "connection ended before the reply")}
+	for _, pending := range calls {
+		pending.done <- result{err: c.peerError(wire.CodeUnknownOutcome, "connection ended before the reply")}
 	}
 }
 
 // writeForwards is the writer goroutine of the forward lane.
 func (c *conn) writeForwards() {
-	l := &c.forward
+	lane := &c.forward
 	var out framing.Outbox // owned by this goroutine, swapped with the lane's
-	for c.await(l.wake) {
-		l.callers.Gather(l.queued)
-		if l.expectsMore() {
+	for c.await(lane.wake) {
+		lane.callers.Gather(lane.queued)
+		if lane.expectsMore() {
 			runtime.Gosched()
 		}
 
-		l.mu.Lock()
-		out, l.box, l.items = l.box, out, 0
-		l.mu.Unlock()
+		lane.mu.Lock()
+		out, lane.box = lane.box, out
+		lane.items = 0
+		lane.mu.Unlock()
 		for i := range out.Frames() {
 			frame := out.Sealed(i, c.t.cfg.Fence.Stamp())
 			count, elements := out.Elements(i)
-			l.mu.Lock()
-			l.written++
-			// Before the write: the refusal may be back before Write returns.
-			l.sent.Keep(l.written, count, elements)
-			l.mu.Unlock()
-			if !c.write(l.stream, &l.stall, frame) {
+			lane.mu.Lock()
+			lane.written++
+			// Keep the frame before writing it, because the peer's refusal may arrive before the
+			// write returns.
+			lane.sent.Keep(lane.written, count, elements)
+			lane.mu.Unlock()
+			if !c.write(lane.stream, &lane.stall, frame) {
 				return
 			}
 			c.t.counters.lanes[framing.LaneForward].sent(len(frame))
-			l.mu.Lock()
-			l.bytes -= len(frame)
-			l.mu.Unlock()
+			lane.mu.Lock()
+			lane.bytes -= len(frame)
+			lane.mu.Unlock()
 		}
 		out.Reset()
 	}
 }
 
-// resend queues a refused frame once more; its new stamp is put on when it is written.
+// resend queues frame seq again, after the peer's epoch fence has refused it. The frame gets a new
+// stamp when it is written.
 func (c *conn) resend(seq uint64) {
 	l := &c.forward
 	l.mu.Lock()
@@ -262,11 +274,11 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 		return nil, c.tooLarge("request", len(request), framing.MaxBody)
 	}
 
-	id, k, err := c.request(ctx, request)
+	id, pending, err := c.request(ctx, request)
 	if err != nil {
 		return nil, err
 	}
-	return c.reply(ctx, until, id, k)
+	return c.reply(ctx, until, id, pending)
 }
 
 // errorOf converts a handler's error for the wire. An error without a code becomes

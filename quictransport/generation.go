@@ -8,45 +8,50 @@ import (
 	"flotilla/raft/wire"
 )
 
-// peerRequirements says with which data directory a peer may come.
+// peerRequirements says which program version and which data directory a peer must have to be
+// accepted. A generation identifies a data directory.
 type peerRequirements struct {
-	upgraded        bool  // the peer must have Profile.Upgraded
-	level           uint8 // and at least this Profile.Level
-	registered, own wire.Generation
-	applied         wire.Index
+	upgraded   bool            // the peer must have Profile.Upgraded
+	level      uint8           // and at least this Profile.Level
+	registered wire.Generation // the peer's generation in this node's catalog; 0 if unknown
+	own        wire.Generation // this node's generation
+	applied    wire.Index      // how far this node's catalog has applied its log
 }
 
-// requirementsFor asks the catalog about a peer. It reads the index last: if the catalog changes in
-// between, the check gets stricter.
+// requirementsFor asks the catalog about a peer. It reads the applied index last, so that a change
+// of the catalog in between can only make the check stricter.
 func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
-	e := peerRequirements{own: t.cfg.Generation, applied: math.MaxUint64}
+	req := peerRequirements{own: t.cfg.Generation, applied: math.MaxUint64}
 	if t.cfg.Generations != nil {
-		e.registered = t.cfg.Generations(peer)
+		req.registered = t.cfg.Generations(peer)
 	}
-	e.upgraded = t.cfg.Upgraded != nil && t.cfg.Upgraded()
+	req.upgraded = t.cfg.Upgraded != nil && t.cfg.Upgraded()
 	if t.cfg.Level != nil {
-		e.level = t.cfg.Level()
+		req.level = t.cfg.Level()
 	}
 	if t.cfg.Registration != nil {
-		e.applied = t.cfg.Registration(peer).Applied
+		req.applied = t.cfg.Registration(peer).Applied
 	}
-	return e
+	return req
 }
 
 // refuse returns why the sender of p is not accepted, or nil.
-func (e peerRequirements) refuse(p *framing.Preface) *CloseError {
-	if p.Profile.Level < e.level {
+//
+// A peer with another generation than the registered one is accepted only if its catalog is newer
+// than this node's, which may have missed the replacement of the peer's directory.
+func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
+	if p.Profile.Level < req.level {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
 			"the cluster is at upgrade level %d, which this version does not know: upgrade the program of node %d",
-			e.level,
+			req.level,
 			p.Node,
 		)}
 	}
-	if e.upgraded && !p.Profile.Upgraded {
+	if req.upgraded && !p.Profile.Upgraded {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
 			"the cluster uses what flotilla 0.2 and older do not know: upgrade the program of node %d", p.Node)}
 	}
-	if e.registered == 0 || e.registered == p.Generation || p.Registration.Overrules(e.applied, e.own) {
+	if req.registered == 0 || req.registered == p.Generation || p.Registration.Overrules(req.applied, req.own) {
 		return nil
 	}
 
@@ -54,6 +59,6 @@ func (e peerRequirements) refuse(p *framing.Preface) *CloseError {
 		"node %d came with data generation %d, %d is registered: its directory was replaced",
 		p.Node,
 		p.Generation,
-		e.registered,
+		req.registered,
 	)}
 }

@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	// sendTries is how often a datagram is offered to a socket that keeps failing with the errors
-	// of earlier ones.
+	// sendTries is how often a datagram is offered to a socket that keeps failing with the ICMP
+	// errors of earlier datagrams.
 	sendTries = 4
-	// maxUnexplained is how many reads in a row may fail without a report. A few do, if a writer
-	// takes the report first.
+	// maxUnexplained is how many reads in a row may fail without a report in the error queue. A few
+	// such failures are normal, because a writer may take the report first.
 	maxUnexplained = 1000
 	// maxReportsPerDrain bounds one visit to the error queue, so that a flood cannot hold a reader
 	// or writer there.
@@ -42,9 +42,11 @@ type icmpSocket struct {
 	udpSocket
 	raw     syscall.RawConn
 	batches batchReader
-	closed  func(netip.AddrPort)
+	// closed is called with each address that is reported to have no listener.
+	closed func(netip.AddrPort)
 
-	// held while the queue is emptied, so that a report is counted when drainErrorQueue returns
+	// mu is held while the error queue is emptied, so that every report has been counted when
+	// drainErrorQueue returns.
 	mu      sync.Mutex
 	reports atomic.Uint64 // ICMP errors so far
 }
@@ -184,9 +186,11 @@ func icmpError(oob []byte) (syscall.Errno, bool) {
 		extended := h.Level == unix.IPPROTO_IP && h.Type == unix.IP_RECVERR ||
 			h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_RECVERR
 		// struct sock_extended_err begins with four bytes of errno and one of origin.
-		if extended &&
-			len(m.Data) > 4 &&
-			(m.Data[4] == unix.SO_EE_ORIGIN_ICMP || m.Data[4] == unix.SO_EE_ORIGIN_ICMP6) {
+		if !extended || len(m.Data) <= 4 {
+			continue
+		}
+		origin := m.Data[4]
+		if origin == unix.SO_EE_ORIGIN_ICMP || origin == unix.SO_EE_ORIGIN_ICMP6 {
 			return syscall.Errno(binary.NativeEndian.Uint32(m.Data)), true
 		}
 	}

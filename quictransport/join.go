@@ -21,7 +21,7 @@ import (
 
 // Joiner is the sender of a request to join the cluster.
 type Joiner struct {
-	// Name is what its certificate says, the zero Name when it showed none.
+	// Name is the identity in the joiner's certificate, or the zero Name if it showed none.
 	Name pki.Name
 	Addr net.Addr
 }
@@ -35,7 +35,8 @@ const (
 	joinRefusal  = 1 // a wire.Error follows
 )
 
-// admitJoiner serves one request of a joiner, unless too many are served.
+// admitJoiner starts a goroutine that serves the one request of a joiner, or returns the reason to
+// refuse the joiner.
 func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *CloseError {
 	from := Joiner{Addr: qc.RemoteAddr()}
 	if len(state.PeerCertificates) > 0 {
@@ -78,8 +79,8 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 	return nil
 }
 
-// serveJoin reads one request, answers it and waits until the joiner has gone: a close from here
-// could overtake the reply.
+// serveJoin reads one request, answers it and waits until the joiner has disconnected. If this side
+// closed the connection first, the close could overtake the reply.
 func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	limit := joinTimeout
 	if from.anonymous() {
@@ -91,7 +92,7 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	defer context.AfterFunc(qc.Context(), cancel)()
 	if err := t.respondToJoin(ctx, qc, from); err != nil {
 		reason := ReasonBadFrame
-		// the stream and ctx share one deadline
+		// The stream and ctx share one deadline, so either may report the timeout.
 		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) {
 			reason = ReasonSilence
 		}
@@ -102,6 +103,7 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	closeWithReason(qc, ReasonShutdown, "answered")
 }
 
+// respondToJoin reads the joiner's request, passes it to Config.Join and writes the answer.
 func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joiner) error {
 	s, err := qc.AcceptStream(ctx)
 	if err != nil {
@@ -141,7 +143,7 @@ func readSized(r io.Reader, limit uint32) ([]byte, error) {
 		return nil, fmt.Errorf("%d bytes declared, %d at most", n, limit)
 	}
 	body, err := byteio.ReadFrameBody(r, nil, int(n), bytes.MinRead)
-	if err == io.ErrUnexpectedEOF { // the counts below say that
+	if err == io.ErrUnexpectedEOF { // the counts in the message below show that it was unexpected
 		err = io.EOF
 	}
 	if err != nil {
@@ -216,7 +218,7 @@ func askJoin(
 	if err != nil && !errors.As(err, &refused) {
 		switch {
 		case errors.Is(err, net.ErrClosed):
-			// the stream may learn of the connection's end before its context does
+			// The stream may learn of the connection's end before the connection's context does.
 			err = closeErrorOf(err)
 		case qc.Context().Err() != nil:
 			err = endOf(qc)
@@ -226,6 +228,7 @@ func askJoin(
 	return reply, err
 }
 
+// requestOnce sends request on a new stream and reads the reply.
 func requestOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, error) {
 	s, err := qc.OpenStreamSync(ctx)
 	if err != nil {

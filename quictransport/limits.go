@@ -34,8 +34,8 @@ const (
 	// maxAnonymousJoiners bounds the joiners without a certificate, so they cannot crowd out
 	// the others.
 	maxAnonymousJoiners = 4
-	// maxJoinRequest and maxJoinReply bound what a joiner asks and gets: the reply has the catalog,
-	// of up to 64 MiB.
+	// maxJoinRequest and maxJoinReply bound a joiner's request and the reply to it. The reply
+	// contains the catalog, of up to 64 MiB.
 	maxJoinRequest = 64 << 10
 	maxJoinReply   = 65 << 20
 	// streamWindow and connWindow are the flow control windows. They are fixed, and the
@@ -83,8 +83,8 @@ const (
 	// refuseTimeout is how long a peer may keep sending stale frames despite refusals. An honest
 	// peer stops after a round trip.
 	refuseTimeout = 5 * time.Second
-	// dialTimeout is how long the node with the higher id waits for the other to dial before it
-	// does itself, for networks in which only one direction can be dialled.
+	// dialTimeout is how long the node with the higher id waits for the other to dial, before it
+	// dials too. It must dial in networks in which only one direction can be dialled.
 	dialTimeout = time.Second
 	// errorReportInterval is the minimum time between reports about a peer that has used up
 	// maxReportedErrors.
@@ -98,14 +98,14 @@ const (
 
 // Limits are the bounds of a Transport that an embedder may change. A zero field means the default.
 type Limits struct {
-	// LaneBytes bounds what waits in one connection's append lanes together, and in its forward
-	// lane. Default 8 MiB.
+	// LaneBytes bounds the data that is queued in one connection's append lanes together, and
+	// separately that in its forward lane. Default 8 MiB.
 	LaneBytes int
 	// Forwards bounds the requests in flight to one peer, and those being served for it.
 	// Default 4096.
 	Forwards int
-	// ForwardBytes bounds the sum of the requests in flight to one peer, and of those being served
-	// for it. Default 8 MiB.
+	// ForwardBytes bounds the total size of the requests in flight to one peer, and of those being
+	// served for it. Default 8 MiB.
 	ForwardBytes int
 	// Peers bounds the connections of nodes. Default 256.
 	Peers int

@@ -128,8 +128,8 @@ func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 	return wire.NoNode
 }
 
-// Profile returns what a node said of itself when it last connected, and from which data directory.
-// id may be this node.
+// Profile returns the profile that a node sent when it last connected, and the generation of its
+// data directory. id may be this node.
 func (t *Transport) Profile(id wire.NodeID) (framing.Profile, wire.Generation) {
 	if id == t.cfg.Self {
 		return t.cfg.Profile, t.cfg.Generation
@@ -190,8 +190,9 @@ func (t *Transport) begin(c *conn) *CloseError {
 	return nil
 }
 
-// establish starts using a connection that both sides have validated. If there are two, both sides
-// choose the same one.
+// establish puts a connection to use, once both sides have accepted each other's preface. It
+// replaces the connection that was in use, if any. Both sides prefer the same of two connections
+// (see refuseDuplicate).
 func (t *Transport) establish(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,13 +215,16 @@ func (t *Transport) establish(c *conn) error {
 		t.notifyLocked(p.id, wire.PeerUp)
 	}
 
-	p.conn, p.lastErr, c.establishedAt = c, nil, time.Now()
+	c.establishedAt = time.Now()
+	p.conn = c
+	p.lastErr = nil
 	p.hello = c.hello
 	if p.cancelDial != nil {
 		p.cancelDial(errConnected)
 	}
 
-	// a node dials from the socket that it listens on
+	// A node dials from the socket that it listens on, so the remote address of any connection is
+	// one at which the peer can be reached.
 	t.cfg.Names.Reached(p.addr, c.qc.RemoteAddr())
 	c.markAlive()
 	t.counters.connected.Add(1)
@@ -254,24 +258,29 @@ func (t *Transport) validateLocked(c *conn) error {
 	return nil
 }
 
-// refuseDuplicate returns why c must not replace old, or "". A newer incarnation at the same
-// address wins, because the old process must have released the socket. Between the same two
-// processes, the connection dialled by the lower id wins. If one side dialled both, the newer wins,
-// because that side has abandoned the older.
+// refuseDuplicate returns why c must not replace old, the connection in use to the same peer, or ""
+// if it may. The rules are:
+//
+//   - A newer incarnation (a later start of the node) at the same address wins, because the old
+//     process must have released the socket.
+//   - Between the same two processes, the connection dialled by the lower id wins.
+//   - If one side dialled both, the newer wins, because that side has abandoned the older.
 func (t *Transport) refuseDuplicate(old, c *conn) string {
-	was, is := old.hello, c.hello
+	current, candidate := old.hello, c.hello
 	switch {
-	case is.Incarnation < was.Incarnation:
-		return fmt.Sprintf("incarnation %d, but incarnation %d is connected", is.Incarnation, was.Incarnation)
-	case is.Incarnation == was.Incarnation && is.Boot != was.Boot:
+	case candidate.Incarnation < current.Incarnation:
+		return fmt.Sprintf("incarnation %d, but incarnation %d is connected",
+			candidate.Incarnation, current.Incarnation)
+	case candidate.Incarnation == current.Incarnation && candidate.Boot != current.Boot:
 		return "another process with the same identity is connected: was the data directory copied?"
-	case is.Boot == was.Boot && old.dialed != c.dialed && c.dialed != (t.cfg.Self < c.peer):
+	case candidate.Boot == current.Boot && old.dialed != c.dialed && c.dialed != (t.cfg.Self < c.peer):
 		return "the connection dialled by the lower node id is kept"
 	}
 	return ""
 }
 
-// drop takes an ended connection out of use.
+// drop takes an ended connection out of use, notifies the handler if the peer is thereby down, and
+// emits an event.
 func (t *Transport) drop(c *conn, end *CloseError) {
 	if end.Remote && end.Reason == ReasonShutdown {
 		t.notifyGoodbye(c) // the goodbye itself may have been lost
@@ -283,7 +292,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	if c.isEstablished() {
 		kind = EventClosed
 		if time.Since(c.establishedAt) >= t.limits.Silence {
-			// the connection lasted, so report old errors again if they recur
+			// The connection has lasted, so report earlier errors again if they recur.
 			delete(t.errorThrottles, c.peer)
 		}
 	} else {
@@ -314,7 +323,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	}
 }
 
-// publishLocked replaces the routes; mu is held.
+// publishLocked replaces t.routes with the connections that are in use; mu is held.
 func (t *Transport) publishLocked() {
 	routes := make(map[wire.NodeID]*conn, len(t.peers))
 	for id, p := range t.peers {
@@ -330,12 +339,12 @@ func (t *Transport) publishLocked() {
 func (t *Transport) notifyGoodbye(c *conn) {
 	t.mu.Lock()
 	p := t.peers[c.peer]
-	stops := !c.goodbye.Swap(true) && !t.closing && p != nil && p.conn == c
-	if stops {
+	report := !c.goodbye.Swap(true) && !t.closing && p != nil && p.conn == c
+	if report {
 		t.notifyLocked(p.id, wire.PeerGoodbye)
 	}
 	t.mu.Unlock()
-	if stops {
+	if report {
 		c.emit(EventGoodbye, nil)
 	}
 }
@@ -348,8 +357,8 @@ func (t *Transport) notifyDeathLocked(c *conn) {
 	}
 }
 
-// notifyLocked queues a notification for the handler; mu is held. Handshakes bound how fast
-// notifications can come.
+// notifyLocked queues a notification for the handler; mu is held. The queue needs no limit, because
+// handshakes bound how fast notifications can come.
 func (t *Transport) notifyLocked(id wire.NodeID, e wire.PeerEvent) {
 	t.notifications = append(t.notifications, peerNotification{id, e})
 	syncutil.Notify(t.notify)

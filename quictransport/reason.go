@@ -12,8 +12,8 @@ import (
 // numbers never change.
 type Reason uint8
 
-// ReasonNone ends the stream of a snapshot whose owner is done with it. A connection never ends
-// with it.
+// ReasonNone ends a snapshot stream whose owner is done with it. A connection to a peer never ends
+// with this reason.
 const ReasonNone Reason = 0
 
 // The reasons that are sent to the peer.
@@ -49,8 +49,8 @@ const (
 	// ReasonClone: another process of the other side's node is connected, and has proved to
 	// be alive.
 	ReasonClone Reason = 18
-	// ReasonShutOut: the operator has declared the other side gone for good, and the cluster goes
-	// on without it.
+	// ReasonShutOut: the operator has declared the other side permanently lost, and the cluster
+	// goes on without it.
 	ReasonShutOut Reason = 19
 )
 

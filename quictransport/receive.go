@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// acceptLanes takes the peer's streams and starts a reader for each.
+// acceptLanes accepts the peer's lanes, which are one-way streams, and starts a reader for each.
 func (c *conn) acceptLanes() {
 	for {
 		s, err := c.qc.AcceptUniStream(c.ctx)
@@ -28,13 +28,14 @@ func (c *conn) acceptLanes() {
 // readLane reads one lane until the connection ends. Any error on the lane closes this connection
 // with a matching Reason.
 func (c *conn) readLane(s *quic.ReceiveStream) {
-	if err := c.serveLane(s); !c.failFor(err) { // the end of a stream that must not end, or a reset
+	// any other error means that the lane was closed or reset
+	if err := c.serveLane(s); !c.failFor(err) {
 		c.fail(ReasonBadFrame, fmt.Sprintf("lane ended: %v", err))
 	}
 }
 
-// failFor ends the connection if err is a refusal or a breach of the protocol. It reports whether
-// the connection is ending.
+// failFor closes the connection if err is a refusal of the peer or a breach of the protocol. It
+// reports whether the connection is ending.
 func (c *conn) failFor(err error) bool {
 	var refused *CloseError
 	switch {
@@ -51,7 +52,8 @@ func (c *conn) failFor(err error) bool {
 	return true
 }
 
-// serveLane returns why the lane could not be read any further, never nil.
+// serveLane checks the lane's preface and then handles its frames. It returns the error that ended
+// the lane, never nil.
 func (c *conn) serveLane(s *quic.ReceiveStream) error {
 	p, err := readPreface(s)
 	if err != nil {
@@ -60,7 +62,8 @@ func (c *conn) serveLane(s *quic.ReceiveStream) error {
 	if err := c.acceptPreface(&p); err != nil {
 		return err
 	}
-	// Entries of appends are handed on without a copy.
+	// The entries of appends are handed on without a copy, so each frame of an append lane needs
+	// memory of its own.
 	r := laneReader{
 		c:      c,
 		kind:   p.Lane,
@@ -107,7 +110,7 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 		if err := c.t.validate(c); err != nil {
 			return err
 		}
-		// Nothing is sent on a connection before this; so the first frame tells the peer that it is
+		// No frame is sent on a connection before this one, so it tells the peer that it has been
 		// accepted.
 		if err := c.beacon(); err != nil {
 			return fmt.Errorf("first frame: %w", err)
@@ -117,7 +120,8 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 
 	gate := c.ready
 	if p.Lane == framing.LaneControl {
-		gate = c.validated // its first frame closes c.ready
+		// the control lane must not wait for c.ready, which its first frame closes
+		gate = c.validated
 	}
 	return c.waitForGate(gate)
 }
@@ -132,8 +136,9 @@ func (c *conn) waitForGate(gate <-chan struct{}) error {
 	}
 }
 
-// identify validates a preface. The cluster id is checked first, because no other field of a
-// foreign cluster means anything here.
+// identify checks the identity and the versions in a preface, and returns the reason to refuse the
+// peer, if any. The cluster id is checked first, because no other field of a foreign cluster means
+// anything here.
 func (c *conn) identify(p *framing.Preface) error {
 	t := c.t
 	switch {
@@ -149,7 +154,8 @@ func (c *conn) identify(p *framing.Preface) error {
 		}
 	}
 
-	// before the other refusals, after which the peer would go on
+	// Check for a ban before the remaining refusals. After one of those, the peer would
+	// keep trying.
 	if ban := t.ban(c.peer); ban != nil {
 		return ban
 	}
@@ -172,7 +178,8 @@ func (c *conn) identify(p *framing.Preface) error {
 	return c.refuseOlderImage(p)
 }
 
-// recordLane records the lane and reports whether it is the first.
+// recordLane records that the peer has opened the lane of p, and reports whether it is the
+// connection's first. The first preface becomes c.hello, and later ones must agree with it.
 func (c *conn) recordLane(p *framing.Preface) (first bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -200,6 +207,8 @@ type laneReader struct {
 	msgs   []wire.Message
 }
 
+// serve reads and handles frames until an error occurs. The first frame of the control lane shows
+// that the peer has accepted this side, and so establishes the connection.
 func (l *laneReader) serve() error {
 	for {
 		frame, err := l.frames.Next()
@@ -226,7 +235,8 @@ func (l *laneReader) serve() error {
 	}
 }
 
-// handleFrame handles one frame: the fence first, then the content.
+// handleFrame handles one frame. It checks the frame's epochs against the fence before it decodes
+// the content.
 func (l *laneReader) handleFrame(frame []byte) error {
 	l.reader.Reset(frame)
 	stamp, withNotice, err := framing.ReadHead(&l.reader)

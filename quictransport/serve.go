@@ -13,15 +13,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// handleForwards handles the items of an admitted frame.
+// handleForwards handles the items of a frame of the forward lane: the peer's requests and
+// cancellations, and its answers to this node's requests. The epoch fence has admitted the
+// frame's stamp.
 func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 	r := &l.reader
 	for range r.ArrayLen(wire.MaxBatchMessages) {
-		it := framing.ReadItem(r)
+		item := framing.ReadItem(r)
 		if r.Err() != nil {
 			break
 		}
-		if err := l.c.handleItem(it, stamp); err != nil {
+		if err := l.c.handleItem(item, stamp); err != nil {
 			return err
 		}
 	}
@@ -32,26 +34,26 @@ func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 }
 
 // handleItem handles one item. It copies bodies, because the frame's buffer is reused.
-func (c *conn) handleItem(it framing.Item, stamp epoch.Stamp) error {
-	switch it.Kind {
+func (c *conn) handleItem(item framing.Item, stamp epoch.Stamp) error {
+	switch item.Kind {
 	case framing.ItemRequest:
 		// The sender of a request must have applied the current epoch, not just observed it.
 		if err := c.t.cfg.Fence.AdmitAuthority(stamp); err != nil {
 			c.t.counters.authorityRefused.Add(1)
-			c.respond(it.ID, nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
+			c.respond(item.ID, nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
 			return nil
 		}
-		return c.serve(it)
+		return c.serve(item)
 	case framing.ItemReply:
-		c.complete(it.ID, result{reply: bytes.Clone(it.Body)})
+		c.complete(item.ID, result{reply: bytes.Clone(item.Body)})
 	case framing.ItemError:
-		c.complete(it.ID, result{err: it.Err})
+		c.complete(item.ID, result{err: item.Err})
 	case framing.ItemCancel:
 		c.forward.mu.Lock()
-		s := c.forward.serving[it.ID]
+		req := c.forward.serving[item.ID]
 		c.forward.mu.Unlock()
-		if s != nil {
-			s.cancelRequest(context.Canceled)
+		if req != nil {
+			req.cancelRequest(context.Canceled)
 		}
 	}
 	return nil
@@ -60,10 +62,12 @@ func (c *conn) handleItem(it framing.Item, stamp epoch.Stamp) error {
 // ForwardStarter is a Handler that can serve some requests without a goroutine for each.
 type ForwardStarter interface {
 	Handler
-	// StartForward begins a request, which is valid during the call, and must not block. It calls
-	// done once, now or later, with what HandleForward would return. After leave, which cancels the
-	// request and may be called repeatedly, done must have run. If it returns nil, it has done
-	// nothing, and the request goes to HandleForward.
+	// StartForward begins to serve a request, and must not block. request is valid during the call.
+	// StartForward calls done once, now or later, with the result that HandleForward would return.
+	//
+	// It returns a function that cancels the request and may be called repeatedly. When that
+	// function returns, done must have run. If StartForward returns nil, it has done nothing, and
+	// the request goes to HandleForward.
 	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (cancelRequest func(cause error))
 }
 
@@ -81,85 +85,88 @@ type inboundRequest struct {
 }
 
 // serve starts the handler of one request, or answers that there are too many.
-func (c *conn) serve(it framing.Item) error {
-	l, lim := &c.forward, &c.t.limits
-	s := &inboundRequest{c: c, id: it.ID, bytes: len(it.Body)}
-	l.mu.Lock()
-	_, twice := l.serving[it.ID]
-	full := len(l.serving) >= lim.Forwards || l.servingBytes > 0 && l.servingBytes+s.bytes > lim.ForwardBytes
-	if !twice && !full {
-		l.serving[it.ID] = s
-		l.servingBytes += s.bytes
+func (c *conn) serve(item framing.Item) error {
+	lane, limits := &c.forward, &c.t.limits
+	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body)}
+	lane.mu.Lock()
+	_, duplicate := lane.serving[item.ID]
+	full := len(lane.serving) >= limits.Forwards ||
+		lane.servingBytes > 0 && lane.servingBytes+req.bytes > limits.ForwardBytes
+	if !duplicate && !full {
+		lane.serving[item.ID] = req
+		lane.servingBytes += req.bytes
 	}
 
-	l.mu.Unlock()
+	lane.mu.Unlock()
 	switch {
-	case twice:
-		return fmt.Errorf("request %d while request %d is under way: %w", it.ID, it.ID, framing.ErrBadFrame)
+	case duplicate:
+		return fmt.Errorf("request %d while request %d is under way: %w", item.ID, item.ID, framing.ErrBadFrame)
 	case full:
-		c.respond(it.ID, nil, &wire.Error{
+		c.respond(item.ID, nil, &wire.Error{
 			Code:   wire.CodeOverloaded,
 			Detail: fmt.Sprintf("node %d serves too many requests", c.t.cfg.Self),
 		})
 	default:
 		c.t.counters.forwardsIn.Add(1)
-		s.start(it.Body, time.Duration(it.Number)*time.Millisecond)
+		req.start(item.Body, time.Duration(item.Number)*time.Millisecond)
 	}
 	return nil
 }
 
-// start hands the request to the handler. A timeout of 0 is none.
-func (s *inboundRequest) start(request []byte, timeout time.Duration) {
-	c := s.c
+// start hands the request to the handler: to StartForward if possible, and otherwise to
+// HandleForward in a new goroutine. A timeout of 0 means none.
+func (req *inboundRequest) start(request []byte, timeout time.Duration) {
+	c := req.c
 	if h, ok := c.t.handler.(ForwardStarter); ok {
-		s.cancelRequest = h.StartForward(c.peer, request, s.finish)
-		if s.cancelRequest != nil {
-			// the coarse clock lags, which would end the request early
+		req.cancelRequest = h.StartForward(c.peer, request, req.finish)
+		if req.cancelRequest != nil {
+			// Read the exact time. The coarse clock lags, which would end the request early.
 			now := time.Since(c.t.created)
-			s.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
+			req.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
 			return
 		}
 	}
 
 	ctx, cancel := c.requestContext(timeout)
-	s.cancelRequest = func(error) { cancel() }
+	req.cancelRequest = func(error) { cancel() }
 	body := bytes.Clone(request)
 	c.wg.Go(func() {
 		defer cancel()
-		s.finish(c.t.handler.HandleForward(ctx, c.peer, body))
+		req.finish(c.t.handler.HandleForward(ctx, c.peer, body))
 	})
 }
 
 // finish frees the request's share of the limits and answers it.
-func (s *inboundRequest) finish(reply []byte, err error) {
-	l := &s.c.forward
+func (req *inboundRequest) finish(reply []byte, err error) {
+	l := &req.c.forward
 	l.mu.Lock()
-	delete(l.serving, s.id)
-	l.servingBytes -= s.bytes
+	delete(l.serving, req.id)
+	l.servingBytes -= req.bytes
 	l.mu.Unlock()
-	s.c.t.counters.forwardsIn.Add(-1)
-	s.c.respond(s.id, reply, err)
+	req.c.t.counters.forwardsIn.Add(-1)
+	req.c.respond(req.id, reply, err)
 }
 
-// expireInbound cancels the requests in a ForwardStarter whose time is over at now.
+// expireInbound cancels those requests in a ForwardStarter that have expired at now. Other requests
+// end with their contexts.
 func (c *conn) expireInbound(now clock, cause error) {
 	var expired []*inboundRequest
 	c.forward.mu.Lock()
-	for _, s := range c.forward.serving {
-		if at := clock(s.expires.Load()); at != 0 && at <= now {
-			expired = append(expired, s)
+	for _, req := range c.forward.serving {
+		if at := clock(req.expires.Load()); at != 0 && at <= now {
+			expired = append(expired, req)
 		}
 	}
 	c.forward.mu.Unlock()
-	for _, s := range expired {
-		s.cancelRequest(cause)
+	for _, req := range expired {
+		req.cancelRequest(cause)
 	}
 }
 
 // respond queues the reply to the peer's request id. If the reply does not fit, it sends
 // CodeUnknownOutcome instead, because the request may have been applied.
 func (c *conn) respond(id uint64, reply []byte, err error) {
-	it := framing.Item{Kind: framing.ItemReply, ID: id, Body: reply}
+	item := framing.Item{Kind: framing.ItemReply, ID: id, Body: reply}
 	if err == nil && len(reply) > framing.MaxBody {
 		err = &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
@@ -167,24 +174,24 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 		}
 	}
 
-	l := &c.forward
-	l.mu.Lock()
-	if l.bytes > 2*c.t.limits.LaneBytes {
+	lane := &c.forward
+	lane.mu.Lock()
+	if lane.bytes > 2*c.t.limits.LaneBytes {
 		// Errors may exceed the lane's limit, because a caller waits for each. At twice the limit,
 		// disconnect a peer that keeps asking and never reads.
-		l.mu.Unlock()
+		lane.mu.Unlock()
 		c.fail(ReasonOverload, "replies are not read")
 		return
 	}
-	defer l.mu.Unlock()
-	if err == nil && l.bytes > 0 && l.bytes+it.Size() > c.t.limits.LaneBytes {
+	defer lane.mu.Unlock()
+	if err == nil && lane.bytes > 0 && lane.bytes+item.Size() > c.t.limits.LaneBytes {
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
 	}
 	if err != nil {
-		it = framing.Item{Kind: framing.ItemError, ID: id, Err: errorOf(err)}
+		item = framing.Item{Kind: framing.ItemError, ID: id, Err: errorOf(err)}
 	}
-	l.add(it)
+	lane.add(item)
 }
 
 // requestContext returns the context of a served request: it ends with the connection, and after

@@ -85,7 +85,7 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 	qs.SetPriority(snapshotUrgency, true)
 	p := c.preface
 	p.Lane = framing.LaneSnapshot
-	// a new stream has credit for it: this does not wait
+	// This write does not wait, because a new stream has enough flow control credit for a preface.
 	if _, err := qs.Write(p.Append(nil)); err != nil {
 		s.Reset(ReasonNone)
 		return nil, c.unreachable()

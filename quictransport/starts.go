@@ -11,19 +11,20 @@ import (
 // catalog/starts), which reveals a data directory that was reverted to an older copy. Its methods
 // are called from many goroutines and must not block.
 type Starts interface {
-	// Own returns this process, with the commits that are durable now.
+	// Own returns the start of this process, with the number of log commits that are durable now.
 	Own() wire.Start
-	// Seen returns the latest point at which peer was seen. Note records one.
+	// Seen returns the latest point in the history of peer's data directory that this node has
+	// seen. Note records such a point.
 	Seen(peer wire.NodeID) wire.Start
 	Note(peer wire.NodeID, s wire.Start)
-	// Check returns an error if this node's data directory never was at the point at which peer has
-	// seen it.
+	// Check returns an error if this node's data directory has never reached seen, the point at
+	// which peer has seen it. The directory is then an older copy.
 	Check(peer wire.NodeID, seen wire.Start) error
 }
 
-// Withdraw self-fences this node: it leaves its cluster because its data directory is reverted:
-// every connection to a peer is closed with ReasonReverted and why, none is dialled, and none is
-// accepted. Clients are not affected.
+// Withdraw takes this node out of its cluster, because its data directory was reverted to an older
+// copy. Every connection to a peer is closed with ReasonReverted and the text why. From then on no
+// peer is dialled or accepted. Clients are not affected.
 //
 // The channel that it returns receives a value when a peer dials this node afterwards. That shows
 // two things: this process has the node's registered address, and that peer is connected to no
@@ -39,9 +40,10 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 	return t.dialed
 }
 
-// refuseOlderImage refuses a peer that keeps no record of starts if it repeats a start that was
-// made with one. Such a peer is an image from before an upgrade, and cannot check itself. After a
-// mere downgrade the count of starts goes on.
+// refuseOlderImage refuses a peer that was restored from a disk image made before an upgrade. Such
+// a peer runs an older program that keeps no record of starts, so it cannot check itself. It shows
+// by its incarnation (its count of starts), which is no higher than one that this node has seen
+// from the newer program. A peer that was merely downgraded passes, because its count goes on.
 func (c *conn) refuseOlderImage(p *framing.Preface) error {
 	seen := c.preface.Seen
 	if p.KeepsStarts || seen.Incarnation == 0 || p.Generation != seen.Generation || p.Incarnation > seen.Incarnation {
@@ -52,14 +54,15 @@ func (c *conn) refuseOlderImage(p *framing.Preface) error {
 		p.Node, p.Incarnation, seen.Incarnation)}
 }
 
-// recordStart remembers how far the peer has come. It is called only after the peer has passed its
-// own check.
+// recordStart notes the peer's current start and its count of durable commits. It is called only
+// after the peer has checked its own directory against this node's record.
 func (c *conn) recordStart(commits uint64) {
 	if c.t.cfg.Starts == nil {
 		return
 	}
 	s := wire.Start{Generation: c.hello.Generation}
-	// else the peer would not find this start in its record after an upgrade
+	// Note the process only if the peer records its starts too. Otherwise, after an upgrade, the
+	// peer would miss this start in its own record and take its directory for reverted.
 	if c.hello.KeepsStarts {
 		s.Incarnation = c.hello.Incarnation
 		s.Boot = c.hello.Boot
@@ -68,9 +71,9 @@ func (c *conn) recordStart(commits uint64) {
 	c.t.cfg.Starts.Note(c.peer, s)
 }
 
-// queueCommitCount puts this node's count of commits into the control lane's outbox, if it has
-// risen; the lane's mutex is held. Votes and acknowledgements follow it, so a peer knows of a
-// commit before it counts on its content.
+// queueCommitCount puts this node's count of durable log commits into the control lane's outbox, if
+// the count has risen; the lane's mutex is held. The notice precedes votes and acknowledgements, so
+// a peer has noted a commit before it relies on that commit's content.
 func (c *conn) queueCommitCount() {
 	if c.t.cfg.Starts == nil || !c.hello.KeepsStarts {
 		return
@@ -80,16 +83,18 @@ func (c *conn) queueCommitCount() {
 	}
 }
 
-// rejectedProcess is another process that claims the identity of a connected peer, from another
-// address.
+// rejectedProcess is a second process that claims the identity of a connected peer, from another
+// address. since is when that process was first refused.
 type rejectedProcess struct {
 	boot  uint64
 	since clock
 }
 
-// refuseSecondProcess says why c does not replace old, a connection of another process at another
-// address; the transport's mutex is held. If the old process is dead, its connection ends by
-// silence and a later attempt succeeds. If it goes on talking, c is a clone.
+// refuseSecondProcess returns the refusal of c, which comes from another process and another
+// address than old, the connection in use to the same node. The transport's mutex is held.
+//
+// If the old process is dead, its connection soon ends with ReasonSilence, and a later attempt of
+// the new process succeeds. If the old process keeps sending frames, the new one is a clone.
 func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
 	if old.rejectedProcess.since == never || old.rejectedProcess.boot != c.hello.Boot {
 		old.rejectedProcess = rejectedProcess{boot: c.hello.Boot, since: t.now()}
@@ -99,7 +104,8 @@ func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
 		Text: fmt.Sprintf("another process with the same identity is connected from %s: was the data directory copied?",
 			old.qc.RemoteAddr()),
 	}
-	if clock(old.lastFrame.Load()).since(old.rejectedProcess.since) > 2*t.limits.Silence {
+	bothAliveFor := clock(old.lastFrame.Load()).since(old.rejectedProcess.since)
+	if bothAliveFor > 2*t.limits.Silence {
 		why.Reason = ReasonClone
 	}
 	return why

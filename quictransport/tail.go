@@ -10,7 +10,8 @@ import (
 // QUIC sees that a packet is lost once a later one is acknowledged, which takes a round trip. But
 // Raft writes in short bursts and then waits. If the last packet of a burst is lost, no later one
 // comes, and QUIC waits for its probe timeout of over 25 ms. So on a link that has lately lost
-// packets or signalled congestion, empty frames follow each burst. Other links carry none of them.
+// packets or signalled congestion, each burst is followed by a tail of empty frames. Other links
+// carry no tails.
 
 const (
 	// tailFrames is how many empty frames follow a burst. The first, or its acknowledgement, may be
@@ -23,7 +24,7 @@ const (
 	lossyPeriod = 5 * time.Second
 )
 
-// tail is what a connection needs to follow its bursts with empty frames.
+// tail is a connection's state for sending empty frames after its bursts.
 type tail struct {
 	lossy atomic.Bool
 	// wrote is signalled after a write to a lossy link.
@@ -35,8 +36,8 @@ type tail struct {
 }
 
 // updateLossy decides at each tick whether the link counts as lossy. QUIC counts only the losses
-// that a later packet has shown, so the first must be within a burst. From then on the empty frames
-// show the others.
+// that a later packet has revealed, so the first loss that is noticed lies within a burst. From
+// then on the empty frames reveal losses at the end of a burst too.
 func (c *conn) updateLossy(now clock) {
 	t := &c.tail
 	if lost := c.qc.ConnectionStats().PacketsLost; lost != t.lost {
@@ -45,7 +46,7 @@ func (c *conn) updateLossy(now clock) {
 	t.lossy.Store(t.lostAt != never && now.since(t.lostAt) < lossyPeriod)
 }
 
-// recordWrite follows each write of something that a peer waits for.
+// recordWrite must be called after each write of data that the peer waits for.
 func (t *tail) recordWrite() {
 	if t.lossy.Load() {
 		syncutil.Notify(t.wrote)

@@ -29,16 +29,18 @@ type Transport struct {
 	preface framing.Preface // the template; each stream adds its lane
 	qt      *quic.Transport
 	handler Handler
-	// receiveBuffer is what the system granted, in bytes.
+	// receiveBuffer is the size of the UDP receive buffer that the system granted, in bytes.
 	receiveBuffer atomic.Int64
 	counters      counters
 	created       time.Time
-	coarse        atomic.Int64
+	// coarse is the current clock value, which tick advances.
+	coarse atomic.Int64
 	// routes are the connections in use, by peer: replaced whole under mu, read without it.
 	routes atomic.Pointer[map[wire.NodeID]*conn]
 	// peerAddrs are where known peers dial from, exempt from the limit on handshakes;
 	// replaced whole.
-	peerAddrs  atomic.Pointer[map[netip.AddrPort]bool]
+	peerAddrs atomic.Pointer[map[netip.AddrPort]bool]
+	// handshakes counts the incoming handshakes in progress.
 	handshakes atomic.Int64
 
 	// ctx ends when the transport closes, with the cause errClosing.
@@ -58,10 +60,11 @@ type Transport struct {
 	clients        map[*quic.Conn]struct{}
 	joiners        map[*quic.Conn]Joiner
 	errorThrottles map[wire.NodeID]*errorThrottle
-	streams        map[*Stream]struct{} // of snapshots
+	streams        map[*Stream]struct{} // the open snapshot streams
 	notifications  []peerNotification
 	closeErr       error
-	// urgentUntil is until when every peer is dialled at once: see Redial.
+	// Until urgentUntil, this node dials every peer without waiting for the peer to dial:
+	// see Redial.
 	urgentUntil time.Time
 	// withdrawn is the answer to every peer after Withdraw, nil before.
 	withdrawn *CloseError

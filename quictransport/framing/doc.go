@@ -12,7 +12,7 @@
 //	frames := framing.NewReader(stream, false) // the receiving end
 //	frame, err := frames.Next()
 //	r := wire.NewReader(frame)
-//	stamp, withNotice, err := framing.ReadHead(r) // the fence looks at the stamp before anything else is read
+//	stamp, withNotice, err := framing.ReadHead(r) // check the stamp before reading on
 //
 // The tables of bytes are in docs/internals/format.md.
 package framing

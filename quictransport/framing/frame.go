@@ -15,14 +15,23 @@ import (
 // except I/O errors and failures recorded in a wire.Reader.
 var ErrBadFrame = errors.New("bad frame")
 
-// The fixed layout of a frame's head, so that a frame can be filled first and stamped when it is
-// written: u32 length, array of 3 or 4, uint64 observed, uint64 applied, array32 count. The
-// elements follow, and after them, in an array of 4, the notice.
+// A frame is a length, followed by a MessagePack array. Its head has a fixed layout, so that a
+// frame can be filled first and stamped with the sender's epochs only when it is written:
+//
+//	offset  content
+//	 0      u32 length of the rest
+//	 4      array of 3, or of 4 if the frame has a notice
+//	 5      uint64: the observed epoch
+//	14      uint64: the applied epoch
+//	23      array32: the number of elements
+//
+// The elements (Raft messages, or items of the forward lane) follow, and after them the notice.
 const (
 	// LengthBytes is the size of a frame's length prefix.
 	LengthBytes = byteio.FrameHeaderBytes
 	headBytes   = LengthBytes + 1 + 9 + 9 + 5
 
+	// MessagePack's type codes.
 	codeArray3  = 0x93
 	codeArray4  = 0x94
 	codeUint64  = 0xcf
@@ -44,7 +53,8 @@ func setCount(frame []byte, n int) {
 	binary.BigEndian.PutUint32(frame[LengthBytes+20:], uint32(n))
 }
 
-// seal stamps a filled frame and sets its length: the last thing before it is written.
+// seal writes the epochs and the length into a filled frame. It is the last step before the frame
+// is written.
 func seal(frame []byte, s epoch.Stamp) {
 	assert.That(
 		len(frame) >= headBytes && len(frame) <= LengthBytes+MaxFrame,
@@ -57,8 +67,8 @@ func seal(frame []byte, s epoch.Stamp) {
 	binary.BigEndian.PutUint64(frame[LengthBytes+11:], uint64(s.Applied))
 }
 
-// ReadHead reads a frame's stamp, and whether a notice follows the elements. Nothing else is looked
-// at before the fence has admitted the stamp.
+// ReadHead reads a frame's stamp, and whether a notice follows the elements. The caller must not
+// read on before the epoch fence has admitted the stamp.
 func ReadHead(r *wire.Reader) (s epoch.Stamp, withNotice bool, err error) {
 	n := r.ArrayLen(4)
 	if n < 3 && r.Err() == nil {

@@ -7,8 +7,8 @@ type NoticeKind uint8
 
 // The notices.
 const (
-	// NoticeRefused: frame Seq of Lane was refused by the fence; the stamp of this frame carries
-	// the epoch to observe.
+	// NoticeRefused: the sender's epoch fence has refused frame Seq of Lane as stale. The stamp of
+	// the frame with the notice carries the current epoch.
 	NoticeRefused NoticeKind = 1
 	// NoticeGoodbye: the sender is closing down on purpose and waits for this side to close the
 	// connection.
@@ -22,7 +22,8 @@ type Notice struct {
 	Kind  NoticeKind
 	Lane  Lane
 	Index uint8
-	// Seq numbers the frames of one lane stream from 1.
+	// Seq is a count of commits for NoticeCommits. For NoticeRefused it is the number of a frame in
+	// its lane, from 1.
 	Seq uint64
 }
 

@@ -39,7 +39,7 @@ func (o *Outbox) open(size, entries int) {
 	o.entries = entries
 }
 
-// added counts the element that was appended to buf after open.
+// added counts the element that the caller has just appended to buf, after a call of open.
 func (o *Outbox) added() { o.frames[len(o.frames)-1].count++ }
 
 // AddMessage appends one message.
@@ -56,7 +56,7 @@ func (o *Outbox) AddItem(it *Item) {
 	o.added()
 }
 
-// AddNotice appends a frame of its own.
+// AddNotice appends a separate frame that carries n.
 func (o *Outbox) AddNotice(n Notice) {
 	o.frames = append(o.frames, pendingFrame{start: len(o.buf), closed: true})
 	o.buf = appendNotice(o.buf, n)
@@ -93,7 +93,8 @@ func (o *Outbox) frame(i int) []byte {
 	return o.buf[o.frames[i].start:end]
 }
 
-// Sealed returns frame i ready to be written with stamp s. Valid until the next change.
+// Sealed stamps frame i with the epochs s, completes its head and returns it, ready to be written.
+// The result is valid until the next change.
 func (o *Outbox) Sealed(i int, s epoch.Stamp) []byte {
 	frame := o.frame(i)
 	setCount(frame, o.frames[i].count)

@@ -12,14 +12,22 @@ import (
 // version.
 var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 
-// Every preface has minPrefaceFields. This build writes prefaceFields and a Profile if it has one,
-// and skips any that a later one appends.
+// A preface is a MessagePack array that has grown from release to release. Every preface has at
+// least minPrefaceFields. This build writes prefaceFields, and then up to three optional fields for
+// the Profile:
+//
+//   - Keyspaces with EtcdAddr, unless the Profile is zero;
+//   - Upgraded, if it is set;
+//   - Level, if it is not 0 and Upgraded is set.
+//
+// A reader skips any fields that a later release appends.
 const (
 	minPrefaceFields = 10
 	prefaceFields    = 11
 )
 
-// Preface is what each side says first on each lane stream. Layout in docs/internals/format.md.
+// Preface is the first thing that a node writes on each stream to a peer. It identifies the node,
+// its process and the stream's lane. docs/internals/format.md has the layout.
 type Preface struct {
 	Cluster     wire.ClusterID
 	Node        wire.NodeID
@@ -32,8 +40,9 @@ type Preface struct {
 	Index uint8
 	// Versions is the range of wire versions spoken.
 	Versions Versions
-	// KeepsStarts says that the sender keeps a record of starts. Seen is then the latest point at
-	// which it has seen the receiver.
+	// KeepsStarts says that the sender keeps a record of process starts, which reveals data
+	// directories that were reverted to an older copy. Seen is then the latest point in the history
+	// of the receiver's directory that the sender has seen.
 	KeepsStarts bool
 	Seen        wire.Start
 	// Registration is what the sender's catalog says about the receiver; zero if the sender does
@@ -55,7 +64,7 @@ type Profile struct {
 	Level uint8
 }
 
-// MaxEtcdAddr leaves half of a preface to its other fields.
+// MaxEtcdAddr bounds Profile.EtcdAddr. It leaves half of a preface to the other fields.
 const MaxEtcdAddr = maxPreface / 2
 
 // Versions is an inclusive range of wire versions.
@@ -70,8 +79,8 @@ func (v Versions) Negotiate(o Versions) (uint64, bool) {
 // Append appends the encoded preface.
 func (p *Preface) Append(dst []byte) []byte {
 	dst = append(dst, prefaceMagic[:]...)
-	at := len(dst)
-	dst = append(dst, 0, 0)
+	lengthAt := len(dst)
+	dst = append(dst, 0, 0) // the length, which is filled in at the end
 	fields := prefaceFields
 	if p.Profile != (Profile{}) {
 		fields++
@@ -99,10 +108,13 @@ func (p *Preface) Append(dst []byte) []byte {
 		dst = wire.AppendNil(dst)
 	}
 
-	dst = wire.AppendUint(wire.AppendArray(dst, 2), uint64(p.Registration.Applied))
+	dst = wire.AppendArray(dst, 2)
+	dst = wire.AppendUint(dst, uint64(p.Registration.Applied))
 	dst = wire.AppendUint(dst, uint64(p.Registration.Peer))
 	if fields > prefaceFields {
-		dst = wire.AppendString(wire.AppendBool(wire.AppendArray(dst, 2), p.Profile.Keyspaces), p.Profile.EtcdAddr)
+		dst = wire.AppendArray(dst, 2)
+		dst = wire.AppendBool(dst, p.Profile.Keyspaces)
+		dst = wire.AppendString(dst, p.Profile.EtcdAddr)
 	}
 	if p.Profile.Upgraded {
 		dst = wire.AppendBool(dst, true)
@@ -110,7 +122,7 @@ func (p *Preface) Append(dst []byte) []byte {
 	if fields > prefaceFields+2 {
 		dst = wire.AppendUint(dst, uint64(p.Profile.Level))
 	}
-	binary.BigEndian.PutUint16(dst[at:], uint16(len(dst)-at-2))
+	binary.BigEndian.PutUint16(dst[lengthAt:], uint16(len(dst)-lengthAt-2))
 	return dst
 }
 
@@ -134,8 +146,8 @@ func ReadPreface(r io.Reader) (Preface, error) {
 	return parsePreface(body)
 }
 
-// Confirms returns an error if a later preface of the same connection differs from p in more than
-// its lane.
+// Confirms returns an error if later, another preface of the same connection, differs from p in
+// more than its lane.
 func (p *Preface) Confirms(later *Preface) error {
 	same := *p
 	same.Lane, same.Index = later.Lane, later.Index

@@ -1,8 +1,8 @@
 package framing
 
-// Ring keeps the elements of the latest forward frames, so that one refused by the fence can be
-// written again. Bounded in frames and bytes; the oldest go first. It is not safe for concurrent
-// use; its lane's mutex guards it.
+// Ring keeps the elements of the latest frames of a forward lane, so that a frame can be written
+// again if the peer's epoch fence refuses it. It holds at most resendFrames and resendBytes, and
+// drops the oldest frames first. It is not safe for concurrent use; its lane's mutex guards it.
 type Ring struct {
 	slots [resendFrames]resendSlot
 	// oldest and next are frame numbers; slots hold [oldest, next).
@@ -15,7 +15,7 @@ type resendSlot struct {
 	elements []byte
 }
 
-// resendKeep is the largest slot memory that is used again.
+// resendKeep is the size of the largest buffer that an emptied slot keeps for reuse.
 const resendKeep = 4 << 10
 
 // Keep remembers frame seq, which must be one more than the last.

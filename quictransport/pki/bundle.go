@@ -55,11 +55,11 @@ func (b *Bundle) WriteNew(dir string) error {
 	return b.Replace(dir)
 }
 
-// Replace is WriteNew for a directory that may hold an earlier key and certificate. It refuses if
-// those are another node's or cluster's.
+// Replace is like WriteNew, for a directory that may hold an earlier key and certificate. It fails
+// if they belong to another node or cluster.
 func (b *Bundle) Replace(dir string) error {
 	certFile, _ := fileNames(b.Name.Role)
-	// one that is missing or damaged may be replaced
+	// Ignore the error: a certificate that is missing or damaged may be replaced.
 	earlier, _ := readCertificates(filepath.Join(dir, certFile))
 	for _, c := range earlier {
 		if name, _, err := RightsOf(c); err == nil && name != b.Name {
@@ -83,7 +83,7 @@ func (b *Bundle) Replace(dir string) error {
 	return b.write(dir)
 }
 
-// write writes key and certificate, then more.
+// write writes the key and the certificate to dir, and then the files in more.
 func (b *Bundle) write(dir string, more ...file) error {
 	der, err := x509.MarshalPKCS8PrivateKey(b.key)
 	if err != nil {
@@ -101,8 +101,8 @@ func (b *Bundle) Credentials() (*Credentials, error) {
 	return newCredentials(b.Name, b.chain(), b.key, b.CAs, origin{})
 }
 
-// chain returns what the holder presents. It includes an intermediate CA, because others may trust
-// only the root.
+// chain returns the certificates that the holder presents. It includes an intermediate CA, because
+// others may trust only the root.
 func (b *Bundle) chain() []*x509.Certificate {
 	chain := []*x509.Certificate{b.Certificate}
 	for _, ca := range b.CAs {

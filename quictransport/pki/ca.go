@@ -76,9 +76,11 @@ func LoadCA(dir string) (*Authority, error) {
 	return nil, withDamage(err, filepath.Join(dir, CAFile))
 }
 
-// checkCA fails if nobody would accept what c signs now.
+// checkCA fails if c may not sign certificates, or is not valid at this time.
 func checkCA(c *x509.Certificate, path string) error {
-	if c.Version >= 3 && !c.IsCA || c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0 {
+	notCA := c.Version >= 3 && !c.IsCA // earlier versions cannot mark a CA
+	usageForbids := c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0
+	if notCA || usageForbids {
 		return &Error{
 			Fault:  FaultWrongRole,
 			Path:   path,
@@ -185,13 +187,13 @@ func (a *Authority) issueFor(
 	}
 	common := name.String()
 	if !rights.All() {
-		// X.509 allows a common name 64 characters
+		// X.509 limits a common name to 64 characters.
 		common = fmt.Sprintf("%.64s", "flotilla "+rights.String())
 	}
 
 	tmpl := template(common, validity)
-	// etcd's grpc-proxy starts only with a certificate that has no common name, and relies on it
-	// having no rights of its own.
+	// etcd's grpc-proxy starts only with a certificate that has no common name. It relies on such a
+	// certificate having no rights of its own.
 	if rights.Scope == ScopeProxy {
 		tmpl.Subject = pkix.Name{OrganizationalUnit: []string{common}}
 	}

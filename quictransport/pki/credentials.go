@@ -64,7 +64,7 @@ func load(dir string, want Name) (*Credentials, error) {
 		return nil, err
 	}
 
-	// Some tools write the root first. TLS wants the holder's certificate there.
+	// Some tools write the root first, but TLS wants the holder's certificate first.
 	if i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) }); i > 0 {
 		slices.Reverse(chain[:i+1])
 	}

@@ -1,9 +1,11 @@
 // Package pki makes, stores, loads and checks the certificates of a flotilla cluster, and builds
-// the TLS configurations of its connections. It hides x509 and file modes; it guarantees that a
-// loaded Credentials belongs to the node or client it was loaded for, was signed by its own CA
-// bundle and has not expired, and that every TLS configuration built here demands TLS 1.3, a
-// certificate on both sides, this CA bundle only, and a name of the same cluster, with session
-// tickets and 0-RTT off. EtcdConfig alone also speaks TLS 1.2.
+// the TLS configurations of its connections. It hides x509 and file modes, and guarantees that:
+//
+//   - Loaded Credentials belong to the node or client that they were loaded for, were signed by
+//     their own CA bundle and have not expired.
+//   - Every TLS configuration built here demands TLS 1.3, a certificate on both sides, this CA
+//     bundle only, and a name of the same cluster. Session tickets and 0-RTT are off. EtcdConfig
+//     alone also speaks TLS 1.2.
 //
 // A name is one URI in the certificate: flotilla://CLUSTER/node/ID or flotilla://CLUSTER/client.
 // Host names play no part in who a node is; they are in a node's certificate for browsers and HTTP

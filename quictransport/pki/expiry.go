@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// WarnBefore is how long before their end credentials are warned of. A monthly renewal that works
-// never comes so close.
+// WarnBefore is how long before their expiry credentials cause a warning. With a working monthly
+// renewal, they never come that close.
 const WarnBefore = 30 * 24 * time.Hour
 
 const renewCA = "make a new CA with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
@@ -18,22 +18,22 @@ const renewCA = "make a new CA with `flotilla cert init`, add it to every ca.crt
 type Expiry struct {
 	At     time.Time
 	Holder Name
-	// Authority is true if the CA that signed the holder's certificate ends before that
-	// certificate.
+	// Authority is true if the CA that signed the holder's certificate expires before the
+	// certificate does.
 	Authority bool
 }
 
-// Expiry returns when others stop accepting c. If several paths lead to a CA, the last to
-// end counts.
+// Expiry returns when others stop accepting c. A path to a CA is valid until its first certificate
+// expires. If there are several paths, the one that lasts longest counts.
 func (c *Credentials) Expiry() Expiry {
-	var signer time.Time
+	var pathsEnd time.Time
 	for _, path := range c.paths {
-		if end := slices.MinFunc(path, byEnd).NotAfter; end.After(signer) {
-			signer = end
+		if end := slices.MinFunc(path, byEnd).NotAfter; end.After(pathsEnd) {
+			pathsEnd = end
 		}
 	}
-	if !signer.IsZero() && signer.Before(c.Expires()) {
-		return Expiry{At: signer, Holder: c.Name, Authority: true}
+	if !pathsEnd.IsZero() && pathsEnd.Before(c.Expires()) {
+		return Expiry{At: pathsEnd, Holder: c.Name, Authority: true}
 	}
 	return Expiry{At: c.Expires(), Holder: c.Name}
 }
@@ -91,9 +91,9 @@ func chainError(err error, path string) *Error {
 	return e
 }
 
-// remoteChainError is chainError for a chain that the other side showed. It names the holder, so
-// that nobody renews the wrong certificate. The name is unverified, so only its role and number are
-// printed.
+// remoteChainError is like chainError, for a chain that the other side of a connection presented.
+// It names the holder, so that nobody renews the wrong certificate. The name is unverified, so only
+// its role and number are printed.
 func remoteChainError(err error, chain []*x509.Certificate) *Error {
 	e := chainError(err, "")
 	if len(chain) == 0 || e.Detail != "" {

@@ -46,12 +46,13 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 	return cas, skipped, nil
 }
 
-// CheckAuthority returns an error if c may not sign certificates or has expired. One that is not
+// CheckAuthority returns an error if c may not sign certificates or has expired. A CA that is not
 // valid yet passes, so that it can be trusted ahead of a rotation.
 func CheckAuthority(c *x509.Certificate) error {
 	switch e, failed := errors.AsType[*Error](checkCA(c, "")); {
 	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer):
-		// it is not marked as a CA; openssl makes such ones for clients
+		// Before version 3, a certificate cannot be marked as a CA, so only a self-signed one
+		// counts as such. openssl makes certificates of this kind for clients.
 	case !failed || e.Fault == FaultNotYetValid:
 		return nil
 	case e.Fault == FaultExpired:
@@ -70,7 +71,7 @@ func VerifyClient(chain []*x509.Certificate, ca *x509.Certificate) error {
 	return err
 }
 
-// ServerCertificate is a server's certificate of any CA, with its key. It is safe for
+// ServerCertificate is a server's certificate with its key, issued by any CA. It is safe for
 // concurrent use.
 type ServerCertificate struct {
 	certFile, keyFile string
@@ -123,6 +124,8 @@ func withForeignAdvice(err error, side string) error {
 	return err
 }
 
+// readKeyPair reads a certificate chain and its key, and checks that the certificate is valid now
+// and allows usage. side is "server" or "client", for errors.
 func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.Certificate, error) {
 	chain, err := readCertificates(certFile)
 	if err != nil {
@@ -149,9 +152,8 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 	// A client certificate with restricted rights has restrictedUsage in place of clientAuth.
 	restricted := usage == x509.ExtKeyUsageClientAuth &&
 		slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal)
-	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 &&
-		!restricted &&
-		!slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
+	limitsUsage := len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0
+	if limitsUsage && !restricted && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
 		return nil, &Error{
 			Fault:  FaultWrongRole,
 			Path:   certFile,

@@ -25,10 +25,11 @@ import (
 // certificate, so that a new node can request one.
 const JoinProtocol = "flotilla-join/1"
 
-// tokenPrefix says what the text is and in which version.
+// tokenPrefix begins the text of a join token, and names the version of its format.
 const tokenPrefix = "flotilla-join-1."
 
-// secretBytes make a token that nobody guesses in the ten minutes that it is good for.
+// secretBytes is the length of a token's secret. Nobody can guess that much in the ten minutes for
+// which a token is valid.
 const secretBytes = 24
 
 // maxHosts bounds the names in a request for a certificate.
@@ -82,10 +83,10 @@ func (t *JoinToken) Text() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(t.secret) + "." + hex.EncodeToString(t.caHash[:])
 }
 
-// Secret is what the cluster checks.
+// Secret returns the secret, which the bearer sends to the cluster.
 func (t *JoinToken) Secret() []byte { return t.secret }
 
-// Hash is what the cluster keeps.
+// Hash returns the hash of the secret, which the cluster stores.
 func (t *JoinToken) Hash() [32]byte { return HashSecret(t.secret) }
 
 // HashSecret is the hash of a token's secret. The secret is random, so no salt is needed.
@@ -143,7 +144,7 @@ func (c *Credentials) joinConfig() *tls.Config {
 	return conf
 }
 
-// Request is a key of a node and the request for its certificate.
+// Request is a node's new private key, with the request for its certificate.
 type Request struct {
 	Name Name
 	// CSR is the request, DER (RFC 2986).
@@ -177,8 +178,9 @@ func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error
 	return &Request{Name: name, CSR: der, key: key}, nil
 }
 
-// WriteDir writes the key and a member's PEM answer to a TLS directory. It first checks that the
-// certificate matches the request and that t names the CA, because the node will trust that CA.
+// WriteDir writes the key to a TLS directory, together with the PEM certificate and CA with which a
+// member has answered the request. It first checks that the certificate matches the request and
+// that t names the CA, because the node will trust that CA.
 func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) error {
 	leaf, err := oneCertificate(certificate)
 	if err != nil {
@@ -218,25 +220,26 @@ func oneCertificate(text []byte) (*x509.Certificate, error) {
 // SignNode returns a PEM certificate for node id. The caller must have authenticated the node. Any
 // identity in csr is ignored.
 func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte, error) {
-	q, err := x509.ParseCertificateRequest(csr)
+	request, err := x509.ParseCertificateRequest(csr)
 	if err != nil {
 		return nil, fmt.Errorf("certificate request: %w", err)
 	}
 
-	key, ok := q.PublicKey.(*ecdsa.PublicKey) // first: checking with a huge RSA key takes seconds
+	// before the signature: checking with a huge RSA key takes seconds
+	key, ok := request.PublicKey.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
 		return nil, errors.New("certificate request: want a key on curve P-256")
 	}
-	if err := errors.Join(q.CheckSignature(), checkHosts(q.DNSNames, q.IPAddresses)); err != nil {
+	if err := errors.Join(request.CheckSignature(), checkHosts(request.DNSNames, request.IPAddresses)); err != nil {
 		return nil, fmt.Errorf("certificate request: %w", err)
 	}
 
-	hosts := slices.Clone(q.DNSNames)
-	for _, ip := range q.IPAddresses {
+	hosts := slices.Clone(request.DNSNames)
+	for _, ip := range request.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
 
-	b, err := a.issueFor(
+	cert, err := a.issueFor(
 		NodeName(cluster, id),
 		AllRights(),
 		hosts,
@@ -248,7 +251,7 @@ func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	return encodeCertificates(b), nil
+	return encodeCertificates(cert), nil
 }
 
 // splitHosts separates host names from IP addresses.

@@ -5,12 +5,13 @@ import "time"
 // Limits and lifetimes, each with its reason.
 const (
 	// NodeValidity is how long a node or client certificate is valid: short enough that a lost key
-	// expires by itself, long enough that a monthly renewal may fail twice.
+	// soon expires, long enough that a monthly renewal may fail twice.
 	NodeValidity = 90 * 24 * time.Hour
 	// CAValidity is how long a CA is valid. Its rotation touches every machine, so it is rare.
 	CAValidity = 10 * 365 * 24 * time.Hour
-	// backdate lets a certificate be used at once on machines whose clocks are behind the CA's.
-	// IssuedAt relies on it for the certificates of older versions too, so it never changes.
+	// backdate is how long before its issue a certificate becomes valid, so that it works
+	// immediately on machines whose clocks are behind the CA's. IssuedAt relies on it for the
+	// certificates of older versions too, so it never changes.
 	backdate = time.Hour
 	// maxFile bounds what is read of one PEM file: a bundle of a hundred CAs fits.
 	maxFile = 256 << 10

@@ -18,30 +18,30 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// toASCII undoes what editors do to ASCII text. Without its zero bytes, UTF-16 is ASCII. Byte-order
-// marks go wherever they stand, because bundles are made by joining files.
+// toASCII undoes what editors do to ASCII text. It removes zero bytes, which turns UTF-16 into
+// ASCII. It removes byte-order marks at any position, because bundles are made by joining files.
 var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "")
 
 // toLines unifies line ends, and separates blocks that were joined without one.
 var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
 
-// pemBlocks returns the whole blocks of a file and ignores the text around them. damage describes
-// the first block that is not whole.
+// pemBlocks returns the intact PEM blocks of a file and ignores the text around them. damage
+// describes the first block that is not intact.
 func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	var (
-		text  []byte
-		first int // the line on which the open block began, or 0
+		text      []byte
+		beginLine int // the line on which the open block began, or 0
 	)
-	skipOpen := func() {
-		if first != 0 && damage == nil {
-			damage = fmt.Errorf("the PEM block at line %d is damaged or truncated", first)
+	noteDamage := func() {
+		if beginLine != 0 && damage == nil {
+			damage = fmt.Errorf("the PEM block at line %d is damaged or truncated", beginLine)
 		}
 	}
 	for i, line := range strings.Split(toLines.Replace(toASCII.Replace(string(data))), "\n") {
 		line = strings.Join(strings.Fields(line), " ")
 		if strings.HasPrefix(line, "-----BEGIN") {
-			skipOpen()
-			first, text = i+1, nil
+			noteDamage()
+			beginLine, text = i+1, nil
 		}
 
 		text = append(append(text, line...), '\n')
@@ -50,25 +50,25 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 		}
 
 		switch block, _ := pem.Decode(text); {
-		case first == 0:
+		case beginLine == 0:
 			damage = cmp.Or(damage, fmt.Errorf("the PEM block that ends at line %d has no BEGIN line", i+1))
 		case block == nil:
-			skipOpen()
+			noteDamage()
 		default:
 			blocks = append(blocks, block)
 		}
-		first, text = 0, nil
+		beginLine, text = 0, nil
 	}
-	skipOpen()
+	noteDamage()
 	return blocks, damage
 }
 
-// withDamage adds the damaged blocks of the files at paths to err, if a missing certificate can
-// have caused err.
+// withDamage adds to err a note on damaged PEM blocks in the files at paths. It does so only for
+// faults that a certificate lost to such damage could have caused.
 func withDamage(err error, paths ...string) error {
+	explainable := []Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}
 	e, ok := errors.AsType[*Error](err)
-	if !ok ||
-		!slices.Contains([]Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}, e.Fault) {
+	if !ok || !slices.Contains(explainable, e.Fault) {
 		return err
 	}
 	for _, path := range paths {
@@ -80,7 +80,8 @@ func withDamage(err error, paths ...string) error {
 	return err
 }
 
-// notFound says what a file holds instead of what was wanted.
+// notFound returns the error for a file that has no PEM block of the wanted kind. It says what the
+// file holds instead.
 func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 	found := ""
 	switch {
@@ -91,7 +92,7 @@ func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 	case strings.HasPrefix(string(data), "LS0tLS1CRUdJ"): // "-----BEGI"
 		found = ": the file is base64-encoded, decode it with `base64 -d`"
 	case data[0] == 0x30 && strings.ContainsRune(string(data), 0x02):
-		// an ASN.1 sequence with an integer
+		// The file begins an ASN.1 sequence (tag 0x30) and contains an integer (tag 0x02).
 		found = ": the file looks like DER or PKCS #12, convert it with openssl"
 	}
 	return fmt.Errorf("no %s in PEM form found%s", wanted, found)

@@ -9,7 +9,7 @@ import (
 )
 
 // ServerConfigWithRights is like ServerConfig, but ClientProtocol also admits restricted
-// certificates. The caller must enforce PeerRights.
+// certificates, which are those with less than AllRights. The caller must enforce PeerRights.
 func (s *Source) ServerConfigWithRights() *tls.Config {
 	others := s.ServerConfig()
 	return perHandshake(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -31,7 +31,7 @@ func (s *Source) HTTPConfigWithRights() *tls.Config {
 // EtcdConfig returns the configuration of the listener for etcd's API. It requires a certificate of
 // this cluster, restricted or not. The caller must enforce PeerRights. The protocols are in order
 // of preference, by default h2 and http/1.1. It is the only configuration that also speaks TLS 1.2,
-// at which many of etcd's clients stop.
+// because many of etcd's clients know no later version.
 func (s *Source) EtcdConfig(protocols ...string) *tls.Config {
 	if len(protocols) == 0 {
 		protocols = []string{"h2", "http/1.1"}
@@ -67,7 +67,8 @@ type refusal struct {
 // Unwrap returns the error of the check.
 func (r refusal) Unwrap() error { return r.error }
 
-// refuse returns err, which may be nil, in the form that RefusedCertificate reads.
+// refuse attaches the presented certificate to err, for RefusedCertificate. It returns nil if err
+// is nil.
 func refuse(cs tls.ConnectionState, err error) error {
 	if err == nil || len(cs.PeerCertificates) == 0 {
 		return err

@@ -27,9 +27,10 @@ const (
 	// grpc-proxy. While the keyspace has Auth on, a call has only the rights of its login. MayRead
 	// and MayWrite know of no login, so they report false.
 	ScopeProxy Scope = 4
-	// ScopeStandby is what the standby of a cluster needs, all over etcd's API: it reads every
-	// keyspace and what the catalog has of it, raises and lifts alarms, and renews leases. It is
-	// always ReadOnly otherwise. MayRead reports false, as for any other port.
+	// ScopeStandby allows what the standby of a cluster needs, all over etcd's API: reading every
+	// keyspace and the catalog's record of it, raising and lifting alarms, and renewing leases.
+	// Apart from that it is always ReadOnly. MayRead reports false, because the scope allows
+	// nothing on other ports.
 	ScopeStandby Scope = 5
 )
 
@@ -134,6 +135,8 @@ func ParseRights(uri string) (Name, Rights, error) {
 	return parseRights(u)
 }
 
+// parseRights guesses the rights from the URI's path, and then checks that they give exactly the
+// same URI. So an unknown role is refused.
 func parseRights(u *url.URL) (Name, Rights, error) {
 	role, restricted := strings.CutPrefix(u.Path, "/client/")
 	if !restricted {
@@ -194,8 +197,9 @@ var restrictedUsage = asn1.ObjectIdentifier{
 	1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600,
 }
 
-// IssuedAt returns when a restricted certificate was issued. Those of an Authority are valid from
-// an hour earlier. For those of other tools, it is the beginning of their validity.
+// IssuedAt returns when a restricted certificate was issued. An Authority backdates its
+// certificates by an hour, which IssuedAt adds again. For a certificate of another tool, it returns
+// the beginning of the validity.
 func IssuedAt(cert *x509.Certificate) time.Time {
 	if slices.ContainsFunc(cert.UnknownExtKeyUsage, restrictedUsage.Equal) {
 		return cert.NotBefore.Add(backdate)
@@ -203,8 +207,8 @@ func IssuedAt(cert *x509.Certificate) time.Time {
 	return cert.NotBefore
 }
 
-// withClientAuth returns leaf as it is verified: in a restricted certificate, restrictedUsage
-// counts as clientAuth.
+// withClientAuth returns the certificate to verify in place of leaf. For a restricted certificate,
+// that is a copy in which restrictedUsage counts as clientAuth.
 func withClientAuth(leaf *x509.Certificate) *x509.Certificate {
 	if !slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal) {
 		return leaf

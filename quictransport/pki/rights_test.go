@@ -41,7 +41,8 @@ func TestRestrictedCertificatesNeedAListenerThatKnowsRights(t *testing.T) {
 	ca := newCA(t)
 	node := source(t, ca, NodeName("alpha", 1), time.Hour)
 	standard := node.Current().baseConfig("h2")
-	standard.ClientAuth, standard.ClientCAs = tls.RequireAndVerifyClientCert, node.Current().pool
+	standard.ClientAuth = tls.RequireAndVerifyClientCert
+	standard.ClientCAs = node.Current().pool
 	for uri, rights := range restrictedURIs {
 		b := issueRestricted(t, ca, "alpha", rights, time.Hour)
 		c, err := b.Credentials()

@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EnsureCA makes a new CA in dir, unless dir exists. If several processes call it at once, all end
-// up with the same one.
+// EnsureCA makes a new CA in dir, unless dir exists. If several processes call it concurrently, all
+// end up with the same CA.
 func EnsureCA(dir, cluster string) error {
 	dir = filepath.Clean(dir)
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
@@ -29,8 +29,8 @@ func EnsureCA(dir, cluster string) error {
 		return fmt.Errorf("make CA: %w", err)
 	}
 
-	// The directory gets its name when it is complete. Of several such renames only the first
-	// succeeds.
+	// Write the CA to a temporary directory and rename that. If several processes do so, only the
+	// first rename succeeds.
 	staged, err := os.MkdirTemp(parent, filepath.Base(dir)+".new-")
 	if err != nil {
 		return fmt.Errorf("make CA: %w", err)

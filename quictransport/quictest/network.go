@@ -51,7 +51,7 @@ func (n *Network) Listen(t testing.TB, addr string) *Endpoint {
 		t.Fatalf("listen on simulated %s: %v", addr, err)
 	}
 
-	// The short form of IPv4, as diallers have it: the router compares bytes.
+	// Use the 4-byte form of an IPv4 address, as diallers do, because the router compares bytes.
 	udp := net.UDPAddrFromAddrPort(parsed)
 	n.mu.Lock()
 	defer n.mu.Unlock()

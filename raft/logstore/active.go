@@ -20,9 +20,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// activeSegment is a segment that this process writes. A blob goes to its journal, and waits in
-// memory until it is flushed to bbolt. The journal keeps each waiting blob, so its size bounds
-// that memory.
+// activeSegment is the segment that this process writes: a bbolt file with its journal.
+//
+// Each commit is one blob with a sequence number. As a rule, a blob is made durable in the journal,
+// which takes one sync, and then waits in memory, in the backlog. From time to time one transaction
+// flushes the whole backlog to bbolt. A large blob bypasses the journal, and is flushed together
+// with the backlog.
+//
+//	sequence:  ... next-2  next-1 | next  next+1 ...
+//	                 in bbolt     | in the backlog and in the journal
+//
+// Invariants:
+//
+//   - The journal keeps each blob of the backlog, so the journal's size bounds that memory.
+//   - Only the holder of txToken writes to bbolt.
 type activeSegment struct {
 	num           uint32
 	path          string
@@ -33,8 +44,8 @@ type activeSegment struct {
 	file          *os.File        // the journal's
 	journalWriter *journal.Writer // belongs to the committing goroutine
 
-	// txToken holds a token during a transaction. queued is set while one runs in the background or
-	// is about to.
+	// txToken is the lock for write transactions: it holds a token while one runs. queued is set
+	// while a background flush is running or about to start.
 	txToken chan struct{}
 	queued  atomic.Bool
 
@@ -44,23 +55,25 @@ type activeSegment struct {
 	}
 }
 
-// backlog says how far bbolt is behind the journal.
+// backlog holds the blobs that are in the journal but not yet in bbolt, with the state of
+// both files.
 type backlog struct {
-	// blobs are not in bbolt yet. The first has sequence next.
+	// blobs have consecutive sequences, beginning with next.
 	blobs [][]byte
 	next  uint64
-	// bytes is their size, and journalSpace what they take of the journal.
+	// bytes is the total size of blobs, and journalSpace the space that they take in the journal.
 	bytes, journalSpace int64
-	cursor              journal.Cursor
-	// fileBytes is what bbolt uses of its file. journalBytes is the length of the journal, as of
-	// its last record.
+	// cursor is the position after the journal's last record. It is zero before the first.
+	cursor journal.Cursor
+	// fileBytes is how much of its file bbolt uses. journalBytes is the length of the journal, as
+	// of its last record.
 	fileBytes, journalBytes int64
 	// err is the outcome of the last transaction. After an error other than wire.ErrNoSpace, no
 	// transaction follows.
 	err error
 }
 
-// broken reports whether bbolt has failed for good.
+// broken reports whether bbolt has failed permanently.
 func (b backlog) broken() bool { return b.err != nil && !errors.Is(b.err, wire.ErrNoSpace) }
 
 func (a *activeSegment) backlog() backlog {
@@ -125,16 +138,19 @@ func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) erro
 	return a.flush(txExtras{state: state, blob: blob})
 }
 
-// append makes blob durable. If it is large or the journal is full, it waits for bbolt. After
-// wire.ErrNoSpace nothing was written. If treeSuspect is set, a scrub may have found bbolt's tree
-// damaged. A transaction could then halt the store, so size alone causes none.
+// append makes blob durable, as a rule in the journal. If the blob is large or the journal is full,
+// append writes it to bbolt and waits for that. After wire.ErrNoSpace nothing was written.
+//
+// If treeSuspect is set, a scrub may have found bbolt's tree damaged. A transaction could then halt
+// the store, so even a large blob goes to the journal if it fits.
 func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error {
-	// An empty journal takes even a large blob. Its record, unlike the trace that bypassJournal
-	// leaves, is sure to survive a power cut, and tells a start that a missing bbolt file was in
-	// use (checkOrphanJournal).
+	// A large blob goes straight to bbolt, unless the journal is still empty. The journal needs one
+	// real record: unlike the trace that bypassJournal leaves, a record is sure to survive a power
+	// cut. If the bbolt file goes missing, the record tells the next start that the file was in use
+	// (see checkOrphanJournal).
 	if len(blob) >= directBytes && !treeSuspect && a.backlog().cursor.Seq != 0 {
-		// If bbolt lacks space, the journal may still have space. The votes of many groups
-		// need that.
+		// If bbolt lacks space, go on to the journal, which may still have some. A blob with the
+		// votes of many groups depends on that.
 		if err := a.bypassJournal(seq, blob); !errors.Is(err, wire.ErrNoSpace) {
 			return err
 		}
@@ -142,7 +158,7 @@ func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error 
 
 	err := a.toJournal(seq, blob)
 	if errors.Is(err, journal.ErrFull) {
-		// waits for the transaction in progress, which frees space in the journal
+		// Wait for the transaction in progress, which frees space in the journal, and try again.
 		release := a.excludeTransactions()
 		err = a.toJournal(seq, blob)
 		release()
@@ -153,8 +169,8 @@ func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error 
 	return err
 }
 
-// bypassJournal writes blob straight to bbolt. The journal gets only a trace of it, so that a start
-// notices an older copy of the file.
+// bypassJournal writes the backlog and blob straight to bbolt. The journal gets only a trace of
+// blob, by which a start notices if the bbolt file was replaced with an older copy.
 func (a *activeSegment) bypassJournal(seq uint64, blob []byte) error {
 	if err := a.flush(txExtras{blob: blob}); err != nil {
 		return err
@@ -163,6 +179,8 @@ func (a *activeSegment) bypassJournal(seq uint64, blob []byte) error {
 	return nil
 }
 
+// toJournal makes blob durable in the journal and adds it to the backlog. It first releases the
+// journal's records that have reached bbolt.
 func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 	a.journalWriter.Release(a.backlog().next)
 	cursor, err := a.journalWriter.Append(seq, blob)
@@ -198,31 +216,31 @@ func (a *activeSegment) excludeTransactions() (release func()) {
 	return func() { <-a.txToken }
 }
 
-// flush writes the backlog and x to bbolt in one transaction.
-func (a *activeSegment) flush(x txExtras) error {
+// flush writes the backlog and extras to bbolt in one transaction, together with a new end record.
+func (a *activeSegment) flush(extras txExtras) error {
 	defer a.excludeTransactions()()
-	b := a.backlog()
-	blobs := b.blobs
-	if x.blob != nil {
-		blobs = append(slices.Clip(blobs), x.blob)
+	pending := a.backlog()
+	blobs := pending.blobs
+	if extras.blob != nil {
+		blobs = append(slices.Clip(blobs), extras.blob)
 	}
 
 	switch {
-	case b.broken():
-		return b.err
-	case len(blobs) == 0 && !x.final:
+	case pending.broken():
+		return pending.err
+	case len(blobs) == 0 && !extras.final:
 		return nil
 	}
 
-	end := endRecord{next: b.next + uint64(len(blobs)), cursor: b.cursor, final: x.final}
+	end := endRecord{next: pending.next + uint64(len(blobs)), cursor: pending.cursor, final: extras.final}
 	size, err := a.transact(func(tx *bolt.Tx) error {
-		if x.state != nil {
-			if err := x.state(tx); err != nil {
+		if extras.state != nil {
+			if err := extras.state(tx); err != nil {
 				return err
 			}
 		}
 		for i, blob := range blobs {
-			if err := putBlob(tx, b.next+uint64(i), blob); err != nil {
+			if err := putBlob(tx, pending.next+uint64(i), blob); err != nil {
 				return err
 			}
 		}
@@ -237,15 +255,17 @@ func (a *activeSegment) flush(x txExtras) error {
 	}
 
 	crashpoint.Here(crashpoint.JournalFed)
-	a.mu.blobs = append([][]byte(nil), a.mu.blobs[len(b.blobs):]...)
+	// Keep the blobs that joined the backlog during the transaction.
+	a.mu.blobs = append([][]byte(nil), a.mu.blobs[len(pending.blobs):]...)
 	a.mu.next = end.next
-	a.mu.bytes -= b.bytes
-	a.mu.journalSpace -= b.journalSpace
+	a.mu.bytes -= pending.bytes
+	a.mu.journalSpace -= pending.journalSpace
 	a.mu.fileBytes = size
 	return nil
 }
 
-// transact commits what fill writes, and returns how much of the file is then in use.
+// transact runs fill in a write transaction and commits it. It returns how much of the file is then
+// in use.
 //
 // A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then
 // untouched, and another try is safe.
@@ -266,11 +286,17 @@ func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err err
 		return 0, errors.Join(err, tx.Rollback())
 	}
 
-	id, untouched := tx.ID(), false
-	err = errors.Join(a.files.commit(tx), a.view("meta", func(now *bolt.Tx) error {
-		size, untouched = now.Size(), now.ID() < id
+	id := tx.ID()
+	commitErr := a.files.commit(tx)
+
+	// A new read transaction shows whether the commit has written its meta page.
+	untouched := false
+	viewErr := a.view("meta", func(now *bolt.Tx) error {
+		size = now.Size()
+		untouched = now.ID() < id
 		return nil
-	}))
+	})
+	err = errors.Join(commitErr, viewErr)
 	switch {
 	case err == nil:
 		st := tx.Stats()
@@ -290,10 +316,10 @@ func (a *activeSegment) finish() error {
 	return removeIfExists(a.files, journalPath(a.path))
 }
 
-// withBlobs calls use with a function that returns the blobs from sequence minSeq on. They are
-// valid during the call. If all of them are in the backlog, the file is not touched.
+// withBlobs calls use with get, a function that returns any blob from sequence minSeq on. The blobs
+// are valid until use returns. If all of them are in the backlog, the file is not touched.
 func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) ([]byte, error)) error) error {
-	b := a.backlog() // before the transaction, which then has all earlier blobs
+	b := a.backlog() // first, so that the transaction below sees every blob before b.next
 	var flushed *bolt.Bucket
 	get := func(seq uint64) ([]byte, error) {
 		if seq >= b.next && seq-b.next < uint64(len(b.blobs)) {
@@ -314,9 +340,10 @@ func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) (
 	})
 }
 
-// view runs fn in a read transaction. A read that the disk fails is an I/O error, which may be
-// transient. Any other error, panic or memory fault becomes a *CorruptionError, for which the
-// caller gives up data.
+// view runs fn in a read transaction. key names the place that is read, for errors.
+//
+// A read that the disk fails is an I/O error, which may be transient. Any other error, panic or
+// memory fault becomes a *CorruptionError, on which the caller treats the data as lost.
 func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	var mapped uintptr
 	defer onPanic(func(v any) {
@@ -343,9 +370,10 @@ func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	return err
 }
 
-// failedRead returns an I/O error if the panic v is a memory fault within the file, which bbolt has
-// at the address mapped. That is how the kernel reports a failed read of a mapping. A damaged
-// pointer or a file that was cut faults beyond the file's end.
+// failedRead returns an I/O error if the panic value v is a memory fault within the file, which
+// bbolt has mapped at the address mapped. That is how the kernel reports a failed read of a
+// mapping. For a fault beyond the file's end it returns nil, because the cause is a damaged pointer
+// or a truncated file.
 func (a *activeSegment) failedRead(v any, mapped uintptr) error {
 	fault, ok := v.(interface{ Addr() uintptr })
 	if !ok || mapped == 0 || fault.Addr() < mapped {
@@ -375,7 +403,8 @@ func putBlob(tx *bolt.Tx, seq uint64, blob []byte) error {
 	return own.Put(blobKey, blob)
 }
 
-// getBlob returns what putBlob put under seq, nil for nothing, valid as long as the transaction.
+// getBlob returns the blob that putBlob stored under seq, or nil. The result is valid until the
+// transaction ends.
 func getBlob(blobs *bolt.Bucket, seq uint64) []byte {
 	if blobs == nil {
 		return nil

@@ -9,17 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A blob is what one commit wrote for all groups; docs/internals/format.md has the byte table.
-// Numbers are big endian.
+// A blob holds the updates of all groups in one commit, as one record per update.
+// docs/internals/format.md has the byte table. Numbers are big endian.
 //
-//	header (32)  magic u32, version u32, segment u64, sequence u64, count u32, CRC32C u32 of header and directory
+//	header (32)  magic u32, version u32, segment u64, sequence u64, count u32,
+//	             CRC32C u32 of header and directory
 //	directory    count times {group u64, length u32}
 //	records      count times {length u32, CRC32C u32, payload}
 //
-// Each record carries its own checksum, so a flipped bit concerns one group; lengths are stored
-// twice, so no flipped bit makes the others unfindable. The scope of a record's checksum begins
-// with segment, sequence and offset: a record found at another position than it was written to is
-// not valid.
+// Each record carries its own checksum, so a flipped bit concerns only one group. Lengths are
+// stored twice, so that the other records can still be found. A record's checksum also covers its
+// segment, sequence and offset, so a record is valid only at the position that it was written to.
 const (
 	blobMagic       = 0x464c544a // "FLTJ"
 	blobVersion     = 1
@@ -27,12 +27,12 @@ const (
 	dirEntryBytes   = 12
 	recHeaderBytes  = 8
 
-	// minEntryBytes is the smallest encoding of an entry; it bounds what a count may make us
-	// allocate.
+	// minEntryBytes is the size of the smallest encoded entry. It bounds the memory that a damaged
+	// count can make the decoder allocate.
 	minEntryBytes = 5
 )
 
-// The parts a record has, as bits of its first field.
+// A payload begins with these flags, which say what parts it has.
 const (
 	hasCreate = 1 << iota
 	hasDrop
@@ -46,7 +46,8 @@ const (
 	allParts = hasReset<<1 - 1
 )
 
-// record is one group's part of a blob: an update, or entries copied forward (moved).
+// record is one group's part of a blob. As a rule it is an update. If moved is set, it holds only
+// entries that were copied out of an old segment (see drain.go).
 type record struct {
 	update wire.LogUpdate
 	moved  bool
@@ -123,10 +124,11 @@ func appendPayload(dst []byte, rec *record) []byte {
 	return dst
 }
 
+// partFlags returns the flags for the parts that rec has.
 func partFlags(rec *record) uint64 {
 	u := &rec.update
-	var p uint64
-	for _, c := range [...]struct {
+	var flags uint64
+	for _, part := range [...]struct {
 		is  bool
 		bit uint64
 	}{
@@ -139,43 +141,43 @@ func partFlags(rec *record) uint64 {
 		{rec.moved, hasMoved},
 		{u.ResetTo != 0, hasReset},
 	} {
-		if c.is {
-			p |= c.bit
+		if part.is {
+			flags |= part.bit
 		}
 	}
-	return p
+	return flags
 }
 
-// decodePayload reads what appendPayload wrote. Entries alias b and are appended to dst; contiguity
-// is checked.
+// decodePayload decodes the result of appendPayload, and checks that the entries have consecutive
+// indexes. The entries alias b and are appended to dst.
 func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	r := wire.NewReader(b)
-	p := r.UintMax(allParts)
-	rec := record{moved: p&hasMoved != 0}
+	flags := r.UintMax(allParts)
+	rec := record{moved: flags&hasMoved != 0}
 	u := &rec.update
 	u.Group = wire.GroupID(r.UintMax(wire.MaxNumber))
-	u.Create, u.Drop = p&hasCreate != 0, p&hasDrop != 0
-	u.SetHardState = p&hasHardState != 0
+	u.Create, u.Drop = flags&hasCreate != 0, flags&hasDrop != 0
+	u.SetHardState = flags&hasHardState != 0
 	if u.SetHardState {
 		u.HardState = wire.ReadHardState(r)
 	}
 
-	u.SetMembership = p&hasMembership != 0
+	u.SetMembership = flags&hasMembership != 0
 	if u.Create || u.SetMembership {
 		u.Membership = wire.ReadMembership(r)
 	}
-	if p&hasReset != 0 {
+	if flags&hasReset != 0 {
 		u.ResetTo = wire.Index(r.UintMax(wire.MaxNumber))
 		u.ResetTerm = wire.Term(r.UintMax(wire.MaxNumber))
 		if r.Err() == nil && u.ResetTo == 0 {
 			r.Fail("reset", wire.ErrInvalid)
 		}
 	}
-	if p&hasCompact != 0 {
+	if flags&hasCompact != 0 {
 		u.CompactTo = wire.Index(r.UintMax(wire.MaxNumber))
 	}
 
-	if p&hasEntries != 0 {
+	if flags&hasEntries != 0 {
 		start := len(dst)
 		n := r.ArrayLen(r.Len() / minEntryBytes)
 		dst = slices.Grow(dst, n)
@@ -199,9 +201,9 @@ type blobDamage struct {
 	what      string
 	group     wire.GroupID
 	want, got uint32
-	// whole means that the affected groups are unknown.
+	// whole means that the whole blob is unreadable, so the affected groups are unknown.
 	whole bool
-	// harmless says that every record was found intact nevertheless.
+	// harmless means that only header or directory is damaged, and every record was found intact.
 	harmless bool
 	// version is set if an intact header names an unknown format version.
 	version uint32
@@ -242,20 +244,20 @@ func checkRecord(raw []byte, seg uint32, seq uint64, off uint32, group wire.Grou
 	want := binary.BigEndian.Uint32(raw[4:])
 	payload := raw[recHeaderBytes:]
 	got := recordSum(seg, seq, off, payload)
-	d := &blobDamage{group: group, want: want, got: got}
+	damage := &blobDamage{group: group, want: want, got: got}
 	if want != got {
-		d.what = "record"
-		return record{}, d
+		damage.what = "record"
+		return record{}, damage
 	}
 	if binary.BigEndian.Uint32(raw) != uint32(len(payload)) {
-		d.what = "record length"
-		return record{}, d
+		damage.what = "record length"
+		return record{}, damage
 	}
 
 	rec, err := decodePayload(payload, nil)
 	if err != nil || rec.update.Group != group {
-		d.what = fmt.Sprintf("record does not decode: %v", err)
-		return record{}, d
+		damage.what = fmt.Sprintf("record does not decode: %v", err)
+		return record{}, damage
 	}
 	rec.off = off
 	return rec, nil

@@ -47,7 +47,9 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 		err = s.commit(batch)
 	}
 
-	switch w := &s.writer; {
+	// Tell the operator when refusals for lack of space begin, and when ordinary entries fit again.
+	w := &s.writer
+	switch {
 	case !w.lowSpace && errors.Is(err, wire.ErrNoSpace):
 		w.lowSpace = true
 		s.opts.Events(space)
@@ -74,11 +76,12 @@ func (s *Store) isClosed() bool {
 	return s.mu.closed
 }
 
-// check validates batch against the rules of wire.LogUpdate. Only this goroutine changes the index,
-// so it reads without the lock.
+// check validates batch against the rules of wire.LogUpdate. The caller holds s.writing, under
+// which the index cannot change, so check reads it without s.mu.
 func (s *Store) check(batch []wire.LogUpdate) error {
 	w := &s.writer
-	// key by key, because the cost of clear grows with the largest size that the map ever had
+	// Empty the map key by key, because the cost of clear grows with the largest size that the map
+	// ever had.
 	defer func() {
 		for i := range batch {
 			delete(w.shapes, batch[i].Group)
@@ -102,12 +105,17 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// spaceNeeded returns the bytes of entries in batch, and how much of the disk's reserve must stay
-// free after it. Updates that help to free space may use more of the reserve than ordinary entries;
-// Options.ReserveBytes has the shares. The share of group 0 leaves enough for the catalog to apply
-// its entries. Empty entries have the share of a closing group, because a new leader answers no
-// read before it has committed one.
+// spaceNeeded returns the size of the entries in batch, and how much of the disk's reserve must
+// stay free after the batch. Updates that help to free space may use more of the reserve
+// than others:
+//
+//   - Updates without entries must leave a quarter.
+//   - Entries of group 0 must leave three eighths, which is enough for the catalog to apply them.
+//   - Entries of a group that is being closed must leave half. So must empty entries, because a new
+//     leader answers no read before it has committed one.
+//   - All other entries must leave the whole reserve.
 func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
+	hasData := func(e wire.Entry) bool { return len(e.Data) > 0 }
 	all := s.opts.ReserveBytes
 	reserve = all / 4
 	for i := range batch {
@@ -117,9 +125,7 @@ func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 		case len(u.Entries) == 0:
 		case u.Group == wire.MetadataGroup:
 			reserve = max(reserve, all/8*3)
-		case u.Closing, !slices.ContainsFunc(u.Entries, func(e wire.Entry) bool {
-			return len(e.Data) > 0
-		}):
+		case u.Closing, !slices.ContainsFunc(u.Entries, hasData):
 			reserve = max(reserve, all/2)
 		default:
 			reserve = all
@@ -141,9 +147,10 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	return SpaceLow{FreeBytes: free, NeedBytes: need}, err
 }
 
-// checkFlush halts the store if bbolt has failed. If bbolt lacked space, as under a quota that
-// checkSpace cannot see, entries are refused until another try succeeds. That keeps the rest of the
-// journal for votes and compactions.
+// checkFlush deals with a failure of the last flush to bbolt, before a commit with size bytes of
+// entries. If bbolt has failed permanently, it halts the store. If bbolt only lacked space, as
+// under a quota that checkSpace cannot see, it retries the flush and refuses entries until that
+// succeeds. This keeps the rest of the journal for votes and compactions.
 func (s *Store) checkFlush(size int64) (err error) {
 	if s.writer.segment == nil {
 		return nil
@@ -158,7 +165,9 @@ func (s *Store) checkFlush(size int64) (err error) {
 	return err
 }
 
-// commit writes and applies a checked batch.
+// commit writes a checked batch as one blob, and applies it to the index. It also does the upkeep
+// that is due: it rotates to a new segment, copies entries out of the oldest one (drain.go), and
+// removes segments that have no live entry.
 func (s *Store) commit(batch []wire.LogUpdate) error {
 	w := &s.writer
 	next, err := s.housekeeper.rotationTarget(s)
@@ -179,7 +188,8 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 			next = nil
 		}
 	}
-	// Without space for a new file, the journal of the old one may still have space.
+	// Write to the current segment if no rotation is due, or if the new file lacked space. The
+	// current journal may still have some.
 	if next == nil && w.segment != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
 		err = s.write(w.segment)
 	}
@@ -226,29 +236,31 @@ func (s *Store) write(seg *segment) (err error) {
 	return err
 }
 
-// flushIfDue starts a transaction in the background once the backlog takes its share of the
-// journal.
+// flushIfDue starts a flush to bbolt in the background, once the blobs that wait for it fill
+// 1/flushesPerJournal of the journal.
 func (s *Store) flushIfDue() {
 	src := s.writer.segment.source
-	a := src.active
-	b := a.backlog()
-	if b.err != nil ||
-		b.journalSpace < s.opts.journalBytes()/flushesPerJournal ||
-		!a.queued.CompareAndSwap(false, true) {
+	active := src.active
+	pending := active.backlog()
+	if pending.err != nil || pending.journalSpace < s.opts.journalBytes()/flushesPerJournal {
+		return
+	}
+	if !active.queued.CompareAndSwap(false, true) {
 		return
 	}
 	src.acquire()
 	s.housekeeper.work.Go(func() {
 		defer src.release()
-		defer a.queued.Store(false)
-		_ = a.flush(txExtras{}) // checkFlush finds the error
+		defer active.queued.Store(false)
+		_ = active.flush(txExtras{}) // checkFlush finds the error
 	})
 }
 
-// writeState writes the state of every group as it is before the blob.
+// writeState writes the state records with which seg begins: the state of every group before the
+// segment's first blob, and the marker that lists the groups.
 func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
-	b := tx.Bucket(bucketState)
-	b.FillPercent = 1
+	bucket := tx.Bucket(bucketState)
+	bucket.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
 	seg.base = s.writer.next
 	m := marker{
@@ -260,11 +272,11 @@ func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
 	}
 	for _, id := range ids {
 		rec := s.mu.groups[id].record()
-		if err := b.Put(groupKey(id), appendGroupRecord(seg.num, &rec)); err != nil {
+		if err := bucket.Put(groupKey(id), appendGroupRecord(seg.num, &rec)); err != nil {
 			return err
 		}
 	}
-	return b.Put(markerKey, appendMarker(&m))
+	return bucket.Put(markerKey, appendMarker(&m))
 }
 
 // record returns the state record of g. For a quarantined group it holds only the reason.

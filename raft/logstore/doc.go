@@ -15,7 +15,8 @@
 // not change.
 //
 //	store, err := logstore.Open(logstore.Options{Dir: "data/log"})
-//	err = store.Commit([]wire.LogUpdate{{Group: 7, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}})
+//	members := wire.Membership{Voters: []wire.NodeID{1}}
+//	err = store.Commit([]wire.LogUpdate{{Group: 7, Create: true, Membership: members}})
 //	entries, err := store.Entries(7, nil, first, last+1, 1<<20)
 //
 // # Files

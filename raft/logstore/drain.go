@@ -8,8 +8,8 @@ import (
 )
 
 // Draining copies the live entries of the oldest segment into the next commits, so that its file
-// can be removed. Files are removed oldest first, so without draining one idle group would keep
-// every later file.
+// can be removed. An entry is live until it is compacted, superseded or dropped with its group.
+// Files are removed oldest first, so without draining one idle group would keep every later file.
 
 // drainState is a drain in progress.
 type drainState struct {
@@ -17,9 +17,9 @@ type drainState struct {
 	groups  []wire.GroupID // those that may have entries in that segment, ascending
 }
 
-// chooseDrain starts draining the oldest segment if it is nearly empty, or if the log holds more
-// than twice its live data plus three files. This bounds the space used, and copies about one byte
-// per byte freed.
+// chooseDrain starts draining the oldest segment if Reclaim asks for that, if the segment is nearly
+// empty, or if the log holds more than twice its live data plus three files. This bounds the space
+// used, and copies about one byte per byte freed.
 func (s *Store) chooseDrain() {
 	w := &s.writer
 	w.drain = nil
@@ -28,10 +28,9 @@ func (s *Store) chooseDrain() {
 	}
 	oldest := w.oldestFirst[0]
 	live, inOldest, total, groups := s.measureUsage()
-	if !w.reclaiming &&
-		inOldest > s.opts.RotateBytes/16 &&
-		inOldest > oldest.blobBytes/4 &&
-		total <= 2*live+3*s.opts.RotateBytes {
+	nearlyEmpty := inOldest <= s.opts.RotateBytes/16 || inOldest <= oldest.blobBytes/4
+	logTooLarge := total > 2*live+3*s.opts.RotateBytes
+	if !w.reclaiming && !nearlyEmpty && !logTooLarge {
 		return
 	}
 	slices.Sort(groups)
@@ -58,24 +57,25 @@ func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.Group
 		}
 	}
 
-	for _, g := range w.oldestFirst {
-		total += g.blobBytes
+	for _, seg := range w.oldestFirst {
+		total += seg.blobBytes
 	}
 	return live, inOldest, total, groups
 }
 
-// appendDrained appends records for the next moveBytesPerCommit of the segment being drained.
+// appendDrained appends to recs the records that copy the next moveBytesPerCommit of live entries
+// out of the segment being drained.
 func (s *Store) appendDrained(recs []record) []record {
-	m := s.writer.drain
-	if m == nil || s.writer.lowSpace && !s.writer.reclaiming {
+	drain := s.writer.drain
+	if drain == nil || s.writer.lowSpace && !s.writer.reclaiming {
 		return recs
 	}
 
 	budget := moveBytesPerCommit
-	for _, id := range m.groups {
+	for _, id := range drain.groups {
 		if g := s.mu.groups[id]; g != nil {
 			var err error
-			recs, err = s.moveGroup(recs, g, m.segment, &budget)
+			recs, err = s.moveGroup(recs, g, drain.segment, &budget)
 			if err != nil {
 				// Keep the file. A scrub or the next start reports the loss, and the next rotation
 				// retries the drain.
@@ -86,16 +86,18 @@ func (s *Store) appendDrained(recs []record) []record {
 		if budget <= 0 {
 			break
 		}
-		// A group stays listed until it has nothing left to move, because this commit may be
-		// refused.
+		// Take a group off the list only when it had nothing left to move, which shows in the
+		// untouched budget. Records that were just appended do not count as moved, because this
+		// commit may be refused.
 		if budget == moveBytesPerCommit {
-			m.groups = m.groups[1:]
+			drain.groups = drain.groups[1:]
 		}
 	}
 	return recs
 }
 
-// moveGroup appends records with g's entries in seg until the budget is used up.
+// moveGroup appends records with g's entries in seg, and subtracts their size from budget. It stops
+// when the budget is used up.
 func (s *Store) moveGroup(recs []record, g *group, seg *segment, budget *int) ([]record, error) {
 	for i := range g.spans {
 		sp := g.spans[i]
@@ -137,10 +139,10 @@ func appendMoved(recs []record, id wire.GroupID, entries []wire.Entry) []record 
 // spanEntries reads the entries of one span.
 func (s *Store) spanEntries(id wire.GroupID, sp span) ([]wire.Entry, error) {
 	s.mu.RLock()
-	l := &s.locate([]span{sp})[0]
+	located := &s.locate([]span{sp})[0]
 	s.mu.RUnlock()
-	defer l.segment.source.release()
+	defer located.segment.source.release()
 	c := collector{id: id, lo: sp.first, hi: sp.end(), maxBytes: math.MaxInt}
-	err := c.read(l)
+	err := c.read(located)
 	return c.entries, err
 }

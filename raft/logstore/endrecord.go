@@ -13,8 +13,9 @@ var (
 	endRecordKey = []byte("end")
 )
 
-// endRecord says where the blobs of a bbolt file end, and where its journal goes on. Every
-// transaction rewrites it.
+// endRecord says where the blobs (the commits) in a segment's bbolt file end, and from which
+// position the segment's journal has the later ones. A replay uses it to find the journal's blobs,
+// and to notice that the end of the file is lost. Every transaction rewrites it.
 type endRecord struct {
 	next   uint64 // sequence after the last blob
 	cursor journal.Cursor
@@ -22,8 +23,8 @@ type endRecord struct {
 	final bool
 }
 
-// endRecordScope puts the transaction under the checksum, so that a stale page cannot pass for the
-// last one.
+// endRecordScope returns the bytes that the checksum of an end record covers besides its payload.
+// They include the transaction's id, so that a stale page cannot pass for the last one.
 func endRecordScope(tx uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'e'}, tx) }
 
 func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {
@@ -38,7 +39,8 @@ func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {
 	return addChecksum(dst, seg, endRecordScope(tx))
 }
 
-// decodeEndRecord reads what transaction tx wrote to seg. The error is a *CorruptionError.
+// decodeEndRecord decodes the end record that transaction tx wrote to seg. The error is a
+// *CorruptionError.
 func decodeEndRecord(value []byte, seg *segment, tx uint64) (endRecord, error) {
 	payload, bad := verifyChecksum(value, seg.num, endRecordScope(tx))
 	if bad != nil {
@@ -65,7 +67,8 @@ func decodeEndRecord(value []byte, seg *segment, tx uint64) (endRecord, error) {
 
 // endRecord reads the end record of seg, whose marker is m.
 func (s *sealed) endRecord(seg *segment, m *marker) (endRecord, error) {
-	if m.version == formatWithoutJournal { // one blob in each transaction
+	// that format has no end record, and one blob per transaction
+	if m.version == formatWithoutJournal {
 		return endRecord{next: m.base + s.LastTx() - m.tx + 1, final: true}, nil
 	}
 	var value []byte

@@ -24,8 +24,8 @@ type CorruptionError struct {
 	File string
 	// Key names the record: "meta", "page 17", "j/42", "j/42 group 7", "s/marker", "s/7".
 	Key string
-	// Want and Got are the checksums; both 0 where the fault was seen without one, then Detail
-	// says how.
+	// Want and Got are the checksums. Both are 0 if the fault was found by other means, which
+	// Detail names.
 	Want, Got uint32
 	// Groups are those concerned, sorted; empty when every group may be.
 	Groups []wire.GroupID

@@ -338,7 +338,8 @@ func TestSyncs(t *testing.T) {
 	for _, n := range []int{10, 60} {
 		env := []string{"LOGSTORE_TEST_SYNC_DIR=" + t.TempDir(), fmt.Sprint("LOGSTORE_TEST_SYNC_COMMITS=", n)}
 		calls := testenv.Strace(t, env, "-e", "trace=fsync,fdatasync,pwrite64")
-		syncs[n], writes[n] = bytes.Count(calls, []byte("sync(")), bytes.Count(calls, []byte("pwrite64("))
+		syncs[n] = bytes.Count(calls, []byte("sync("))
+		writes[n] = bytes.Count(calls, []byte("pwrite64("))
 	}
 	if s, w := syncs[60]-syncs[10], writes[60]-writes[10]; s != 50 || w != 50 {
 		t.Errorf("50 commits more made %d syncs and %d writes more", s, w)

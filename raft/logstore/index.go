@@ -9,14 +9,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// span says where count consecutive entries are, the first of them with index first.
+// span locates count consecutive entries of a group, beginning with the index first. They all lie
+// in one record of the blob with sequence seq in the given segment.
 type span struct {
 	first   wire.Index
 	seq     uint64
 	segment uint32
 	count   uint32
-	// off is the record's in the blob; bytes the sum of Entry.Size, or a lower bound once the span
-	// was trimmed.
+	// off is the record's offset in the blob. bytes is the sum of Entry.Size, or an estimate once
+	// the span was trimmed.
 	off   uint32
 	bytes uint32
 }
@@ -49,10 +50,20 @@ func (rec *record) span(seg uint32, seq uint64) span {
 // and can be removed.
 type spanCounts map[uint32]int
 
-// group is the in-memory index of one group's log. It holds no entry data.
+// group is the in-memory index of one group's log. It holds no entry data: runs give the term of
+// each entry, and spans its place on the disk. For example:
 //
-// Invariants: I1 first >= 1 and last+1 >= first. I2 runs cover [first, last]. I3 spans cover
-// [first, last] without gap or overlap (but in replay, where holes are filled later).
+//	                 first                    last
+//	index  4         5     6     7     8     9
+//	runs   prevTerm  [term 2    ][term 3          ]
+//	spans            [blob 17         ][blob 21   ]
+//
+// Invariants, by the names that assertions use:
+//
+//   - I1: first >= 1 and last+1 >= first.
+//   - I2: runs cover [first, last].
+//   - I3: spans cover [first, last] without gap or overlap. During a replay they may have holes,
+//     which later records fill.
 type group struct {
 	id         wire.GroupID
 	hard       wire.HardState
@@ -64,8 +75,8 @@ type group struct {
 	spans      []span
 	// err is set if a start found the group damaged. The other fields are then meaningless.
 	err error
-	// damage is set by Scrub. The group then refuses reads and has dropped its spans, despite I3,
-	// but still accepts updates.
+	// damage is set if Scrub found that entries are lost. The group then refuses reads and, as an
+	// exception to I3, has no spans for its earlier entries. It still accepts updates.
 	damage error
 }
 
@@ -120,7 +131,8 @@ func (g *group) setHardState(h wire.HardState) {
 	g.hard = h
 }
 
-// append adds entries, which supersede what was held from their first index on.
+// append adds entries, which lie in the span at. They supersede the entries that the log held from
+// their first index on.
 func (g *group) append(entries []wire.Entry, at span, counts spanCounts) {
 	assert.That(at.first >= g.first && at.first <= g.last+1, "group %d holds [%d,%d], append at %d",
 		g.id, g.first, g.last, at.first)
@@ -166,26 +178,28 @@ func (g *group) compact(i wire.Index, counts spanCounts) {
 	g.clipRuns()
 }
 
-// reset empties the log, which begins after i from now on; the entry there was of term t.
+// reset empties the log and makes it begin after index i, whose entry had term t.
 func (g *group) reset(i wire.Index, t wire.Term, counts spanCounts) {
 	assert.That(i >= g.first, "group %d reset to %d, before its first index %d", g.id, i, g.first)
 	g.drop(counts)
-	g.first, g.last, g.prevTerm = i+1, i, t
+	g.first, g.last = i+1, i
+	g.prevTerm = t
 }
 
 // clipRuns drops the runs that end before first.
 func (g *group) clipRuns() {
+	// Run k-1 contains the first entry, and is the first to keep.
 	k := sort.Search(len(g.runs), func(k int) bool { return g.runs[k].first > g.first })
 	if g.last < g.first {
-		k = len(g.runs) + 1
+		k = len(g.runs) + 1 // an empty log keeps no run
 	}
 	if k > 1 {
 		g.runs = slices.Delete(g.runs, 0, k-1)
 	}
 }
 
-// relocate points the index at entries that were copied forward. It ignores those that the log no
-// longer holds.
+// relocate points the index at the span at, to which entries were copied from an old segment. It
+// ignores entries that the log does not hold any more.
 func (g *group) relocate(at span, counts spanCounts) {
 	lo, hi := max(at.first, g.first), min(at.end(), g.last+1)
 	if lo >= hi {
@@ -197,7 +211,8 @@ func (g *group) relocate(at span, counts spanCounts) {
 	counts[at.segment]++
 }
 
-// cutSpans takes [lo, hi) out of the spans and returns where a span of it would go.
+// cutSpans removes the indexes [lo, hi) from the spans. It returns the position in g.spans at which
+// a span for that range would be inserted.
 func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	from := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
 	to := from + sort.Search(len(g.spans)-from, func(k int) bool { return g.spans[from+k].first >= hi })
@@ -205,12 +220,15 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 		return from
 	}
 
+	// The spans [from, to) overlap the range. Keep the parts of the first and the last that lie
+	// outside it.
 	var keep [2]span
 	kept := keep[:0]
 	at := from
 	if s := g.spans[from]; s.first < lo {
 		s.trim(s.first, lo)
-		kept, at = append(kept, s), from+1
+		kept = append(kept, s)
+		at = from + 1
 		counts[s.segment]++
 	}
 
@@ -234,6 +252,7 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	return at
 }
 
+// release takes one span off the count of segment seg.
 func release(counts spanCounts, seg uint32) {
 	counts[seg]--
 	assert.That(counts[seg] >= 0, "edition %d has fewer than no spans", seg)
@@ -262,14 +281,14 @@ func (g *group) hole() (wire.Index, bool) {
 	return next, next != g.last+1
 }
 
-// spansIn appends the spans that intersect [lo, hi) to dst. It stops once they are certain to hold
-// maxBytes.
+// spansIn appends the spans that intersect [lo, hi) to dst. It stops early once their entries are
+// certain to have maxBytes, even if each has only the minimum size.
 func (g *group) spansIn(dst []span, lo, hi wire.Index, maxBytes int) []span {
 	k := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
-	for n := 0; k < len(g.spans) && g.spans[k].first < hi && (len(dst) == 0 || n < maxBytes); k++ {
+	for minBytes := 0; k < len(g.spans) && g.spans[k].first < hi && (len(dst) == 0 || minBytes < maxBytes); k++ {
 		s := g.spans[k]
 		if s.first >= lo { // a span that begins before lo is not counted
-			n += entryOverhead * int(s.count)
+			minBytes += entryOverhead * int(s.count)
 		}
 		dst = append(dst, s)
 	}

@@ -16,8 +16,8 @@ const (
 	// maxRotateBytes keeps offsets in 32 bits and the mapping moderate.
 	maxRotateBytes = 2 << 30
 
-	// defaultLockTimeout covers a predecessor that is just closing; a longer wait is an operator's
-	// mistake.
+	// defaultLockTimeout is long enough for a previous process that is just closing. If the lock is
+	// held for longer, the operator has made a mistake.
 	defaultLockTimeout = 2 * time.Second
 	// lockPoll is how often a held lock is tried again; flock has no timeout of its own.
 	lockPoll = 20 * time.Millisecond
@@ -46,7 +46,7 @@ const (
 	// The rest takes the commits that come meanwhile.
 	flushesPerJournal = 4
 
-	// moveBytesPerCommit bounds what one commit copies forward out of an old segment.
+	// moveBytesPerCommit bounds the entries that one commit copies out of the oldest segment.
 	moveBytesPerCommit = 1 << 20
 
 	// maxBlobBytes bounds one commit. bbolt fails on values above 2 GiB; the engine admits 64 MiB

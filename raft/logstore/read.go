@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// State returns what the store holds of group id, and whether it holds it.
+// State returns the state of group id, and whether the store holds that group.
 func (s *Store) State(id wire.GroupID) (wire.GroupState, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -80,14 +80,17 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	return c.entries, nil
 }
 
-// segmentSpans is consecutive spans of one segment, whose source is acquired.
+// segmentSpans is the part of a read that falls into one segment. Each span locates some
+// consecutive entries in a record. The segment's source (its open file) is acquired, and the reader
+// must release it.
 type segmentSpans struct {
 	spans   []span
-	minSeq  uint64 // of their sequences
+	minSeq  uint64 // the lowest blob sequence among the spans
 	segment segment
 }
 
-// plan locates the spans of [lo, hi) and acquires their sources.
+// plan looks up in the index where the entries [lo, hi) are, and acquires the files that hold them.
+// The caller can then read them without the lock.
 func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]segmentSpans, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -108,14 +111,14 @@ func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]segmen
 // locate divides spans by segment and acquires the sources. The caller holds mu.
 func (s *Store) locate(spans []span) (plan []segmentSpans) {
 	for len(spans) > 0 {
-		l := segmentSpans{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}
+		part := segmentSpans{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}
 		n := 1
 		for ; n < len(spans) && spans[n].segment == spans[0].segment; n++ {
-			l.minSeq = min(l.minSeq, spans[n].seq)
+			part.minSeq = min(part.minSeq, spans[n].seq)
 		}
-		l.spans, spans = spans[:n], spans[n:]
-		l.segment.source.acquire()
-		plan = append(plan, l)
+		part.spans, spans = spans[:n], spans[n:]
+		part.segment.source.acquire()
+		plan = append(plan, part)
 	}
 	return plan
 }
@@ -130,18 +133,18 @@ type collector struct {
 
 func (c *collector) full() bool { return c.used > 0 && c.used >= c.maxBytes }
 
-// read collects from the spans of l, in one transaction at most.
-func (c *collector) read(l *segmentSpans) error {
-	return l.segment.source.withRecords(l.minSeq, func(record recordReader) error {
-		for i := 0; i < len(l.spans) && !c.full(); i++ {
-			sp := &l.spans[i]
-			payload, err := record(&l.segment, sp.seq, sp.off)
+// read collects the entries of part's spans, in at most one bbolt transaction.
+func (c *collector) read(part *segmentSpans) error {
+	return part.segment.source.withRecords(part.minSeq, func(record recordReader) error {
+		for i := 0; i < len(part.spans) && !c.full(); i++ {
+			sp := &part.spans[i]
+			payload, err := record(&part.segment, sp.seq, sp.off)
 			if err != nil {
 				return err
 			}
 			if !c.collectSpan(sp, payload) {
 				return &CorruptionError{
-					File:   l.segment.path,
+					File:   part.segment.path,
 					Key:    blobName(sp.seq),
 					Detail: "record is of something else",
 				}
@@ -151,19 +154,22 @@ func (c *collector) read(l *segmentSpans) error {
 	})
 }
 
-// collectSpan collects from the payload of sp's record. It returns false if that lacks the entries
-// of sp.
+// collectSpan decodes payload, the record that sp points to, and collects the wanted entries from
+// it. It returns false if the record lacks the entries of sp.
 func (c *collector) collectSpan(sp *span, payload []byte) bool {
 	rec, err := decodePayload(payload, nil)
 	entries := rec.update.Entries
-	if err != nil || rec.update.Group != c.id || len(entries) == 0 ||
-		entries[0].Index > sp.first || entries[len(entries)-1].Index+1 < sp.end() {
+	if err != nil || rec.update.Group != c.id || len(entries) == 0 {
+		return false
+	}
+	if entries[0].Index > sp.first || entries[len(entries)-1].Index+1 < sp.end() {
 		return false
 	}
 	for i := max(c.lo, sp.first); i < min(c.hi, sp.end()); i++ {
 		e := entries[i-entries[0].Index]
 		c.used += e.Size()
-		if c.used > c.maxBytes && c.used != e.Size() {
+		isFirst := c.used == e.Size() // the first entry is returned whatever its size
+		if c.used > c.maxBytes && !isFirst {
 			break
 		}
 		c.entries = append(c.entries, e)

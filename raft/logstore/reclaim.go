@@ -10,26 +10,28 @@ import (
 // Less is not worth a new file with its journal.
 const reclaimShare = 32
 
-// Reclaim takes one step to free the space of compacted and dropped entries, for a caller whose
-// disk is short of it. It reports whether another step should follow. Otherwise files go only as
-// later commits fill new ones.
+// Reclaim takes one step to free the space of dead entries, those that were compacted or dropped.
+// It is for a caller whose disk is short of space, and reports whether another step should follow.
+// Without Reclaim, old files are removed only as later commits fill new ones.
 //
-// It begins when enough of the log is dead and the disk has space to copy the live entries of the
-// oldest file. It may be called at any time, and a step holds up a Commit no longer than another
-// one would.
+// Reclaiming begins when enough of the log is dead and the disk has space to copy the live entries
+// of the oldest file. Reclaim may be called at any time. A step delays a Commit no longer than
+// another Commit would.
 func (s *Store) Reclaim() (more bool) { return s.reclaim(2) }
 
-// Shrink is Reclaim for a disk that has space. It begins only when most of the log is dead, so it
-// copies less than it frees. It is for a log that is written so slowly that its next file is
+// Shrink is like Reclaim, for a disk that has space. It begins only when most of the log is dead,
+// so it copies less than it frees. It is for a log that is written so slowly that its next file is
 // hours away.
 func (s *Store) Shrink() (more bool) { return s.reclaim(1) }
 
-// reclaim is Reclaim for a log with a dead byte for every livePerDead live ones.
+// reclaim takes one step of Reclaim or Shrink: a commit without updates, which copies live entries
+// out of the oldest file (see drain.go). It begins only if the log has at least one dead byte for
+// every livePerDead live ones.
 func (s *Store) reclaim(livePerDead int64) (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	w := &s.writer
-	// links that were set aside would keep the space in use
+	// While damaged files are set aside as hard links, removing a file would free no space.
 	if s.Fenced() != nil || s.isClosed() || len(w.oldestFirst) == 0 || w.hasDamagedLinks {
 		return false
 	}
@@ -39,7 +41,7 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 			return false
 		}
 		s.chooseDrain()
-		if w.drain == nil { // the oldest file is the active one
+		if w.drain == nil { // the oldest file is the active one, so rotate first
 			s.housekeeper.prepare(s)
 			s.housekeeper.rotateEarly = true
 			if s.housekeeper.collect(s) != nil {
@@ -58,14 +60,15 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	if err == nil {
 		err = s.commit(nil)
 	}
+	// The step has made progress if it copied entries, removed the oldest file, or rotated.
 	more = err == nil && (len(w.recs) > 0 || w.oldestFirst[0] != oldest || w.segment != active)
 	w.reclaiming = more && w.oldestFirst[0] == oldest // the next file is evaluated separately
 	return more
 }
 
-// worthReclaiming reports whether the oldest file can be removed and whether that gains space. Even
-// a file with only live entries may be worth copying, because files are removed oldest first and it
-// may keep dead ones behind it.
+// worthReclaiming reports whether enough of the log is dead, and the disk has space to copy the
+// live entries of the oldest file. Even a file with only live entries may be worth copying: files
+// are removed oldest first, so it may keep later files with dead entries from being removed.
 func (s *Store) worthReclaiming(livePerDead int64) bool {
 	live, inOldest, total, _ := s.measureUsage()
 	if total-live < max(s.opts.RotateBytes/reclaimShare, live/livePerDead) {

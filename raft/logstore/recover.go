@@ -14,9 +14,10 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its
-// segment and is removed with it. So a start needs no free space, and offline tools read the log
-// just as a start does.
+// This file finds the segments in a directory, and replays their journals. After a crash, a
+// segment's journal may hold blobs (commits) that never reached its bbolt file. They are not copied
+// anywhere: the journal stays a read-only part of its segment and is removed with it. So a start
+// needs no free space, and offline tools read the log just as a start does.
 
 // replayDir replays all segments in dir, and returns the highest number in use.
 func (r *replay) replayDir(dir string) (last uint32, err error) {
@@ -29,7 +30,8 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 	for _, name := range names {
 		stem, isJournal := strings.CutSuffix(name, journalSuffix)
 		if num, ok := segmentNumber(name); ok {
-			nums, last = append(nums, num), max(last, num)
+			nums = append(nums, num)
+			last = max(last, num)
 		} else if num, ok := segmentNumber(stem + segmentSuffix); ok && isJournal {
 			journals = append(journals, num)
 		} else if filepath.Ext(name) == tmpSuffix {
@@ -58,8 +60,10 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 	return last, nil
 }
 
-// checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. That is
-// damage if the journal has the newest records. Otherwise a preparation or a removal was cut short.
+// checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. If the
+// journal has the newest records of the log, the bbolt file was in use and is lost, so all groups
+// become suspect. Otherwise a crash interrupted the preparation or removal of the segment, and the
+// journal is a leftover.
 func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	f, err := r.fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil {
@@ -88,16 +92,17 @@ func readJournal(f *os.File, num uint32) (journal.Image, error) {
 	return journal.Image{ID: num, Bytes: b}, err
 }
 
-// journal replays the blobs of seg that follow end, which bbolt never got.
-func (r *replay) journal(seg *segment, p *sealed, end endRecord) error {
+// journal replays the blobs in seg's journal that never reached bbolt. end is the end record of the
+// bbolt file, which says where those blobs begin.
+func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
 	path := journalPath(seg.path)
 	switch {
-	case end.final && p.journal != nil:
+	case end.final && file.journal != nil:
 		r.leftovers = append(r.leftovers, path)
 		return nil
 	case end.final:
 		return nil
-	case p.journal == nil:
+	case file.journal == nil:
 		r.suspectAll(&CorruptionError{
 			File:   path,
 			Key:    blobName(r.next),
@@ -106,15 +111,16 @@ func (r *replay) journal(seg *segment, p *sealed, end endRecord) error {
 		return nil
 	}
 
-	image, err := readJournal(p.journal, seg.num)
+	image, err := readJournal(file.journal, seg.num)
 	if err != nil {
 		return err
 	}
 
 	var damage error
-	p.journalled, damage = image.Scan(end.cursor, end.next)
-	part, content := &segment{num: seg.num, path: path}, bytes.NewReader(image.Bytes)
-	for _, rec := range p.journalled {
+	file.journalled, damage = image.Scan(end.cursor, end.next)
+	part := &segment{num: seg.num, path: path} // so that errors name the journal's file
+	content := bytes.NewReader(image.Bytes)
+	for _, rec := range file.journalled {
 		blob, err := rec.Read(content, 0, int64(rec.Len))
 		if err == nil {
 			err = r.blob(part, rec.Seq+1, sequenceKey(rec.Seq), blob)

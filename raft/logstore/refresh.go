@@ -7,12 +7,13 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// refresh compares the files on the disk with the page cache, through which a replay has just read
-// them, and rewrites what differs. It returns the paths of such files. bbolt maps the active file,
-// so its pages could not be taken out of the cache instead.
+// refresh is the last step of a scrub. The scrub's replay has read the files through the page
+// cache, so it would miss damage on the disk below an intact cached page. refresh compares the disk
+// with the cache, rewrites the blocks that differ, and returns the paths of the rewritten files.
+// Evicting the pages before the replay would not work, because bbolt maps the active file.
 //
 // A file in which the replay found damage is left alone, because its cached pages are no better
-// than the disk's. So is the active journal: the replay has flushed its records to bbolt.
+// than the disk's. So is the active journal, because the replay has flushed its records to bbolt.
 func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (paths []string, _ error) {
 	damaged := map[string]bool{}
 	for _, c := range found {
@@ -25,9 +26,12 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 		size := int64(math.MaxInt64)
 		var exclude func() (release func())
 		if a := seg.source.active; a != nil {
-			files, size, exclude = files[:1], a.backlog().fileBytes, a.excludeTransactions
+			files = []string{seg.path}
+			size = a.backlog().fileBytes
+			exclude = a.excludeTransactions
 		} else if seg.source.file.journal == nil {
-			files, size = files[:1], seg.source.file.Bytes()
+			files = []string{seg.path}
+			size = seg.source.file.Bytes()
 		}
 
 		for _, path := range files {

@@ -13,25 +13,37 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay builds the index from the segments, oldest first. Each segment begins with state records,
-// which are compared with the result so far. This detects a blob that vanished with its page.
+// replay builds the index by reading the segments, oldest first. A start, a scrub and the offline
+// Reader all use it.
 //
-// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The
-// next segment's state records clear the suspicion and say what each log must hold. Missing entries
-// form a hole, which a later compaction or copy may close. Groups that are still suspect or have a
-// hole at the end are quarantined.
+// A segment begins with state records, which hold the state of every group at that point. Blobs
+// follow, one for each commit. The replay compares the state records with its result so far, which
+// detects a blob that vanished with its page.
+//
+// Damage does not end a replay:
+//
+//   - It makes the affected groups suspect, or all groups if it is unclear which are affected.
+//   - The next segment's state records clear the suspicion, and say which entries each log
+//     must hold.
+//   - Entries that are missing then form a hole. A later record may close the hole, by compacting
+//     the entries or by holding a copy of them.
+//   - Groups that are still suspect or have a hole at the end are quarantined.
 type replay struct {
 	fs       fileSystem
 	groups   map[wire.GroupID]*group
 	counts   spanCounts
 	segments []*segment
-	// next is the sequence expected next; 0 before the first segment.
+	// next is the sequence of the blob that is expected next; 0 before the first segment. blobs
+	// counts the blobs replayed.
 	next  uint64
 	blobs uint64
 
+	// suspects holds the damage for which a group is suspect. allSuspect is set while all
+	// groups are.
 	suspects   map[wire.GroupID]*CorruptionError
 	allSuspect *CorruptionError
-	// causes remembers why a hole may be there.
+	// causes and anyCause keep the damage of suspects and allSuspect after the suspicion is
+	// cleared, to explain a hole that remains.
 	causes   map[wire.GroupID]*CorruptionError
 	anyCause *CorruptionError
 
@@ -54,7 +66,7 @@ func newReplay(fs fileSystem, report func(Corrupted)) *replay {
 
 // replayFile replays one segment. Errors are those of the disk, and *FormatError.
 func (r *replay) replayFile(num uint32, path string) error {
-	p, err := openSealed(r.fs, path)
+	file, err := openSealed(r.fs, path)
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
 		r.broken = damage
 		r.suspectAll(damage)
@@ -63,22 +75,22 @@ func (r *replay) replayFile(num uint32, path string) error {
 	if err != nil {
 		return err
 	}
-	if p.LastTx() <= preparedTx && !p.LostMeta() {
+	if file.LastTx() <= preparedTx && !file.LostMeta() {
 		r.leftovers = append(r.leftovers, path)
-		return p.Close()
+		return file.Close()
 	}
 
-	seg := &segment{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
-	if hasMarker, err := r.replaySegment(seg, p); err != nil || !hasMarker {
-		return errors.Join(err, p.Close())
+	seg := &segment{num: num, path: path, bytes: file.Bytes(), source: newSource(nil, file)}
+	if hasMarker, err := r.replaySegment(seg, file); err != nil || !hasMarker {
+		return errors.Join(err, file.Close())
 	}
 	return nil
 }
 
-// replaySegment replays seg from p. hasMarker is false if the marker is unreadable, so that the
-// blobs have no known position.
-func (r *replay) replaySegment(seg *segment, p *sealed) (hasMarker bool, err error) {
-	records, err := r.readStateRecords(seg, p)
+// replaySegment replays seg from file. hasMarker is false if the marker, which gives the sequence
+// of the first blob, is unreadable. The blobs are then skipped.
+func (r *replay) replaySegment(seg *segment, file *sealed) (hasMarker bool, err error) {
+	records, err := r.readStateRecords(seg, file)
 	if err != nil {
 		return false, err
 	}
@@ -86,18 +98,18 @@ func (r *replay) replaySegment(seg *segment, p *sealed) (hasMarker bool, err err
 	if m == nil || err != nil {
 		return false, err
 	}
-	return true, r.replayBlobs(seg, p, m)
+	return true, r.replayBlobs(seg, file, m)
 }
 
-// replayBlobs replays the blobs of segment: those in bbolt, then those in the journal.
-func (r *replay) replayBlobs(seg *segment, p *sealed, m *marker) error {
-	p.base = m.base
-	end, unknown := p.endRecord(seg, m)
-	if unknown != nil {
+// replayBlobs replays the blobs of seg: first those in bbolt, then those in the journal.
+func (r *replay) replayBlobs(seg *segment, file *sealed, m *marker) error {
+	file.base = m.base
+	end, endErr := file.endRecord(seg, m)
+	if endErr != nil {
 		end.next = math.MaxUint64
 	}
 
-	root, ok, err := p.Bucket(bucketBlobs)
+	root, ok, err := file.Bucket(bucketBlobs)
 	err = r.tolerateDamage(err)
 	if err != nil {
 		return err
@@ -107,7 +119,7 @@ func (r *replay) replayBlobs(seg *segment, p *sealed, m *marker) error {
 			Own: blobKey,
 			Bad: r.handleDamage,
 			Use: func(k, v []byte, at boltfile.Place) error {
-				p.recordBlob(k, at)
+				file.recordBlob(k, at)
 				return r.blob(seg, end.next, k, v)
 			},
 		}
@@ -116,17 +128,18 @@ func (r *replay) replayBlobs(seg *segment, p *sealed, m *marker) error {
 		}
 	}
 
-	if p.LostMeta() {
-		r.suspectAll(p.damage("meta", "one meta page is invalid, the last commit may be missing"))
+	if file.LostMeta() {
+		r.suspectAll(file.damage("meta", "one meta page is invalid, the last commit may be missing"))
 	}
-	if unknown != nil {
-		return r.tolerateDamage(unknown)
+	if endErr != nil {
+		return r.tolerateDamage(endErr)
 	}
 	r.end(seg, end.next)
-	return r.journal(seg, p, end)
+	return r.journal(seg, file, end)
 }
 
-// end checks that the last blob replayed from seg was want-1.
+// end checks that the replay has reached sequence want, the end of seg's blobs. If not, all groups
+// become suspect.
 func (r *replay) end(seg *segment, want uint64) {
 	if r.next != want {
 		r.suspectAll(&CorruptionError{
@@ -150,6 +163,7 @@ func (r *replay) tolerateDamage(err error) error {
 
 func (r *replay) handleDamage(d *boltfile.Damage) error { return r.tolerateDamage(d) }
 
+// suspectAll reports damage that may concern any group.
 func (r *replay) suspectAll(damage *CorruptionError) {
 	r.report(Corrupted{Err: damage})
 	if r.allSuspect == nil {
@@ -157,6 +171,7 @@ func (r *replay) suspectAll(damage *CorruptionError) {
 	}
 }
 
+// suspect reports damage that concerns only group id.
 func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 	damage.Groups = []wire.GroupID{id}
 	r.report(Corrupted{Err: damage})
@@ -167,9 +182,9 @@ func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 
 // readStateRecords reads the state records and the marker of seg. Damaged pages are passed
 // to report.
-func (r *replay) readStateRecords(seg *segment, p *sealed) (stateValues, error) {
+func (r *replay) readStateRecords(seg *segment, file *sealed) (stateValues, error) {
 	records := stateValues{}
-	root, ok, err := p.Bucket(bucketState)
+	root, ok, err := file.Bucket(bucketState)
 	err = r.tolerateDamage(err)
 	if err != nil || !ok {
 		return records, err
@@ -223,6 +238,8 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 }
 
 // align sets each group to its state record, and drops the groups that the marker does not list.
+// That clears the suspicion on every group whose record is intact. It reports a group that differs
+// from its record although no damage was seen.
 func (r *replay) align(seg *segment, m *marker, records stateValues) {
 	oldest := r.next == 0 && len(r.segments) == 0
 	for _, id := range m.groups {
@@ -277,9 +294,15 @@ func (r *replay) trusted(id wire.GroupID) bool {
 // agrees reports whether the replayed group matches its state record. A record of a quarantine
 // always matches, because a scrub may have found damage that this replay did not see.
 func agrees(g *group, rec *groupRecord) bool {
-	a, b := g.state(), rec.state
-	return rec.reason != "" || a.HardState == b.HardState && a.First == b.First &&
-		a.Last == b.Last && a.PrevTerm == b.PrevTerm && a.Membership.Equal(&b.Membership) &&
+	if rec.reason != "" {
+		return true
+	}
+	replayed, stored := g.state(), rec.state
+	return replayed.HardState == stored.HardState &&
+		replayed.First == stored.First &&
+		replayed.Last == stored.Last &&
+		replayed.PrevTerm == stored.PrevTerm &&
+		replayed.Membership.Equal(&stored.Membership) &&
 		slices.Equal(g.runs, rec.runs)
 }
 
@@ -290,7 +313,8 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	g.cutSpans(0, s.First, counts)
 	g.cutSpans(s.Last+1, math.MaxUint64, counts)
 	if !slices.Equal(g.runs, rec.runs) {
-		g.dropConflicting(&group{id: g.id, first: s.First, last: s.Last, prevTerm: s.PrevTerm, runs: rec.runs}, counts)
+		next := &group{id: g.id, first: s.First, last: s.Last, prevTerm: s.PrevTerm, runs: rec.runs}
+		g.dropConflicting(next, counts)
 	}
 	g.hard, g.membership = s.HardState, s.Membership
 	g.first = s.First
@@ -303,8 +327,8 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	}
 }
 
-// dropConflicting removes the entries whose term differs in next. All spans must lie within
-// next's log.
+// dropConflicting removes from the spans those entries whose term differs from the term at the same
+// index in next. All spans must lie within next's log.
 func (g *group) dropConflicting(next *group, counts spanCounts) {
 	for _, s := range slices.Clone(g.spans) {
 		for i := s.first; i < s.end(); i++ {
@@ -315,8 +339,9 @@ func (g *group) dropConflicting(next *group, counts spanCounts) {
 	}
 }
 
-// blob replays one blob. Valid keys are below end. A key out of range is damaged and its blob is
-// skipped. Later blobs are still read, because they may hold the only trace of a group.
+// blob replays the blob value, which is stored under key. Valid keys are sequences from r.next up
+// to, but not including, end. Any other key is damaged, and its blob is skipped. Later blobs are
+// still read, because they may hold the only trace of a group.
 func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	if r.pace != nil {
 		if err := r.pace(len(value)); err != nil {
@@ -341,7 +366,8 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	r.next = seq + 1
 	r.blobs++
 	seg.blobBytes += int64(len(value))
-	for _, d := range readBlob(value, seg.num, seq, func(rec record) { r.record(seg, seq, &rec) }) {
+	faults := readBlob(value, seg.num, seq, func(rec record) { r.record(seg, seq, &rec) })
+	for _, d := range faults {
 		if d.version != 0 {
 			return &FormatError{File: seg.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
@@ -368,7 +394,8 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	return nil
 }
 
-// record replays one verified record.
+// record applies one record, whose checksum is verified, to the index. A record that breaks the
+// rules of wire.LogUpdate is skipped, and makes its group suspect.
 func (r *replay) record(seg *segment, seq uint64, rec *record) {
 	u := &rec.update
 	g := r.groups[u.Group]
@@ -445,8 +472,8 @@ func (r *replay) whyUntrusted(g *group) error {
 	if damage := cmp.Or(r.suspects[g.id], r.allSuspect); damage != nil {
 		return damage
 	}
-	at, is := g.hole()
-	if !is {
+	at, hasHole := g.hole()
+	if !hasHole {
 		return nil
 	}
 

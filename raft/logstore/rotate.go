@@ -19,12 +19,21 @@ type prepareResult struct {
 	err  error
 }
 
-// housekeeper prepares, seals and removes files in the background, so that commits need not wait.
-// Its fields belong to the committing goroutine. Prepared files come back through ready.
+// housekeeper does the slow work on segments in the background, so that commits need not wait. A
+// segment goes through these stages:
+//
+//   - prepared: its empty files exist. This happens when the active segment is half full.
+//   - active: a commit has rotated to it, and all commits go there.
+//   - sealed: the next segment has taken over. Its journal is flushed and removed.
+//   - unlinked: it was the oldest and held no live entry, so its files are removed.
+//
+// The fields belong to the committing goroutine.
 type housekeeper struct {
-	work     sync.WaitGroup
-	ready    chan prepareResult
-	pending  bool
+	work  sync.WaitGroup
+	ready chan prepareResult
+	// pending is set while a preparation runs, or its result waits in ready.
+	pending bool
+	// prepared is the spare segment that the next rotation will use, or nil.
 	prepared *segment
 	// rotateEarly requests a rotation before the active file is full.
 	rotateEarly bool
@@ -46,31 +55,32 @@ func (h *housekeeper) prepare(s *Store) {
 
 // prepareSegment makes the empty files of a segment. On failure it removes them; a later commit
 // retries with the next number.
-func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err error) {
-	path := filepath.Join(o.Dir, segmentName(num))
+func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err error) {
+	path := filepath.Join(opts.Dir, segmentName(num))
 	a := &activeSegment{
 		num:     num,
 		path:    path,
-		files:   o.files,
+		files:   opts.files,
 		stats:   stats,
 		txToken: make(chan struct{}, 1),
 	}
-	a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL)
+	a.file, err = opts.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {
 		return nil, err
 	}
 
-	a.journalWriter, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes())
+	a.journalWriter, err = journal.Create(journalFile{a.file, opts.files, stats}, num, opts.journalBytes())
 	if err == nil {
+		boltOpts := boltOptions(opts.files, opts.RotateBytes, opts.LockTimeout)
 		// This syncs the directory, and so the journal's name too.
-		a.db, err = createSegment(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
+		a.db, err = createSegment(opts.files, opts.Dir, path, boltOpts)
 	}
 	if err == nil {
 		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each
 		// with an extra sync.
-		err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2)
+		err = resize(opts.files, path, opts.RotateBytes+opts.RotateBytes/2)
 		if err == nil {
-			a.boltFile, err = o.files.open(path, os.O_RDONLY)
+			a.boltFile, err = opts.files.open(path, os.O_RDONLY)
 		}
 		if err != nil {
 			err = errors.Join(fmt.Errorf("prepare %s: %w", path, err), a.db.Close())
@@ -80,9 +90,9 @@ func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err er
 		return nil, errors.Join(
 			err,
 			a.file.Close(),
-			removeIfExists(o.files, path),
-			removeIfExists(o.files, path+tmpSuffix),
-			removeIfExists(o.files, journalPath(path)),
+			removeIfExists(opts.files, path),
+			removeIfExists(opts.files, path+tmpSuffix),
+			removeIfExists(opts.files, journalPath(path)),
 		)
 	}
 	return &segment{num: num, path: path, source: newSource(a, nil)}, nil
@@ -102,13 +112,13 @@ func (h *housekeeper) collect(s *Store) error {
 	if !h.pending {
 		return nil
 	}
-	o := <-h.ready
+	result := <-h.ready
 	h.pending = false
-	h.prepared = o.next
-	if o.err != nil {
-		s.opts.Events(HousekeepingFailed{What: "prepare the next log segment", Err: o.err})
+	h.prepared = result.next
+	if result.err != nil {
+		s.opts.Events(HousekeepingFailed{What: "prepare the next log segment", Err: result.err})
 	}
-	return o.err
+	return result.err
 }
 
 // rotationTarget returns the prepared segment if the coming commit should rotate to it, and
@@ -120,13 +130,15 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 		return h.first(s)
 	}
 
-	rotate, size := s.opts.RotateBytes, w.segment.source.active.size()
+	rotate := s.opts.RotateBytes
+	size := w.segment.source.active.size()
 	due := size >= rotate || h.rotateEarly
 	if !due && size < rotate/2 {
 		return nil, nil
 	}
 
-	// If the disk is slow to prepare a file, wait for it rather than outgrow the map.
+	// Take the result of the preparation if it is ready. At twice the intended size, wait for it:
+	// the active file must not outgrow bbolt's memory map.
 	if due && (len(h.ready) > 0 || size >= 2*rotate) {
 		_ = h.collect(s) // on failure keep the active file; collect has emitted an event
 	}
@@ -174,13 +186,14 @@ func (h *housekeeper) stop(s *Store) error {
 	return err
 }
 
-// switchTo makes next the active segment, after its first commit, and has the last one sealed.
+// switchTo makes next the active segment, after its first commit, and seals the previous one in the
+// background.
 func (s *Store) switchTo(next *segment) {
 	w := &s.writer
-	last := w.segment
+	previous := w.segment
 	s.mu.Lock()
-	if last != nil {
-		last.bytes = last.source.active.size()
+	if previous != nil {
+		previous.bytes = previous.source.active.size()
 	}
 
 	s.mu.segments[next.num] = next
@@ -190,30 +203,31 @@ func (s *Store) switchTo(next *segment) {
 	s.housekeeper.prepared = nil
 	s.housekeeper.rotateEarly = false
 	s.opts.Events(Rotated{Generation: next.num})
-	if last != nil {
-		src := last.source
+	if previous != nil {
+		src := previous.source
 		src.acquire()
 		s.housekeeper.work.Go(func() {
 			defer src.release()
-			s.seal(last, src.active)
+			s.seal(previous, src.active)
 		})
 	}
 }
 
-// seal finishes a segment, and switches its reads from bbolt to preads.
+// seal flushes the rest of a segment's journal to bbolt, switches its reads from bbolt to preads,
+// and truncates the file's unused end.
 func (s *Store) seal(seg *segment, a *activeSegment) {
-	var p *sealed
+	var file *sealed
 	err := a.finish()
 	if err == nil {
-		p, err = openSealed(s.opts.files, seg.path)
+		file, err = openSealed(s.opts.files, seg.path)
 	}
 	if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
 		return
 	}
 	if err == nil {
-		err = p.locate(seg.base)
+		err = file.locate(seg.base)
 		if err != nil {
-			err = errors.Join(err, p.Close())
+			err = errors.Join(err, file.Close())
 		}
 	}
 	if err != nil { // readers stay with bbolt
@@ -221,7 +235,7 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 		return
 	}
 
-	next := newSource(nil, p)
+	next := newSource(nil, file)
 	s.mu.Lock()
 	old := seg.source
 	if s.mu.segments[seg.num] == seg {
@@ -232,7 +246,7 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 
 	s.mu.Unlock()
 	old.retire()
-	if err := cutToLength(seg.path, p.Bytes()); err != nil {
+	if err := cutToLength(seg.path, file.Bytes()); err != nil {
 		s.opts.Events(HousekeepingFailed{What: "cut " + seg.path, Err: err})
 	}
 }
@@ -270,6 +284,7 @@ func (s *Store) unlinkUnneeded() int {
 	return n
 }
 
+// unlink closes and removes the files of segments that have left the index.
 func (s *Store) unlink(unneeded []*segment, sources []*source) {
 	var errs []error
 	for i, seg := range unneeded {
@@ -278,7 +293,7 @@ func (s *Store) unlink(unneeded []*segment, sources []*source) {
 		s.opts.Events(Unlinked{Generation: seg.num, Bytes: seg.bytes})
 	}
 	errs = append(errs, s.opts.files.syncDir(s.opts.Dir))
-	// journals go last: a file without its journal would count as damaged
+	// Remove the journals last, because a bbolt file without its journal would count as damaged.
 	for _, seg := range unneeded {
 		if errors.Join(errs...) == nil {
 			errs = append(errs, removeIfExists(s.opts.files, journalPath(seg.path)))

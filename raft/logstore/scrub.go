@@ -46,8 +46,11 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	// Take s.writing only after inspect has released the files: Close holds that lock while it
 	// waits for them.
 	lost, rotateEarly, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
-	// An error that lasts may be a bad sector, and a commit that touches one halts the store.
-	if failed := errors.Is(err, syscall.EIO); s.unreadable.Swap(failed) && failed {
+	// An I/O error in two scrubs in a row may be a bad sector. Move on to a new file, because a
+	// commit that touches such a sector halts the store.
+	failed := errors.Is(err, syscall.EIO)
+	failedBefore := s.unreadable.Swap(failed)
+	if failed && failedBefore {
 		s.rotateEarly()
 	}
 	if err != nil {
@@ -65,17 +68,17 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	return out, nil
 }
 
-// inspect replays a frozen view of the log. It returns the lost entries, whether to rotate early,
-// and all damage found.
+// inspect replays a frozen view of the log. It returns the groups that have lost entries, whether
+// to rotate to a new file early, and all damage found.
 func (s *Store) inspect(
 	out *Scrubbed,
 	pace func(n int) error,
 ) (lost []loss, rotateEarly bool, found []Corrupted, err error) {
-	f, err := s.freeze()
+	frozen, err := s.freeze()
 	if err != nil {
 		return nil, false, nil, err
 	}
-	defer f.release()
+	defer frozen.release()
 
 	r := newReplay(s.opts.files, func(c Corrupted) { found = append(found, c) })
 	defer r.close()
@@ -84,16 +87,17 @@ func (s *Store) inspect(
 		out.Bytes += int64(n)
 		return pace(n)
 	}
-	for i := range f.segments {
-		if err := f.replay(r, i); err != nil {
+	for i := range frozen.segments {
+		if err := frozen.replay(r, i); err != nil {
 			return nil, false, nil, fmt.Errorf("scrub log: %w", err)
 		}
 	}
 
-	lost, rotateEarly = f.findLosses(r)
-	// reporting damage must not wait for the comparison, or fail with it
+	lost, rotateEarly = frozen.findLosses(r)
+	// Compare the disk with the page cache only if there is nothing urgent to report. A report of
+	// damage must not wait for the comparison, or fail with it.
 	if len(lost) == 0 && !rotateEarly {
-		out.Refreshed, err = f.refresh(found, pace)
+		out.Refreshed, err = frozen.refresh(found, pace)
 	}
 	return lost, rotateEarly, found, err
 }
@@ -108,13 +112,15 @@ func (s *Store) rotateEarly() {
 	}
 }
 
-// frozenLog is the log at one moment: its files, its end, and the state that a replay should
-// arrive at.
+// frozenLog is the log at the moment when a scrub begins: its files, its end, and the state that a
+// replay should arrive at. Commits go on meanwhile.
 type frozenLog struct {
 	segments []segment // by number, their sources acquired
 	next     uint64    // sequence after the last blob
-	groups   map[wire.GroupID]*group
-	records  map[wire.GroupID]groupRecord
+	// groups points into the live index, to recognize each group later. records holds a copy of
+	// each group's state.
+	groups  map[wire.GroupID]*group
+	records map[wire.GroupID]groupRecord
 }
 
 // freeze captures the log's state and keeps its files open until release.
@@ -158,7 +164,8 @@ func (f *frozenLog) replay(r *replay, i int) error {
 	if seg.source.active == nil {
 		err := r.replayFile(seg.num, seg.path) // opened again: its meta pages are checked then
 		if errors.Is(err, os.ErrNotExist) {    // unlinked meanwhile
-			// The copy has a separate table of blobs, because readers use the source's.
+			// Read from the files that are still open. Use a new sealed, because the replay fills
+			// its table of blobs, and readers are using the source's table.
 			_, err = r.replaySegment(replayed, &sealed{File: seg.source.file.File, journal: seg.source.file.journal})
 		}
 		return err
@@ -170,8 +177,8 @@ func (f *frozenLog) replay(r *replay, i int) error {
 	return f.active(r, replayed, seg.source.active, seg.base, end)
 }
 
-// active replays a segment through bbolt, blob by blob: a transaction that lives long would keep
-// bbolt from reusing pages.
+// active replays the blobs [base, end) of a segment that bbolt still has open. It reads each blob
+// in a transaction of its own, because a long transaction would keep bbolt from reusing pages.
 func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end uint64) error {
 	records := stateValues{}
 	err := r.tolerateDamage(a.view("s", func(tx *bolt.Tx) error {
@@ -205,9 +212,9 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 	}
 
 	r.end(seg, end)
-	// Flushing to bbolt from memory supersedes whatever is corrupt in the journal. The next commit
-	// reports a failure. If the tree is damaged, a flush could halt the store before a rotation
-	// repairs it.
+	// Flush the backlog from memory to bbolt, which makes any corruption in the journal harmless.
+	// If the flush fails, the next commit reports that. Skip the flush if the tree may be damaged,
+	// because it could halt the store before a rotation repairs the damage.
 	if r.allSuspect == nil {
 		_ = a.flush(txExtras{})
 	}
@@ -218,9 +225,12 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 	}))
 }
 
-// findLosses aligns the replay with the frozen state, as if a new file began here, and returns the
-// groups that then have holes. rotateEarly is true if the end of the log has damage that a real new
-// file would supersede.
+// findLosses returns the groups that have lost entries. It aligns the replay with the frozen state,
+// as if a new segment began here with that state in its records. A group whose log then has a hole
+// has lost entries.
+//
+// rotateEarly is true if the end of the log has damage that the state records of a real new segment
+// would repair.
 func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	rotateEarly = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
 	virtual := &segment{num: math.MaxUint32}
@@ -234,9 +244,9 @@ func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	slices.Sort(m.groups)
 	r.align(virtual, &m, records)
 	for id, g := range r.groups {
-		at, is := g.hole()
-		if was := f.groups[id]; is && was != nil && f.records[id].reason == "" {
-			lost = append(lost, loss{group: was, at: at, err: r.whyUntrusted(g)})
+		at, hasHole := g.hole()
+		if live := f.groups[id]; hasHole && live != nil && f.records[id].reason == "" {
+			lost = append(lost, loss{group: live, at: at, err: r.whyUntrusted(g)})
 		}
 	}
 	return lost, rotateEarly
@@ -270,7 +280,8 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 			continue
 		}
 		g.damage, out[g.id] = l.err, l.err
-		for i := range g.spans { // they would keep files that nobody can use
+		// release the spans, which would keep useless files from being removed
+		for i := range g.spans {
 			release(s.writer.counts, g.spans[i].segment)
 		}
 		g.spans = nil

@@ -15,12 +15,13 @@ import (
 // counts from 1, and the first blob is written by the next one.
 const preparedTx = 2
 
-// sealed is a segment that nobody writes any more. Its methods are safe for concurrent use.
+// sealed reads a segment that nobody writes any more. It uses preads (package boltfile) instead of
+// bbolt, so that damage gives errors and not crashes. Its methods are safe for concurrent use.
 type sealed struct {
 	*boltfile.File
-	// blobs holds the location of each blob from sequence base on; a zero location means missing.
-	// Reads use it instead of the tree, whose pointers have no checksum. It is set before the file
-	// is shared.
+	// blobs holds the location of each blob (one commit's records) from sequence base on; a zero
+	// location means missing. Reads use this table instead of the tree, whose pointers have no
+	// checksum. It is filled before the file is shared.
 	base  uint64
 	blobs []boltfile.Place
 	// journal is nil unless a crash left one. journalled are its blobs that bbolt lacks.
@@ -78,7 +79,8 @@ func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 		return
 	}
 	seq := binary.BigEndian.Uint64(key)
-	// no blob is smaller
+	// Ignore a sequence beyond the number of blobs that the file can hold, at blobHeaderBytes or
+	// more each. A damaged key must not make the table huge.
 	if i := seq - s.base; seq >= s.base && i < uint64(s.Bytes())/blobHeaderBytes {
 		for uint64(len(s.blobs)) <= i {
 			s.blobs = append(s.blobs, boltfile.Place{})
@@ -89,7 +91,7 @@ func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 	}
 }
 
-// locate finds the blobs from base on without reading them.
+// locate fills the table of blobs, from sequence base on, without reading the blobs.
 func (s *sealed) locate(base uint64) error {
 	s.base = base
 	root, ok, err := s.Bucket(bucketBlobs)
@@ -104,10 +106,12 @@ func (s *sealed) locate(base uint64) error {
 	return corruption(w.Walk(root))
 }
 
-// record returns the verified payload of the record at (seq, off).
+// record returns the verified payload of the record at offset off of blob seq, from the journal or
+// from the bbolt file.
 func (s *sealed) record(seg *segment, seq uint64, off uint32) ([]byte, error) {
 	if j := s.journalled; len(j) > 0 && j[0].Seq <= seq && seq <= j[len(j)-1].Seq {
-		rec, part := j[seq-j[0].Seq], &segment{num: seg.num, path: s.journal.Name()}
+		rec := j[seq-j[0].Seq]
+		part := &segment{num: seg.num, path: s.journal.Name()} // so that errors name the journal
 		return verifiedRecord(part, seq, off, int64(rec.Len), func(o, n int64) ([]byte, error) {
 			b, err := rec.Read(s.journal, o, n)
 			if errors.Is(err, io.EOF) {

@@ -17,12 +17,13 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// segment is one numbered part of the log: a bbolt file with its journal. Acquire source before
-// reading from it.
+// segment is one numbered part of the log: a bbolt file with its journal. It holds blobs, one for
+// each commit, under consecutive sequence numbers. Acquire source before reading from it.
 type segment struct {
 	num  uint32
 	path string
-	// bytes is what the file uses; set when it stops being the active one.
+	// bytes is the space that the segment uses. It is set when the segment stops being the
+	// active one.
 	bytes int64
 	// base is the sequence of its first blob.
 	base uint64
@@ -31,9 +32,9 @@ type segment struct {
 	source    *source
 }
 
-// source is an open file to read records from. While the segment is active, reads go through bbolt;
-// once it is sealed, they use preads (see boltfile). A source is closed when the store has retired
-// it and the last reader has released it.
+// source is the open file of a segment, to read records from. Either active or file is set. While
+// the segment is active, reads go through bbolt; once it is sealed, they use preads (see boltfile).
+// A source is closed when the store has retired it and the last reader has released it.
 type source struct {
 	active *activeSegment
 	file   *sealed
@@ -70,7 +71,8 @@ func (s *source) release() {
 	close(s.closed)
 }
 
-// recordReader returns the verified payload of seg's record at (seq, off), in memory of its own.
+// recordReader returns a verified copy of the payload of the record at offset off of seg's
+// blob seq.
 type recordReader func(seg *segment, seq uint64, off uint32) ([]byte, error)
 
 // withRecords calls use with a reader for the blobs from sequence minSeq on.
@@ -110,7 +112,8 @@ func lostBlob(path string, seq uint64) error {
 
 func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 
-// verifiedRecord gets a record out of a blob of blobLen bytes and verifies it.
+// verifiedRecord reads the record at offset off of blob seq, and returns its payload if the
+// checksum matches. get reads a range of the blob, which has blobLen bytes.
 func verifiedRecord(
 	seg *segment,
 	seq uint64,

@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 )
 
-// A quarantined group no longer keeps its files alive. But it may have lost just one entry, and
-// this may be its last replica (ADR 0007). So each file gets a hard link with the suffix ".bad",
-// for manual recovery. The links are removed when every quarantined group has been dropped, which
-// never happens to a last replica.
+// A quarantined group, whose log is damaged, does not keep its files from being removed. But it may
+// have lost just one entry, and this may be its last replica (ADR 0007). So each file is set aside
+// for manual recovery, as a hard link with the suffix ".bad". The links are removed when every
+// quarantined group has been dropped, which never happens to a last replica.
 
 // linkDamagedFiles links the files of segments. An unreadable file is not among segments and stays
 // where it is.
@@ -49,7 +49,7 @@ func (s *Store) removeDamagedLinks() {
 	}
 
 	err = errors.Join(err, s.removeAll(paths))
-	if err != nil { // the next start does it
+	if err != nil { // the next start tries again
 		s.opts.Events(HousekeepingFailed{What: "remove what was set aside", Err: err})
 	}
 }

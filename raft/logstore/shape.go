@@ -11,6 +11,7 @@ import (
 // checks a batch with it before writing. Replay uses it too: a stored record that breaks the rules
 // is damaged.
 type Shape struct {
+	// Held says that the store has the group.
 	Held bool
 	// First, Last and Hard are those of a held group.
 	First, Last wire.Index
@@ -32,6 +33,8 @@ func (s *Shape) Apply(u *wire.LogUpdate) error {
 	return &UpdateError{Group: u.Group, What: violation}
 }
 
+// apply is Apply, but returns the broken rule in words, or "". So do the methods below, each for
+// one part of u.
 func (s *Shape) apply(u *wire.LogUpdate) string {
 	if uint64(u.Group) > wire.MaxNumber {
 		return "group id over the limit"

@@ -11,13 +11,16 @@ import (
 )
 
 // Bucket "s" of a segment holds the state of every group as it was when the segment began: one
-// record for each group and a marker that lists them. All are written by the transaction of the
-// segment's first blob, so they are there together or not at all. A value is {CRC32C u32, payload};
-// the scope of the checksum begins with segment and key. docs/internals/format.md has the fields.
+// record for each group, and a marker that lists them. So a replay needs no earlier segment. All
+// are written by the transaction of the segment's first blob (its first commit), so they are there
+// together or not at all.
+//
+// A value is {CRC32C u32, payload}. The checksum also covers the segment's number and the key.
+// docs/internals/format.md has the fields.
 
 const (
-	// formatVersion is stored in the marker. A program that knows no journal refuses it, and so
-	// cannot overlook one.
+	// formatVersion is stored in the marker. A program from before the journal knows only
+	// formatWithoutJournal and refuses this version, so it cannot overlook a journal.
 	formatVersion        = 2
 	formatWithoutJournal = 1
 	// stateVersion is stored in each group's record.
@@ -38,7 +41,8 @@ type termRun struct {
 	term  wire.Term
 }
 
-// marker opens a segment.
+// marker is the record that describes a segment: its format, where its blobs begin, and which
+// groups have a state record in it.
 type marker struct {
 	version uint64
 	segment uint32

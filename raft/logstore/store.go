@@ -121,7 +121,7 @@ type Store struct {
 	unreadable atomic.Bool
 }
 
-// writer is what only the committing goroutine touches.
+// writer is the state of the write path. Store.writing guards it.
 type writer struct {
 	segment *segment // the active one; nil before the first commit
 	next    uint64   // the sequence of the next blob
@@ -132,9 +132,11 @@ type writer struct {
 	drain           *drainState
 	hasDamagedLinks bool // there may be files that were set aside
 	lowSpace        bool // entries are being refused for lack of space
-	// reclaiming says that Reclaim wants the oldest file gone, however much of it is alive.
+	// reclaiming says that Reclaim wants the oldest file removed, however many of its entries
+	// are live.
 	reclaiming bool
 
+	// buf, recs and shapes are scratch space that each commit reuses.
 	buf    []byte
 	recs   []record
 	shapes map[wire.GroupID]Shape
@@ -198,7 +200,7 @@ func (s *Store) load() error {
 		return err
 	}
 
-	for _, seg := range r.segments { // the last active one may be longer than it need be
+	for _, seg := range r.segments { // the one that was active may have an unused end
 		if err := cutToLength(seg.path, seg.source.file.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
@@ -212,6 +214,7 @@ func (s *Store) load() error {
 		shapes:      map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
+	// An earlier process may have set files aside, so removeDamagedLinks must look for them.
 	s.writer.hasDamagedLinks = true
 	if r.newlyQuarantined {
 		s.linkDamagedFiles(r.segments)
@@ -232,12 +235,13 @@ func (s *Store) load() error {
 // journal.
 func (s *Store) resync(segments []*segment) (err error) {
 	for i, seg := range segments {
-		p, newest := seg.source.file, i == len(segments)-1
-		if newest || p.journal != nil {
-			err = s.opts.files.resync(seg.path, p.MetaAt(), boltfile.PageSize)
+		file := seg.source.file
+		newest := i == len(segments)-1
+		if newest || file.journal != nil {
+			err = s.opts.files.resync(seg.path, file.MetaAt(), boltfile.PageSize)
 		}
-		if n := len(p.journalled); err == nil && newest && n > 0 {
-			last := p.journalled[n-1]
+		if n := len(file.journalled); err == nil && newest && n > 0 {
+			last := file.journalled[n-1]
 			err = s.opts.files.resync(journalPath(seg.path), last.Off, journal.Room(last.Len))
 		}
 		if err != nil {

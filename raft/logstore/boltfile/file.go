@@ -24,7 +24,8 @@ const (
 	elementBytes = 16
 	bucketHeader = 16
 
-	// maxDepth bounds the walk through a file's pages: 2^32 keys need 6 levels, a cycle needs more.
+	// maxDepth bounds the depth of a walk through a tree, so that a cycle of pages ends it. A tree
+	// of 2^32 keys needs 6 levels.
 	maxDepth = 16
 )
 
@@ -75,8 +76,8 @@ type Source interface {
 	io.Closer
 }
 
-// OpenForeign is Open for a file of size bytes that another program wrote, with pages of pageSize,
-// from 1 KiB to 1 MiB. A page that is longer than maxPage with its overflow counts as damage.
+// OpenForeign is like Open, for a file of size bytes that another program wrote. pageSize is from 1
+// KiB to 1 MiB. A page that, with its overflow, is longer than maxPage counts as damage.
 func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
 	return loaded(&File{
 		file:     f,
@@ -87,35 +88,36 @@ func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
 	})
 }
 
-func loaded(p *File) (*File, error) {
-	if err := p.load(); err != nil {
+func loaded(f *File) (*File, error) {
+	if err := f.load(); err != nil {
 		return nil, err
 	}
-	return p, nil
+	return f, nil
 }
 
 // LastTx is the number of the last transaction in the file. The meta page that says so has a
 // checksum.
-func (p *File) LastTx() uint64 { return p.meta.Tx }
+func (f *File) LastTx() uint64 { return f.meta.Tx }
 
 // MetaAt returns the file offset of the meta page of LastTx.
-func (p *File) MetaAt() int64 { return int64(p.meta.Tx%2) * p.pageSize }
+func (f *File) MetaAt() int64 { return int64(f.meta.Tx%2) * f.pageSize }
 
 // Bytes is how much of the file is in use.
-func (p *File) Bytes() int64 { return int64(p.meta.Pages) * p.pageSize }
+func (f *File) Bytes() int64 { return int64(f.meta.Pages) * f.pageSize }
 
 // LostMeta reports whether one of the two meta pages is invalid. If it was the newer one, the last
 // transaction is missing.
-func (p *File) LostMeta() bool { return p.lostMeta }
+func (f *File) LostMeta() bool { return f.lostMeta }
 
 // Path returns the path given to Open.
-func (p *File) Path() string { return p.path }
+func (f *File) Path() string { return f.path }
 
-func (p *File) load() (err error) {
+// load reads both meta pages, takes the newest valid one, and checks the file's length against it.
+func (f *File) load() (err error) {
 	var metas [2]Meta
 	var valid [2]bool
 	for i := range metas {
-		metas[i], valid[i], err = p.readMeta(int64(i))
+		metas[i], valid[i], err = f.readMeta(int64(i))
 		if err != nil {
 			return err
 		}
@@ -126,40 +128,40 @@ func (p *File) load() (err error) {
 		newest = 1
 	}
 	if !valid[newest] {
-		return p.corrupt("meta", "both meta pages are invalid")
+		return f.corrupt("meta", "both meta pages are invalid")
 	}
 
-	p.meta, p.lostMeta = metas[newest], !valid[1-newest]
-	if need := int64(p.meta.Pages) * p.pageSize; p.meta.Pages > 1<<40 || p.size < need {
-		return p.corrupt("meta", fmt.Sprintf("file has %d bytes, its meta pages need %d", p.size, need))
+	f.meta, f.lostMeta = metas[newest], !valid[1-newest]
+	if need := int64(f.meta.Pages) * f.pageSize; f.meta.Pages > 1<<40 || f.size < need {
+		return f.corrupt("meta", fmt.Sprintf("file has %d bytes, its meta pages need %d", f.size, need))
 	}
 	return nil
 }
 
 // readMeta reads meta page i and reports whether it is valid. It returns only I/O errors.
-func (p *File) readMeta(i int64) (Meta, bool, error) {
-	m, err := ReadMeta(p.file, i*p.pageSize)
+func (f *File) readMeta(i int64) (Meta, bool, error) {
+	m, err := ReadMeta(f.file, i*f.pageSize)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, ErrBadMeta) {
-		return Meta{}, false, fmt.Errorf("read meta page of %s: %w", p.path, err)
+		return Meta{}, false, fmt.Errorf("read meta page of %s: %w", f.path, err)
 	}
-	return m, err == nil && m.Version == version && m.PageSize == p.pageSize, nil
+	return m, err == nil && m.Version == version && m.PageSize == f.pageSize, nil
 }
 
-func (p *File) corrupt(key, detail string) *Damage {
-	return &Damage{Path: p.path, Key: key, Detail: detail}
+func (f *File) corrupt(key, detail string) *Damage {
+	return &Damage{Path: f.path, Key: key, Detail: detail}
 }
 
 // Close closes the file.
-func (p *File) Close() error { return p.file.Close() }
+func (f *File) Close() error { return f.file.Close() }
 
 // Read reads n bytes at off, which must lie within the pages in use.
-func (p *File) Read(off, n int64) ([]byte, error) {
+func (f *File) Read(off, n int64) ([]byte, error) {
 	b := make([]byte, n)
-	if _, err := p.file.ReadAt(b, off); err != nil {
+	if _, err := f.file.ReadAt(b, off); err != nil {
 		if errors.Is(err, io.EOF) {
-			return nil, p.corrupt(fmt.Sprintf("byte %d", off), "file is truncated")
+			return nil, f.corrupt(fmt.Sprintf("byte %d", off), "file is truncated")
 		}
-		return nil, fmt.Errorf("read %s: %w", p.path, err)
+		return nil, fmt.Errorf("read %s: %w", f.path, err)
 	}
 	return b, nil
 }

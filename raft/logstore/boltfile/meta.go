@@ -31,14 +31,15 @@ func ReadMeta(r io.ReaderAt, off int64) (Meta, error) {
 	if _, err := r.ReadAt(page[:], off); err != nil {
 		return Meta{}, err
 	}
-	n, m := binary.NativeEndian, page[pageHeader:]
+	order := binary.NativeEndian
+	fields := page[pageHeader:]
 	sum := fnv.New64a()
-	sum.Write(m[:56])
-	if n.Uint32(m) != magic || n.Uint64(m[56:]) != sum.Sum64() {
+	sum.Write(fields[:56])
+	if order.Uint32(fields) != magic || order.Uint64(fields[56:]) != sum.Sum64() {
 		return Meta{}, ErrBadMeta
 	}
 	return Meta{
-		Version: n.Uint32(m[4:]), PageSize: int64(n.Uint32(m[8:])),
-		Root: n.Uint64(m[16:]), Pages: n.Uint64(m[40:]), Tx: n.Uint64(m[48:]),
+		Version: order.Uint32(fields[4:]), PageSize: int64(order.Uint32(fields[8:])),
+		Root: order.Uint64(fields[16:]), Pages: order.Uint64(fields[40:]), Tx: order.Uint64(fields[48:]),
 	}, nil
 }

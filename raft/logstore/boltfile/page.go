@@ -6,13 +6,21 @@ import (
 	"fmt"
 )
 
-// Page is one page with its overflow, or the inline page of a small bucket. buf holds at least its
-// beginning.
+// Page is one page of a bbolt tree with its overflow pages, or the inline page of a small bucket.
+// Numbers are in the machine's byte order:
+//
+//	header (16)          id u64, flags u16, count u16, overflow u32
+//	branch element (16)  pos u32, key length u32, child page u64
+//	leaf element (16)    flags u32, pos u32, key length u32, value length u32
+//
+// The header is followed by count elements. pos is the distance from an element to its key, and in
+// a leaf the value follows the key.
 type Page struct {
 	p      *File
 	id     uint64
 	start  int64 // in the file
 	length int64
+	// buf holds at least the beginning of the page. The rest is read on demand.
 	buf    []byte
 	inline bool
 	branch bool
@@ -20,38 +28,38 @@ type Page struct {
 }
 
 // page reads the first part of page id and checks its header. buf is used if it is large enough.
-func (p *File) page(id uint64, buf []byte) (Page, error) {
-	if id < 2 || id >= p.meta.Pages {
-		return Page{}, p.corrupt(pageKey(id), "page number out of bounds")
+func (f *File) page(id uint64, buf []byte) (Page, error) {
+	if id < 2 || id >= f.meta.Pages {
+		return Page{}, f.corrupt(pageKey(id), "page number out of bounds")
 	}
-	pg := Page{p: p, id: id, start: int64(id) * p.pageSize, length: p.pageSize}
-	if int64(cap(buf)) < p.pageSize {
-		buf = make([]byte, p.pageSize)
-	}
-
-	pg.buf = buf[:p.pageSize]
-	if _, err := p.file.ReadAt(pg.buf, pg.start); err != nil {
-		return Page{}, fmt.Errorf("read page %d of %s: %w", id, p.path, err)
+	pg := Page{p: f, id: id, start: int64(id) * f.pageSize, length: f.pageSize}
+	if int64(cap(buf)) < f.pageSize {
+		buf = make([]byte, f.pageSize)
 	}
 
-	n := binary.NativeEndian
-	overflow := uint64(n.Uint32(pg.buf[12:]))
-	if n.Uint64(pg.buf) != id || id+overflow >= p.meta.Pages {
-		return Page{}, p.corrupt(pageKey(id), "page header is wrong")
+	pg.buf = buf[:f.pageSize]
+	if _, err := f.file.ReadAt(pg.buf, pg.start); err != nil {
+		return Page{}, fmt.Errorf("read page %d of %s: %w", id, f.path, err)
 	}
 
-	pg.length += int64(overflow) * p.pageSize
-	if pg.length > p.maxPage {
-		return Page{}, p.corrupt(pageKey(id), "page is too long")
+	order := binary.NativeEndian
+	overflow := uint64(order.Uint32(pg.buf[12:]))
+	if order.Uint64(pg.buf) != id || id+overflow >= f.meta.Pages {
+		return Page{}, f.corrupt(pageKey(id), "page header is wrong")
+	}
+
+	pg.length += int64(overflow) * f.pageSize
+	if pg.length > f.maxPage {
+		return Page{}, f.corrupt(pageKey(id), "page is too long")
 	}
 	return pg, pg.header()
 }
 
 // header reads kind and count of a page.
 func (pg *Page) header() error {
-	n := binary.NativeEndian
-	flags := n.Uint16(pg.buf[8:])
-	pg.count = int(n.Uint16(pg.buf[10:]))
+	order := binary.NativeEndian
+	flags := order.Uint16(pg.buf[8:])
+	pg.count = int(order.Uint16(pg.buf[10:]))
 	pg.branch = flags == branchPage
 	if !pg.branch && flags != leafPage || pageHeader+int64(pg.count)*elementBytes > pg.length {
 		return pg.p.corrupt(pageKey(pg.id), "page kind or count is wrong")
@@ -64,7 +72,8 @@ func (pg *Page) Start() int64 { return pg.start }
 
 func pageKey(id uint64) string { return fmt.Sprintf("page %d", id) }
 
-// fill reads the whole page into buf.
+// fill reads the whole page into buf, unless it is in memory already. It returns buf, or the larger
+// buffer that replaced it, for reuse.
 func (pg *Page) fill(buf []byte) ([]byte, error) {
 	if int64(len(pg.buf)) >= pg.length {
 		return buf, nil
@@ -111,14 +120,18 @@ func (pg *Page) element(i int) (element, error) {
 		return element{}, err
 	}
 
-	n := binary.NativeEndian
+	order := binary.NativeEndian
 	var e element
 	var pos, keyLen int64
 	if pg.branch {
-		pos, keyLen, e.child = int64(n.Uint32(b)), int64(n.Uint32(b[4:])), n.Uint64(b[8:])
+		pos = int64(order.Uint32(b))
+		keyLen = int64(order.Uint32(b[4:]))
+		e.child = order.Uint64(b[8:])
 	} else {
-		e.bucket = n.Uint32(b)&bucketFlag != 0
-		pos, keyLen, e.n = int64(n.Uint32(b[4:])), int64(n.Uint32(b[8:])), int64(n.Uint32(b[12:]))
+		e.bucket = order.Uint32(b)&bucketFlag != 0
+		pos = int64(order.Uint32(b[4:]))
+		keyLen = int64(order.Uint32(b[8:]))
+		e.n = int64(order.Uint32(b[12:]))
 		e.off = at + pos + keyLen
 	}
 
@@ -132,7 +145,8 @@ func (pg *Page) element(i int) (element, error) {
 	return e, nil
 }
 
-// search returns the position of the last element whose key is not above key; -1 when all are.
+// search returns the last element whose key is not above key, and its position. The position is -1
+// if all keys are above.
 func (pg *Page) search(key []byte) (int, element, error) {
 	lo, hi := 0, pg.count
 	var found element
@@ -151,7 +165,8 @@ func (pg *Page) search(key []byte) (int, element, error) {
 	return lo - 1, found, nil
 }
 
-// lookup finds key in the tree under pg. It reports false when there is none.
+// lookup finds key in the tree under pg, and returns the leaf page and the element. It reports
+// false if the key is absent.
 func (pg Page) lookup(key []byte) (Page, element, bool, error) {
 	for range maxDepth {
 		i, e, err := pg.search(key)
@@ -172,8 +187,8 @@ func (pg Page) lookup(key []byte) (Page, element, bool, error) {
 }
 
 // Bucket returns the root page of the bucket called name, and whether there is one.
-func (p *File) Bucket(name []byte) (Page, bool, error) {
-	root, err := p.page(p.meta.Root, nil)
+func (f *File) Bucket(name []byte) (Page, bool, error) {
+	root, err := f.page(f.meta.Root, nil)
 	if err != nil {
 		return Page{}, false, err
 	}
@@ -194,6 +209,7 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 	if !e.bucket || len(value) < bucketHeader {
 		return Page{}, pg.p.corrupt(pageKey(pg.id), "no bucket")
 	}
+	// A bucket's header begins with its root page. 0 means that the page follows inline.
 	if id := binary.NativeEndian.Uint64(value); id != 0 {
 		return pg.p.page(id, nil)
 	}

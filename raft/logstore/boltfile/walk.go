@@ -12,7 +12,7 @@ type Walker struct {
 	// Own is the key of the only value in a nested bucket. Such a bucket is visited as if it were
 	// that value.
 	Own []byte
-	// buf holds the leaf being visited, inner the page of a blob that has one of its own.
+	// buf holds the leaf that is being visited. inner holds the leaf of a nested bucket.
 	buf, inner []byte
 	// Use gets each key and its value, both valid during the call, and the value's location. Its
 	// error ends the walk.
@@ -80,7 +80,7 @@ func (w *Walker) leaf(pg Page) error {
 	return nil
 }
 
-// visit hands on element i of a leaf.
+// visit passes element i of the leaf pg to Use or Note.
 func (w *Walker) visit(pg Page, i int) error {
 	e, err := pg.element(i)
 	if err != nil {

@@ -21,19 +21,21 @@ func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
 	if got, err := f.ReadAt(b, r.Off+first*SectorBytes); got < len(b) {
 		return nil, err
 	}
+	// Move the data of the sectors together, over their trailers.
 	for i := range end - first {
 		copy(b[i*dataBytes:], b[i*SectorBytes:][:dataBytes])
 	}
 	return b[from%dataBytes:][:n], nil
 }
 
-// Newest returns the highest sequence in any trailer, or 0.
+// Newest returns the highest sequence in the trailer of any sector, or 0.
 func (m Image) Newest() uint64 {
 	seq, _ := m.newest()
 	return seq
 }
 
-// newest returns that sequence, and the highest in a trailer that is not from Writer.Trace.
+// newest returns the highest sequence in any trailer, and the highest in a trailer of a real
+// record, which leaves out those of Writer.Trace.
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.trailer(off); ok {
@@ -46,8 +48,9 @@ func (m Image) newest() (seq, record uint64) {
 	return seq, record
 }
 
-// Scan returns the records from sequence next on, which follow the cursor after. It leaves out a
-// torn last record.
+// Scan returns the records from sequence next on. The record next is expected at the cursor after,
+// or at the start of the file if the ring has wrapped. Scan leaves out a last record that was torn
+// by a crash.
 //
 // An error means that acknowledged records may be missing after those returned. A crash never
 // causes it.
@@ -61,10 +64,12 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 		if !whole {
 			break
 		}
-		// Room is the size of a record in the file
-		records, end = append(records, r), r.Off+Room(r.Len)
+		records = append(records, r)
+		end = r.Off + Room(r.Len)
 	}
 
+	// Make sure that the scan has stopped at the true end. A torn write may have left trailers of
+	// record next, but none of a later record.
 	switch newest, lastRecord := m.newest(); {
 	case newest > next:
 		return records, fmt.Errorf("record %d is missing, and %d was written after it", next, newest)
@@ -74,7 +79,9 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	return records, nil
 }
 
-// find looks for record seq in the two offsets where it can begin.
+// find looks for record seq at the two offsets where it can begin: the start of the file, and end,
+// where the previous record ends. whole is false if the record is absent or torn. It is an error if
+// the record is absent and one of the two blocks has no intact trailer.
 func (m Image) find(seq uint64, end int64) (_ Record, whole bool, err error) {
 	for _, off := range [...]int64{0, end} {
 		readable := false
@@ -94,8 +101,9 @@ func (m Image) find(seq uint64, end int64) (_ Record, whole bool, err error) {
 
 var errTruncated = errors.New("the journal is truncated")
 
-// check reports whether the record at off was written to its end. Only an intact trailer of another
-// record proves that it was not.
+// check reports whether the record at off, whose sectors should all have the trailer want, was
+// written to its end. Only an intact trailer of another record proves that it was not. A damaged
+// trailer is corruption, which the caller's own checksums deal with.
 func (m Image) check(off int64, want trailer) (_ Record, whole bool, err error) {
 	size := int64(len(m.Bytes))
 	if int64(want.length) > size {

@@ -9,10 +9,12 @@ import (
 const (
 	// SectorBytes is the unit that a disk may lose or reorder at a power cut.
 	SectorBytes = 512
-	// BlockBytes is the alignment of records. No two share a page, so no write touches an
+	// BlockBytes is the alignment of records. No two records share a page, so no write touches an
 	// acknowledged record.
 	BlockBytes = 4096
 
+	// Each sector holds dataBytes of a record, followed by a trailer: sequence u64, length of the
+	// record u32, checksum of the trailer u32.
 	trailerBytes = 16
 	dataBytes    = SectorBytes - trailerBytes
 

@@ -12,8 +12,8 @@ import (
 const (
 	// firstBytes is the size of a new file. It is small, so that opening a store is cheap.
 	firstBytes = 4 * BlockBytes
-	// maxStepBytes bounds how much more a file grows than a record needs, because that record waits
-	// meanwhile.
+	// maxStepBytes bounds by how much a file grows beyond the need of a record, because that record
+	// waits while the file grows.
 	maxStepBytes = 1 << 20
 )
 
@@ -34,12 +34,14 @@ type Cursor struct {
 	End int64
 }
 
-// Writer appends to a journal. It is not safe for concurrent use.
+// Writer appends records to a journal, whose file it uses as a ring. A record is live, and is not
+// overwritten, until the caller releases it. A record is never split: if it does not fit before the
+// end of the file, it begins at offset 0. A Writer is not safe for concurrent use.
 type Writer struct {
 	file File
 	id   uint32
-	// size is how much of the file has trailers and is durable. Its last block stays unused, so
-	// that Scan finds trailers after any record.
+	// size is how much of the file has trailers and is durable, and limit how far it may grow. The
+	// last block stays unused, so that Scan finds trailers after any record.
 	size, limit int64
 	cursor      Cursor
 	live        []Record // not released, oldest first
@@ -85,14 +87,15 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	return w.cursor, nil
 }
 
-// Trace says that the caller's own store has made all records up to seq durable, though seq was
-// never appended. It releases them, and leaves a trace, by which Scan fails if it is asked for seq:
-// that shows that the caller's store has lost its end.
+// Trace tells the journal that the caller's own store has made all records up to seq durable,
+// although seq was never appended. It releases those records and leaves a trace in the file. If
+// Scan is later asked for seq, the caller's store must have lost its end, and the trace makes
+// Scan fail.
 //
-// The trace is one sector of a record seq+1, and so looks like what a torn write leaves. It lies
-// where that record cannot begin, so that Scan does not take it for the record if the real one is
-// corrupt. The record seq is durable without the trace, which is therefore not synced, and whose
-// failure is no error.
+// The trace is one sector with the trailer of a record seq+1, and so looks like the remnant of a
+// torn write. It lies where that record cannot begin, so that Scan does not take it for the record
+// if the real one is corrupt. Record seq is durable without the trace. So the trace is not synced,
+// and a failure to write it is ignored.
 func (w *Writer) Trace(seq uint64) {
 	if w.err != nil {
 		return
@@ -119,12 +122,15 @@ func (w *Writer) Release(next uint64) {
 	w.live = slices.Delete(w.live, 0, n)
 }
 
-// allocate finds space for n bytes: after the last record, or else at the start of the file.
+// allocate returns the offset for a record of n bytes: after the last record, or else at the start
+// of the file. It prefers growing the file to wrapping around.
 func (w *Writer) allocate(n int64) (int64, error) {
-	head, oldest := w.cursor.End, w.size-BlockBytes
+	head := w.cursor.End
+	oldest := w.size - BlockBytes // the offset of the oldest live record, or the usable end
 	if len(w.live) > 0 {
 		oldest = w.live[0].Off
 		if oldest >= head {
+			// The ring has wrapped, so only the space between head and oldest is free.
 			if head+n > oldest {
 				return 0, ErrFull
 			}

@@ -123,43 +123,43 @@ func (l logs) apply(batch []wire.LogUpdate) {
 
 // with returns a copy of l with u applied. l is nil for a new group.
 func (l *memLog) with(u *wire.LogUpdate) *memLog {
-	n := &memLog{state: wire.GroupState{Group: u.Group, First: 1}}
+	next := &memLog{state: wire.GroupState{Group: u.Group, First: 1}}
 	if l != nil {
-		*n = *l
+		*next = *l
 	}
 
-	s := &n.state
+	state := &next.state
 	if u.Create || u.SetMembership {
-		s.Membership = u.Membership
+		state.Membership = u.Membership
 	}
 	if u.SetHardState {
-		commit := max(s.HardState.Commit, u.HardState.Commit)
-		s.HardState = u.HardState
-		s.HardState.Commit = commit
+		commit := max(state.HardState.Commit, u.HardState.Commit)
+		state.HardState = u.HardState
+		state.HardState.Commit = commit
 	}
 	if u.ResetTo != 0 {
-		n.entries = nil
-		s.First = u.ResetTo + 1
-		s.Last = u.ResetTo
-		s.PrevTerm = u.ResetTerm
+		next.entries = nil
+		state.First = u.ResetTo + 1
+		state.Last = u.ResetTo
+		state.PrevTerm = u.ResetTerm
 	}
 
 	if len(u.Entries) > 0 {
-		keep := n.entries[:u.Entries[0].Index-s.First]
-		// older copies share the memory: superseding must not write there
-		if len(keep) < len(n.entries) {
+		keep := next.entries[:u.Entries[0].Index-state.First]
+		// Older copies of the log share this memory, so superseding entries must not write to it.
+		if len(keep) < len(next.entries) {
 			keep = keep[:len(keep):len(keep)]
 		}
-		n.entries = append(keep, u.Entries...)
-		s.Last = u.Entries[len(u.Entries)-1].Index
+		next.entries = append(keep, u.Entries...)
+		state.Last = u.Entries[len(u.Entries)-1].Index
 	}
-	if u.CompactTo >= s.First {
-		k := u.CompactTo - s.First + 1
-		s.PrevTerm = n.entries[k-1].Term
-		n.entries = n.entries[k:]
-		s.First = u.CompactTo + 1
+	if u.CompactTo >= state.First {
+		k := u.CompactTo - state.First + 1
+		state.PrevTerm = next.entries[k-1].Term
+		next.entries = next.entries[k:]
+		state.First = u.CompactTo + 1
 	}
-	return n
+	return next
 }
 
 // State returns what the store holds of group g, and whether it holds it.
@@ -282,8 +282,8 @@ func (m *Memory) Unsynced() int {
 	return m.mu.unsynced
 }
 
-// Crash returns what a restart after a crash at this moment finds, and takes the old store out of
-// service. A commit in progress is lost.
+// Crash returns the store that a restart would find after a crash at this moment, and takes m out
+// of service. A commit in progress is lost.
 func (m *Memory) Crash() *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -98,6 +98,7 @@ func (m *Model) Batch(groups int) []wire.LogUpdate {
 	return batch
 }
 
+// update draws a legal update of group id, without applying it.
 func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 	u := wire.LogUpdate{Group: id}
 	g := m.groups[id]
@@ -110,6 +111,7 @@ func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 		return u
 	}
 
+	// Work on a copy, in which reset and entries track the log's bounds.
 	g = &modelGroup{hard: g.hard, first: g.first, last: g.last}
 	if m.rng.IntN(60) == 0 {
 		m.reset(&u, g)
@@ -134,14 +136,16 @@ func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 	return u
 }
 
-// reset moves the log to a snapshot: beyond all it holds, or in place of some of it.
+// reset makes u reset the log to a snapshot, which lies beyond the log's end or replaces some of
+// its uncommitted entries.
 func (m *Model) reset(u *wire.LogUpdate, g *modelGroup) {
 	m.term++
 	u.ResetTo = max(g.first, g.hard.Commit+1) + wire.Index(m.rng.IntN(20))
 	u.ResetTerm = m.term
 	u.SetHardState = true
 	u.HardState = wire.HardState{Term: m.term, Commit: u.ResetTo}
-	u.SetMembership, u.Membership = true, m.membership(wire.Index(m.rng.IntN(int(u.ResetTo))))
+	u.SetMembership = true
+	u.Membership = m.membership(wire.Index(m.rng.IntN(int(u.ResetTo))))
 	g.hard = u.HardState
 	g.first = u.ResetTo + 1
 	g.last = u.ResetTo
@@ -183,6 +187,7 @@ func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	g.last = u.Entries[len(u.Entries)-1].Index
 }
 
+// membership draws a well-formed membership of the nodes 1 to 8.
 func (m *Model) membership(index wire.Index) wire.Membership {
 	var ms wire.Membership
 	ms.Index = index
@@ -222,7 +227,7 @@ func (g *modelGroup) state(id wire.GroupID) wire.GroupState {
 	}
 }
 
-// read is Entries, the slow way.
+// read returns what Store.Entries should return.
 func (g *modelGroup) read(lo, hi wire.Index, maxBytes int) []wire.Entry {
 	var es []wire.Entry
 	sum := 0
@@ -271,7 +276,7 @@ func (m *Model) Diff(s Store, skip func(wire.GroupState) bool) error {
 // Strict makes Diff skip no group.
 func Strict(wire.GroupState) bool { return false }
 
-// compare is Diff that ends the test.
+// compare is like Diff, but fails the test on a difference.
 func (m *Model) compare(t testing.TB, s Store) {
 	t.Helper()
 	must(t, m.Diff(s, Strict))

@@ -97,7 +97,8 @@ func (s *storeUnderTest) reopen() {
 	s.Store = s.h.Open(s.t)
 }
 
-// testRandom is the random walk beside the model, through restarts and crashes.
+// testRandom commits random batches and compares the store with the model, across restarts and
+// crashes.
 func testRandom(t *testing.T, s *storeUnderTest, seed uint64) {
 	m := NewModel(seed)
 	steps := 400
@@ -138,6 +139,8 @@ var threeVoters = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 
 var create = wire.LogUpdate{Group: 1, Create: true, Membership: threeVoters}
 
+// entries returns consecutive entries of one term from index first on, one for each of the
+// data sizes.
 func entries(first wire.Index, term wire.Term, sizes ...int) []wire.Entry {
 	var es []wire.Entry
 	for i, n := range sizes {
@@ -152,6 +155,7 @@ func entries(first wire.Index, term wire.Term, sizes ...int) []wire.Entry {
 	return es
 }
 
+// put returns an update that appends es to group g, in the term of the last entry.
 func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
 	return wire.LogUpdate{
 		Group:        g,
@@ -161,8 +165,8 @@ func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
 	}
 }
 
-// testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does
-// not halt.
+// testRules checks that a batch which breaks a rule of wire.LogUpdate is refused as a whole,
+// changes nothing, and does not halt the store.
 func testRules(t *testing.T, s *storeUnderTest) {
 	s.commit(
 		create,
@@ -255,9 +259,10 @@ func testRules(t *testing.T, s *storeUnderTest) {
 	}
 
 	after := s.Groups()
-	if !slices.EqualFunc(before, after, func(a, b wire.GroupState) bool {
+	sameState := func(a, b wire.GroupState) bool {
 		return a.Group == b.Group && a.HardState == b.HardState && a.First == b.First && a.Last == b.Last
-	}) {
+	}
+	if !slices.EqualFunc(before, after, sameState) {
 		t.Errorf("refused batches changed %+v to %+v", before, after)
 	}
 
@@ -270,7 +275,7 @@ func testRules(t *testing.T, s *storeUnderTest) {
 	must(t, s.Commit(nil))
 }
 
-// testReads: bounds of reads, and how much they return.
+// testReads checks the bounds of reads, and how much they return.
 func testReads(t *testing.T, s *storeUnderTest) {
 	if first, last := s.Bounds(1); first != 0 || last != 0 {
 		t.Errorf("bounds of nothing: %d, %d", first, last)
@@ -429,9 +434,9 @@ func resetUpdate(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate
 	}
 }
 
-// testReset: log, commit index and membership move to a snapshot together, whether it lies beyond
-// the log or in the middle of one that another leader made; the next entry follows it, and a later
-// snapshot follows.
+// testReset checks that log, commit index and membership move to a snapshot together. The snapshot
+// may lie beyond the log, or in the middle of a log that another leader wrote. Both entries and
+// later snapshots can follow it.
 func testReset(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4)...))
 	for _, u := range []wire.LogUpdate{
@@ -454,8 +459,9 @@ func checkReset(t *testing.T, s Store, u *wire.LogUpdate) {
 	t.Helper()
 	st, _ := s.State(1)
 	last := u.ResetTo + wire.Index(len(u.Entries))
-	if st.First != u.ResetTo+1 || st.Last != last || st.PrevTerm != u.ResetTerm || st.HardState != u.HardState ||
-		st.Membership.Index != u.Membership.Index || !slices.Equal(st.Membership.Voters, u.Membership.Voters) {
+	logOK := st.First == u.ResetTo+1 && st.Last == last && st.PrevTerm == u.ResetTerm
+	membersOK := st.Membership.Index == u.Membership.Index && slices.Equal(st.Membership.Voters, u.Membership.Voters)
+	if !logOK || !membersOK || st.HardState != u.HardState {
 		t.Errorf("after a reset to %d: %+v", u.ResetTo, st)
 	}
 	if term, err := s.Term(1, u.ResetTo); term != u.ResetTerm || err != nil {
@@ -473,8 +479,8 @@ func checkReset(t *testing.T, s Store, u *wire.LogUpdate) {
 	}
 }
 
-// testResetRules: a reset alone, backwards, or to what contradicts it is refused and changes
-// nothing.
+// testResetRules checks that a reset is refused and changes nothing if it is incomplete, goes
+// backwards, or contradicts the rest of its update.
 func testResetRules(t *testing.T, s *storeUnderTest) {
 	known := put(1, entries(1, 1, 1, 2, 3, 4)...)
 	known.HardState.Commit = 2

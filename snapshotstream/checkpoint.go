@@ -9,8 +9,8 @@ import (
 const (
 	checkpointMagic = 0x464c544d // "FLTM"
 	checkpointSize  = 48
-	// checkpointStride keeps the two slots in sectors of their own, so that a torn write harms one
-	// of them.
+	// checkpointStride is the distance between the two slots of a checkpoint file. Each has a
+	// sector of its own, so that a torn write harms only one.
 	checkpointStride = 512
 )
 
@@ -18,28 +18,30 @@ type checkpointState uint32
 
 const (
 	receiving checkpointState = 1
-	// sealed means that the part is complete, durable and verified. Only the rename remains.
+	// sealed means that the received file is complete, durable and verified. Only its rename
+	// remains.
 	sealed checkpointState = 2
 )
 
-// checkpoint records how much of a partly received body is durable. Its .mark file has two slots
-// that are written in turn, so one is always intact. Falling back to the older slot is safe: it
-// only claims less.
+// checkpoint records how much of a partly received snapshot is durable, so that a transfer can
+// resume there. It is stored in a .mark file, and error texts call it a mark. The file has two
+// slots that are written in turn, so one is always intact. Falling back to the older slot is safe:
+// it only claims less.
 type checkpoint struct {
 	id     ID
-	seq    uint64
-	offset uint64
+	seq    uint64 // rises with each write, and selects the slot
+	offset uint64 // the body is durable up to here
 	state  checkpointState
 }
 
-func appendCheckpoint(dst []byte, m *checkpoint) []byte {
+func appendCheckpoint(dst []byte, cp *checkpoint) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, checkpointMagic)
 	dst = binary.BigEndian.AppendUint32(dst, formatVersion)
-	dst = append(dst, m.id[:]...)
-	dst = binary.BigEndian.AppendUint64(dst, m.seq)
-	dst = binary.BigEndian.AppendUint64(dst, m.offset)
-	dst = binary.BigEndian.AppendUint32(dst, uint32(m.state))
+	dst = append(dst, cp.id[:]...)
+	dst = binary.BigEndian.AppendUint64(dst, cp.seq)
+	dst = binary.BigEndian.AppendUint64(dst, cp.offset)
+	dst = binary.BigEndian.AppendUint32(dst, uint32(cp.state))
 	return AppendChecksum(dst, start)
 }
 
@@ -50,22 +52,22 @@ func parseCheckpoint(b []byte) (checkpoint, bool) {
 		!Intact(b) {
 		return checkpoint{}, false
 	}
-	m := checkpoint{
+	cp := checkpoint{
 		id:     ID(b[8:24]),
 		seq:    binary.BigEndian.Uint64(b[24:]),
 		offset: binary.BigEndian.Uint64(b[32:]),
 		state:  checkpointState(binary.BigEndian.Uint32(b[40:])),
 	}
-	return m, m.state == receiving || m.state == sealed
+	return cp, cp.state == receiving || cp.state == sealed
 }
 
 // writeCheckpoint puts m into its slot and makes it durable.
-func writeCheckpoint(f File, m *checkpoint) error {
-	if _, err := f.WriteAt(appendCheckpoint(nil, m), int64(m.seq%2)*checkpointStride); err != nil {
-		return fmt.Errorf("write mark at byte %d: %w", m.offset, err)
+func writeCheckpoint(f File, cp *checkpoint) error {
+	if _, err := f.WriteAt(appendCheckpoint(nil, cp), int64(cp.seq%2)*checkpointStride); err != nil {
+		return fmt.Errorf("write mark at byte %d: %w", cp.offset, err)
 	}
 	if err := f.Sync(); err != nil {
-		return fmt.Errorf("sync mark at byte %d: %w", m.offset, err)
+		return fmt.Errorf("sync mark at byte %d: %w", cp.offset, err)
 	}
 	return nil
 }
@@ -80,8 +82,8 @@ func readCheckpoint(f File) (checkpoint, bool, error) {
 		if err != nil && err != io.EOF {
 			return checkpoint{}, false, err
 		}
-		if m, ok := parseCheckpoint(b[:n]); ok && (!found || m.seq > latest.seq) {
-			latest, found = m, true
+		if cp, ok := parseCheckpoint(b[:n]); ok && (!found || cp.seq > latest.seq) {
+			latest, found = cp, true
 		}
 	}
 	return latest, found, nil

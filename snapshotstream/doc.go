@@ -12,10 +12,10 @@
 //
 //	enc, err := snapshotstream.NewEncoder(w, header) // the header of a finished snapshot
 //	_, err = io.Copy(enc, body)
-//	err = enc.Close()                                // fails unless body was what the header says
+//	err = enc.Close() // fails unless body was what the header says
 //
 //	dec, err := snapshotstream.NewDecoder(r)
-//	_, err = io.Copy(machine, dec)                   // nil only if every byte up to the end of r was right
+//	_, err = io.Copy(machine, dec) // nil only if every byte up to the end of r was right
 //
 // # Files
 //

@@ -7,13 +7,14 @@ import (
 	"io"
 )
 
-// draft is a snapshot file that is written under a temporary name: first the body, then the
-// trailer, and last the header.
+// draft is a snapshot file that is written under a temporary name, for a Writer or a Staged import.
+// The body is written first, then the trailer, and last the header, whose ID depends on the body.
 type draft struct {
 	s      *Store
 	header Header
 	path   string
-	// sized says that header.BodyLength is known in advance, and that there was space for it.
+	// sized says that header.BodyLength is known in advance, and that the disk's free space was
+	// checked for it. Otherwise Write checks the space as the body grows.
 	sized bool
 
 	file           File
@@ -39,11 +40,13 @@ func (d *draft) Write(p []byte) (int, error) {
 	case length > MaxBody, d.sized && length > d.header.BodyLength:
 		d.body.err = errBodyLength
 	case !d.sized && length > d.spaceCheckedAt+spaceCheckBytes:
-		d.spaceCheckedAt, d.body.err = length, d.s.checkSpace(int64(len(p)), length)
+		d.spaceCheckedAt = length
+		d.body.err = d.s.checkSpace(int64(len(p)), length)
 	}
 	n, err := d.body.Write(p)
 	if err == nil && d.body.length() > d.synced+syncIntervalBytes {
-		d.synced, d.body.err = d.body.length(), d.file.Sync()
+		d.synced = d.body.length()
+		d.body.err = d.file.Sync()
 	}
 	return n, d.body.err
 }

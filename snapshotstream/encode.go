@@ -36,7 +36,7 @@ func (c *chunker) Write(p []byte) (int, error) {
 	written := 0
 	for len(p) > 0 && c.err == nil {
 		n := min(len(p), c.full-len(c.record))
-		if len(c.record)+n > cap(c.record) { // a tiny state never needs a whole chunk
+		if len(c.record)+n > cap(c.record) { // the buffer starts small, for the sake of tiny states
 			c.record = append(make([]byte, 0, c.full), c.record...)
 		}
 		c.record = append(c.record, p[:n]...)

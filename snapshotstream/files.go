@@ -61,9 +61,9 @@ func (f osFile) Size() (int64, error) {
 // readAheadBytes is how much fromDisk reads at a time.
 const readAheadBytes = 1 << 20
 
-// fromDisk reads the file of h, and one byte more if there is one, which is damage. A real file is
-// read past the page cache, because whoever reads a whole snapshot without an error relies on it
-// afterwards.
+// fromDisk returns a reader of the snapshot file with header h. It reads one byte beyond the
+// expected size, so that trailing bytes are noticed. A real file is read past the page cache,
+// because a caller that has read a whole snapshot without an error relies on the copy on the disk.
 func fromDisk(file io.ReaderAt, h *Header) io.Reader {
 	size := h.FileSize() + 1
 	if f, ok := file.(osFile); ok {
@@ -88,8 +88,8 @@ func (osFiles) Create(path string) (File, error) {
 func (osFiles) Open(path string) (File, error) { return opened(os.OpenFile(path, os.O_RDWR, 0)) }
 func (osFiles) Remove(path string) error       { return os.Remove(path) }
 
-// Rename copies the file if snap/ and recv/ lie on different volumes. The copy is durable under its
-// name before the original goes.
+// Rename renames a file, or copies it if snap/ and recv/ lie on different volumes. The copy is
+// durable under its name before the original is removed.
 func (osFiles) Rename(from, to string) error {
 	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
 		return err

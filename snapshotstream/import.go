@@ -23,7 +23,8 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st.header.Group = 0
 	err := st.header.Validate()
 	if err == nil {
-		// an import frees nothing, so it leaves all of the reserve
+		// An import frees no space, so it must leave the whole reserve, as the largest
+		// snapshot would.
 		err = s.checkSpace(st.header.FileSize(), MaxBody)
 	}
 	if err == nil {
@@ -48,7 +49,7 @@ func (st *Staged) Seal() error {
 // file system errors.
 func (st *Staged) Adopt(id wire.GroupID) (wire.Snapshot, error) {
 	h := &st.header
-	h.Group = id // the header still fits its gap: a group id has a fixed size
+	h.Group = id // the header still fits before the body: a group id has a fixed size
 	err := h.Validate()
 	if err == nil {
 		err = st.publish(func() error { return st.s.makeGroupDir(id) })
@@ -59,7 +60,7 @@ func (st *Staged) Adopt(id wire.GroupID) (wire.Snapshot, error) {
 	return h.Snapshot(), nil
 }
 
-// Discard throws it away. After Adopt it does nothing.
+// Discard removes the temporary file. After Adopt it does nothing.
 func (st *Staged) Discard() error {
 	if st.ended {
 		return nil

@@ -28,15 +28,15 @@ const (
 	// written.
 	spaceCheckBytes = 4 << 20
 
-	// syncIntervalBytes is how often a new snapshot is synced. Syncing a large file at once would
-	// stall every commit on that disk.
+	// syncIntervalBytes is how often a new snapshot is synced while it is written. One sync of a
+	// whole large file would stall every commit on that disk.
 	syncIntervalBytes = 4 << 20
 
 	// maxWindow bounds the bytes received between two checkpoints, and so the progress that a crash
 	// can lose. At 80 MB/s it gives 20 checkpoints a second, of two fsyncs each.
 	maxWindow = 4 << 20
-	// windowsPerBody shrinks the window for small snapshots, so that twenty broken connections
-	// resend less than a fifth of the body.
+	// windowsPerBody sets the window of a small snapshot to this fraction of its body, so that
+	// twenty broken connections resend less than a fifth of it.
 	windowsPerBody = 128
 
 	// recheckBytes before the checkpoint are read again when a transfer resumes after a restart.

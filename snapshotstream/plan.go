@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// StepKind says what is done to a leftover.
+// StepKind says what Open does with a file that the previous process left behind.
 type StepKind uint8
 
 // The steps of a start.
@@ -50,12 +50,12 @@ func (s Step) String() string {
 // plan returns the steps that leave each group with its newest two complete snapshots and at most
 // one newer partial one. It depends only on the directory's contents, so an interrupted start
 // simply plans again.
-func plan(s *dirContents, paths layout) []Step {
+func plan(contents *dirContents, paths layout) []Step {
 	var steps []Step
 	remove := func(path, why string) {
 		steps = append(steps, Step{Kind: StepRemove, Path: path, Why: why})
 	}
-	for _, path := range s.temps {
+	for _, path := range contents.temps {
 		if strings.HasSuffix(path, namingSuffix) {
 			remove(path, "a snapshot was being given its name")
 			continue
@@ -63,19 +63,19 @@ func plan(s *dirContents, paths layout) []Step {
 		remove(path, "half made")
 	}
 
-	for _, path := range s.orphans {
+	for _, path := range contents.orphans {
 		remove(path, "received in part, and its beginning or its mark is missing")
 	}
 	stored := map[wire.GroupID][]Header{}
-	for _, f := range s.snaps {
+	for _, f := range contents.snaps {
 		if f.Err == nil {
 			stored[f.Group] = append(stored[f.Group], f.Header)
 		} else {
-			steps = append(steps, planSetAside(f, s.aside)...)
+			steps = append(steps, planSetAside(f, contents.aside)...)
 		}
 	}
 
-	steps = append(steps, planStaged(s, paths, stored)...)
+	steps = append(steps, planStaged(contents, paths, stored)...)
 	for _, g := range slices.Sorted(maps.Keys(stored)) {
 		list := stored[g]
 		slices.SortFunc(list, func(a, b Header) int { return newerFirst(&a, &b) })
@@ -86,7 +86,8 @@ func plan(s *dirContents, paths layout) []Step {
 	return steps
 }
 
-// planSetAside sets f aside, in place of the earlier files of its group.
+// planSetAside returns the steps that set the damaged snapshot f aside. They first remove the files
+// of its group in earlier, which were set aside before.
 func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	for _, old := range earlier {
 		if old.Group == f.Group {
@@ -109,16 +110,17 @@ func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	})
 }
 
-// planStaged publishes sealed parts, adds them to stored, and removes parts that a newer snapshot
-// has made obsolete.
+// planStaged returns the steps for the files in recv/. It publishes those that are sealed (complete
+// and verified), and adds them to stored. Of the others it keeps the newest of each group, unless a
+// stored snapshot is at least as new.
 func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
-		steps = append(steps, Step{Kind: StepRemove, Path: f.checkpointPath, Why: why}, Step{
-			Kind: StepRemove,
-			Path: f.partPath,
-			Why:  why,
-		})
+		steps = append(
+			steps,
+			Step{Kind: StepRemove, Path: f.checkpointPath, Why: why},
+			Step{Kind: StepRemove, Path: f.partPath, Why: why},
+		)
 	}
 	superseded := func(f *stagedFile) bool {
 		return slices.ContainsFunc(stored[f.header.Group], func(h Header) bool {
@@ -145,7 +147,7 @@ func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) 
 		g := f.header.Group
 		switch other := kept[g]; {
 		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }):
-			// adopted
+			// The file is published by a step above.
 		case superseded(f):
 			drop(f, "a newer one is here")
 		case other == nil:
@@ -163,31 +165,31 @@ func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) 
 // execute runs the steps in order. Removing a file that is already gone succeeds.
 func execute(files Files, steps []Step) error {
 	var dirs []string
-	for _, s := range steps { // make each rename durable before its marker file is removed
-		if strings.HasSuffix(s.Path, namingSuffix) {
-			if err := files.SyncDir(filepath.Dir(s.Path)); err != nil {
-				return fmt.Errorf("sync %s: %w", filepath.Dir(s.Path), err)
+	for _, step := range steps { // make each rename durable before its marker file is removed
+		if strings.HasSuffix(step.Path, namingSuffix) {
+			if err := files.SyncDir(filepath.Dir(step.Path)); err != nil {
+				return fmt.Errorf("sync %s: %w", filepath.Dir(step.Path), err)
 			}
 		}
 	}
 
-	for _, s := range steps {
+	for _, step := range steps {
 		var err error
-		switch s.Kind {
+		switch step.Kind {
 		case StepRemove:
-			err = removeIfExists(files, s.Path)
+			err = removeIfExists(files, step.Path)
 		case StepAdopt: // the crash may have come before the group's directory was made
-			err = makeDir(files, filepath.Dir(s.To))
+			err = makeDir(files, filepath.Dir(step.To))
 			if err == nil {
-				err = publish(files, s.Path, s.To)
+				err = publish(files, step.Path, step.To)
 			}
 		case StepSetAside:
-			err = files.Rename(s.Path, s.To)
+			err = files.Rename(step.Path, step.To)
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", s, err)
+			return fmt.Errorf("%s: %w", step, err)
 		}
-		if dir := filepath.Dir(s.Path); !slices.Contains(dirs, dir) {
+		if dir := filepath.Dir(step.Path); !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)
 		}
 	}

@@ -9,8 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Receiver writes an incoming snapshot into a Store, for one session. It is not safe for concurrent
-// use, but another call of Accept may take the transfer over at any time.
+// Receiver writes an incoming snapshot into a Store, for one session. Chunks go to the part, a file
+// in recv/. After each window of chunks, the part is synced and a checkpoint records how much of it
+// is durable, so that a later session can resume there.
+//
+// A Receiver is not safe for concurrent use, but another call of Accept may take the transfer over
+// at any time.
 //
 //	r, err := store.Accept(header)
 //	for r.Offset() < header.BodyLength { err = r.Chunk(record) } // from r.Offset() on
@@ -100,8 +104,9 @@ func (r *Receiver) advance(st *staging) error {
 // Finish writes the trailer, verifies the whole file and publishes it. If it returns nil, the Store
 // holds the snapshot durably. Errors: ErrIncomplete; those of Chunk; ErrHeld; ErrOvertaken.
 //
-// After a crash before the checkpoint is sealed, the transfer resumes at the checkpoint. After a
-// later crash, the next start completes the remaining steps. DESIGN.md lists them.
+// Once the file is verified, the checkpoint is marked as sealed. After a crash before that, the
+// transfer resumes at the checkpoint. After a later crash, the next start completes the remaining
+// steps. DESIGN.md lists them.
 func (r *Receiver) Finish(trailer []byte) (Header, error) {
 	return r.FinishPaced(trailer, func(int) {})
 }
@@ -125,11 +130,12 @@ func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, 
 		return Header{}, err
 	}
 
-	// long, and without the lock: a session that takes over meanwhile wins
-	bad := verify(pacedReader{fromDisk(part, &r.header), onRead}, &r.header)
+	// Verifying takes long, so it runs without the group's lock. A session that takes over
+	// meanwhile wins.
+	verifyErr := verify(pacedReader{fromDisk(part, &r.header), onRead}, &r.header)
 	err = r.do("install", func(st *staging) error {
-		if bad != nil {
-			return r.fail(st, bad)
+		if verifyErr != nil {
+			return r.fail(st, verifyErr)
 		}
 		crashpoint.Here(crashpoint.ReceiveVerified)
 		if err := r.g.checkIsNewer(&r.header.State); err != nil {
@@ -156,6 +162,8 @@ func (f pacedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// install seals the checkpoint of a verified part, and renames the part to a snapshot of the store.
+// The caller holds the group's lock.
 func (r *Receiver) install(st *staging) error {
 	if err := r.saveCheckpoint(st, sealed); err != nil {
 		return errors.Join(err, r.s.unstage(r.g))
@@ -173,24 +181,24 @@ func (r *Receiver) install(st *staging) error {
 	crashpoint.Here(crashpoint.ReceiveHeld)
 	r.g.staged = nil
 	r.closeFiles()
-	// if this fails, the next start removes the stray checkpoint
+	// If this fails, the next start removes the stray checkpoint.
 	_ = removeIfExists(r.s.files, r.s.paths.staged(&r.header, checkpointSuffix))
 	r.g.clearCorruptions(&r.header)
 	r.s.addSnapshot(r.g, r.header)
 	return nil
 }
 
-// fail handles a part that does not verify. A bad chunk was good on arrival, so the disk damaged
-// it, and the transfer resumes at that chunk. Other damage cannot be located, so the part is
-// deleted.
-func (r *Receiver) fail(st *staging, bad error) error {
-	if !errors.Is(bad, ErrCorrupt) {
-		return bad
+// fail handles a part that does not verify. Every chunk was intact on arrival, so a bad chunk was
+// damaged by the disk, and the transfer resumes at that chunk. Other damage cannot be located, so
+// the part is deleted.
+func (r *Receiver) fail(st *staging, verifyErr error) error {
+	if !errors.Is(verifyErr, ErrCorrupt) {
+		return verifyErr
 	}
-	err := r.recordCorruption(bad) // a quarantine deletes the part
-	at, ok := errors.AsType[*CorruptError](bad)
-	if ok && at.What == "chunk" && r.header.Boundary(at.Offset) && r.g.staged == st {
-		r.written = at.Offset
+	err := r.recordCorruption(verifyErr) // a quarantine deletes the part
+	damage, ok := errors.AsType[*CorruptError](verifyErr)
+	if ok && damage.What == "chunk" && r.header.Boundary(damage.Offset) && r.g.staged == st {
+		r.written = damage.Offset
 		return errors.Join(err, r.advance(st))
 	}
 	return errors.Join(err, r.s.unstage(r.g))

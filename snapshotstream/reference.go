@@ -17,39 +17,43 @@ import (
 // instead of copying it. The machine may discard it at any time, except while Hold pins it. Its
 // methods are safe for concurrent use.
 type Source interface {
-	// Size estimates the bytes of the state, alike on all replicas. It must not block.
+	// Size estimates the size of the state in bytes, in the same way on all replicas. It must
+	// not block.
 	Size() int64
 	// Lapsed reports whether the machine has discarded the state. It must not block.
 	Lapsed() bool
 	// Hold keeps the state readable until release is called. If the state was discarded, the error
 	// is ErrNotHeld.
 	Hold() (release func(), err error)
-	// AppendPiece appends the segment of the held state that begins at the cursor from, and returns
-	// the cursor of the next one. nil stands for both the beginning and the end. The same cursor
-	// always gives the same segment. All segments together are what Frozen.WriteTo writes.
+	// AppendPiece appends to dst one piece, or segment, of the held state: the one that begins at
+	// the cursor from. It also returns the cursor of the next segment. A nil cursor stands for both
+	// the beginning and the end. The same cursor always gives the same segment. All segments
+	// together are the bytes that Frozen.WriteTo writes.
 	AppendPiece(dst, from []byte) (segment, next []byte, err error)
 }
 
 // reference is a snapshot without a file: its body is read from a Source. It lives in memory, and
 // so ends with the process.
 //
-// A transfer needs the snapshot's ID first, and must be able to resume at any chunk. Most
-// references are never sent, so neither is known when one is made. The first reader goes through
-// the state once to learn both, and leaves them in sourceIndex.
+// A transfer needs the snapshot's ID first, and must be able to resume at any chunk, which needs
+// the offset of each segment. Most references are never sent, so neither is computed when a
+// reference is made. The first reader goes through the state once to learn both, and leaves them in
+// sourceIndex.
 type reference struct {
 	state       State
 	source      Source
 	sourceIndex atomic.Pointer[sourceIndex]
 }
 
-// sourceIndex is what a pass through a Source has found. It never changes.
+// sourceIndex is the result of a pass through a Source: the snapshot's header, the checksum of its
+// body, and where its segments begin. It never changes.
 type sourceIndex struct {
 	header   Header
 	sum      [sha256.Size]byte
 	segments []segment // by rising offset; none is empty
 }
 
-// segment is a position in the body at which the Source can begin.
+// segment locates one piece of a Source: its offset in the body, and the cursor for AppendPiece.
 type segment struct {
 	offset uint64
 	cursor []byte
@@ -82,10 +86,13 @@ func (s *Store) newestReference(id wire.GroupID) *reference {
 	return nil
 }
 
-// OpenReferences opens the snapshots of a group from index minIndex to maxIndex that refer to its
-// machine's state and can still be read, the newest first. Opening one for the first time reads the
-// whole state. wait is called with the size of each segment of that; it may block, and its error
-// ends the call. Other errors are those of the Source.
+// OpenReferences opens those snapshots of a group that have no file and refer to the machine's own
+// state (see Shelf.Refer). It returns the ones from index minIndex to maxIndex that can still be
+// read, the newest first.
+//
+// Opening such a snapshot for the first time reads the whole state. During that pass, wait is
+// called with the size of each segment; it may block, and its error ends the call. Other errors are
+// those of the Source.
 func (s *Store) OpenReferences(
 	id wire.GroupID,
 	minIndex, maxIndex wire.Index,
@@ -96,12 +103,12 @@ func (s *Store) OpenReferences(
 		if r == nil || r.state.Index < minIndex || r.state.Index > maxIndex {
 			continue
 		}
-		switch x, err := s.openReference(r, wait); {
+		switch snap, err := s.openReference(r, wait); {
 		case err == nil:
-			all = append(all, x)
+			all = append(all, snap)
 		case !errors.Is(err, ErrNotHeld):
-			for _, x := range all {
-				err = errors.Join(err, x.Close())
+			for _, snap := range all {
+				err = errors.Join(err, snap.Close())
 			}
 			return nil, err
 		}
@@ -120,29 +127,30 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 		return nil, err
 	}
 
-	o := r.sourceIndex.Load()
-	// two first readers both make the pass, so that neither depends on the other's timeout
-	if o == nil {
-		o, err = r.scanSource(s.cfg.ChunkSize, wait)
+	index := r.sourceIndex.Load()
+	// If two readers come first together, both make the pass, so that neither depends on the
+	// other's timeout.
+	if index == nil {
+		index, err = r.scanSource(s.cfg.ChunkSize, wait)
 		if err != nil {
 			release()
 			return nil, err
 		}
-		r.sourceIndex.Store(o)
+		r.sourceIndex.Store(index)
 	}
 
 	file := &virtualFile{
-		sourceIndex: o,
+		sourceIndex: index,
 		source:      r.source,
 		release:     release,
-		trailerAt:   o.header.at(o.header.BodyLength),
-		prefix:      AppendHeader(nil, &o.header),
-		trailer:     appendTrailer(nil, o.header.BodyLength, o.sum),
+		trailerAt:   index.header.at(index.header.BodyLength),
+		prefix:      AppendHeader(nil, &index.header),
+		trailer:     appendTrailer(nil, index.header.BodyLength, index.sum),
 	}
 	return &Snapshot{
 		s:         s,
 		g:         s.group(r.state.Group),
-		stored:    &storedSnapshot{header: o.header, readers: 1},
+		stored:    &storedSnapshot{header: index.header, readers: 1},
 		file:      file,
 		reference: r,
 	}, nil
@@ -150,31 +158,33 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 
 // scanSource reads the whole state, which must be held.
 func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*sourceIndex, error) {
-	o, sum := &sourceIndex{header: Header{State: r.state, ChunkSize: chunkSize}}, sha256.New()
+	index := &sourceIndex{header: Header{State: r.state, ChunkSize: chunkSize}}
+	sum := sha256.New()
 	var data, cursor []byte
 	for more := true; more; more = cursor != nil {
-		at := segment{offset: o.header.BodyLength, cursor: cursor}
+		at := segment{offset: index.header.BodyLength, cursor: cursor}
 		var err error
 		data, cursor, err = r.source.AppendPiece(data[:0], cursor)
 		if err != nil {
 			return nil, err
 		}
 		if len(data) > 0 {
-			o.segments = append(o.segments, at)
+			index.segments = append(index.segments, at)
 		}
 		sum.Write(data)
-		o.header.BodyLength += uint64(len(data))
+		index.header.BodyLength += uint64(len(data))
 		if err := wait(len(data)); err != nil {
 			return nil, err
 		}
 	}
-	o.sum = [sha256.Size]byte(sum.Sum(nil))
-	o.header.ID = o.header.idOf(o.sum)
-	return o, o.header.Validate()
+	index.sum = [sha256.Size]byte(sum.Sum(nil))
+	index.header.ID = index.header.idOf(index.sum)
+	return index, index.header.Validate()
 }
 
-// virtualFile reads as the file that a copy of the state would be. It holds one segment and one
-// chunk in memory.
+// virtualFile presents a reference as the bytes of a snapshot file: header, chunks and trailer. It
+// cuts the chunks from the Source's segments on demand, and holds one segment and one chunk
+// in memory.
 type virtualFile struct {
 	*sourceIndex
 	source          Source
@@ -203,12 +213,13 @@ func (f *virtualFile) ReadAt(p []byte, at int64) (n int, err error) {
 	return n, nil
 }
 
-// from returns the file's bytes from a position to the end of the header, chunk or trailer there.
+// from returns the file's bytes from position at to the end of the header, chunk or trailer in
+// which at lies.
 func (f *virtualFile) from(at int64) ([]byte, error) {
 	size := int64(f.header.ChunkSize)
-	chunks := at - int64(len(f.prefix))
+	afterHeader := at - int64(len(f.prefix))
 	switch {
-	case chunks < 0:
+	case afterHeader < 0:
 		return f.prefix[at:], nil
 	case at >= f.trailerAt+TrailerSize:
 		return nil, io.EOF
@@ -216,15 +227,19 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 		return f.trailer[at-f.trailerAt:], nil
 	}
 
-	if offset := uint64(chunks / (ChunkLead + size) * size); len(f.chunk) == 0 || f.chunkAt != offset {
+	// In the file, each chunk takes ChunkLead+size bytes. offset is that of its data in the body.
+	offset := uint64(afterHeader / (ChunkLead + size) * size)
+	if len(f.chunk) == 0 || f.chunkAt != offset {
 		if err := f.readChunk(offset); err != nil {
 			f.chunk = f.chunk[:0]
 			return nil, err
 		}
 	}
-	return f.chunk[chunks%(ChunkLead+size):], nil
+	return f.chunk[afterHeader%(ChunkLead+size):], nil
 }
 
+// readChunk builds the chunk that begins at an offset of the body in f.chunk, from one or more
+// segments.
 func (f *virtualFile) readChunk(offset uint64) error {
 	f.chunk = append(f.chunk[:0], make([]byte, ChunkLead)...)
 	f.chunkAt = offset
@@ -246,19 +261,20 @@ func (f *virtualFile) readChunk(offset uint64) error {
 // readSegment reads the segment that contains an offset of the body.
 func (f *virtualFile) readSegment(offset uint64) error {
 	i := sort.Search(len(f.segments), func(i int) bool { return f.segments[i].offset > offset })
-	at, end := f.segments[i-1], f.header.BodyLength
+	seg := f.segments[i-1]
+	end := f.header.BodyLength
 	if i < len(f.segments) {
 		end = f.segments[i].offset
 	}
-	data, _, err := f.source.AppendPiece(f.data[:0], at.cursor)
-	if err == nil && uint64(len(data)) != end-at.offset {
-		err = corrupt("body", at.offset, ErrLength)
+	data, _, err := f.source.AppendPiece(f.data[:0], seg.cursor)
+	if err == nil && uint64(len(data)) != end-seg.offset {
+		err = corrupt("body", seg.offset, ErrLength)
 	}
 	if err != nil {
 		f.data = nil
 		return err
 	}
-	f.data, f.dataAt = data, at.offset
+	f.data, f.dataAt = data, seg.offset
 	return nil
 }
 

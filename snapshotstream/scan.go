@@ -12,24 +12,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stagedFile is a pair of files in recv/.
+// stagedFile is a partly received snapshot in recv/: the part with the bytes so far, and the
+// checkpoint that says how many of them are durable.
 type stagedFile struct {
 	header                   Header
 	checkpoint               checkpoint
 	partPath, checkpointPath string
 }
 
-// dirContents is what a directory holds at start.
+// dirContents lists the snapshot files in a data directory at a start. The function plan decides
+// from it what to clean up.
 type dirContents struct {
 	snaps   []Listed
 	temps   []string // unfinished when the process ended
-	aside   []Listed // set aside earlier, group and path alone
+	aside   []Listed // set aside earlier as damaged; only Group and Path are set
 	staged  []stagedFile
 	orphans []string // unusable files in recv/
 }
 
-// scanDir reads names, headers, trailers and checkpoints. It changes nothing. Files that are not
-// ours are not mentioned.
+// scanDir reads names, headers, trailers and checkpoints. It changes nothing, and ignores files
+// that this package did not make.
 func scanDir(files Files, paths layout) (dirContents, error) {
 	var s dirContents
 	groups, err := files.List(paths.snaps())
@@ -67,7 +69,8 @@ func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error
 		case strings.HasSuffix(name, snapSuffix):
 			h, err := peek(files, path)
 			if err != nil && !errors.Is(err, ErrCorrupt) {
-				// unreadable, or of a later version: must be left alone
+				// The file is unreadable or of a later version. It is not damaged, and must not be
+				// set aside.
 				return fmt.Errorf("%s: %w", path, err)
 			}
 			if err == nil && paths.file(&h, snapSuffix) != path {
@@ -107,6 +110,8 @@ func unreadable(err error) bool {
 	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, new(*VersionError))
 }
 
+// scanReceived reads recv/. A part or checkpoint counts as an orphan unless both exist and fit
+// each other.
 func (s *dirContents) scanReceived(files Files, paths layout) error {
 	names, err := files.List(paths.received())
 	if err != nil {
@@ -123,21 +128,21 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+checkpointSuffix):
 			s.orphans = append(s.orphans, path)
 		case suffix == partSuffix:
-			one := stagedFile{partPath: path, checkpointPath: filepath.Join(paths.received(), base+checkpointSuffix)}
-			switch usable, err := one.read(files); {
+			pair := stagedFile{partPath: path, checkpointPath: filepath.Join(paths.received(), base+checkpointSuffix)}
+			switch usable, err := pair.read(files); {
 			case unreadable(err):
 				return err
-			case usable && paths.staged(&one.header, partSuffix) == path:
-				s.staged = append(s.staged, one)
+			case usable && paths.staged(&pair.header, partSuffix) == path:
+				s.staged = append(s.staged, pair)
 			default:
-				s.orphans = append(s.orphans, one.partPath, one.checkpointPath)
+				s.orphans = append(s.orphans, pair.partPath, pair.checkpointPath)
 			}
 		}
 	}
 	return nil
 }
 
-// read fills in header and checkpoint, and reports whether they go together.
+// read fills in header and checkpoint, and reports whether the checkpoint fits the part.
 func (s *stagedFile) read(files Files) (bool, error) {
 	part, err := files.Open(s.partPath)
 	if err != nil {
@@ -159,15 +164,15 @@ func (s *stagedFile) read(files Files) (bool, error) {
 	}
 	defer file.Close()
 
-	m, ok, err := readCheckpoint(file)
+	cp, ok, err := readCheckpoint(file)
 	if err != nil || !ok {
 		return false, err
 	}
 
-	s.checkpoint = m
-	return m.id == s.header.ID &&
-		s.header.Boundary(m.offset) &&
-		(m.state == receiving || m.offset == s.header.BodyLength), nil
+	s.checkpoint = cp
+	return cp.id == s.header.ID &&
+		s.header.Boundary(cp.offset) &&
+		(cp.state == receiving || cp.offset == s.header.BodyLength), nil
 }
 
 // sort makes the plan independent of the order of directory listings.

@@ -37,7 +37,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		for _, h := range s.List(id) {
 			err := s.check(ctx, &h, pace, &out)
 			switch {
-			case errors.Is(err, ErrNotHeld): // another one took its place
+			case errors.Is(err, ErrNotHeld): // it was pruned meanwhile
 			case errors.Is(err, ErrCorrupt):
 				out.Damaged = append(out.Damaged, Damaged{h, err})
 				if err := s.SetAside(h); err != nil && !errors.Is(err, ErrNotHeld) {
@@ -55,17 +55,18 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 
 // check reads the snapshot of h to its end.
 func (s *Store) check(ctx context.Context, h *Header, pace func(context.Context, int) error, out *Scrubbed) error {
-	x, err := s.Open(h.Group, h.Index)
+	snap, err := s.Open(h.Group, h.Index)
 	if err != nil {
 		return err
 	}
-	defer x.Close()
+	defer snap.Close()
 	out.Snapshots++
-	body, err := x.Body()
+	body, err := snap.Body()
 	if err != nil {
 		return err
 	}
-	n, err := io.Copy(writer(func(p []byte) (int, error) { return len(p), pace(ctx, len(p)) }), body)
+	discard := writer(func(p []byte) (int, error) { return len(p), pace(ctx, len(p)) })
+	n, err := io.Copy(discard, body)
 	out.Bytes += n
 	return err
 }
@@ -139,16 +140,17 @@ func VerifyDir(dir string, report func(Finding)) error {
 	return nil
 }
 
-// verifyFile reads as much of the file of h as m vouches for.
-func verifyFile(path string, h *Header, m checkpoint) error {
+// verifyFile verifies the file of h: all of it if cp is sealed, and otherwise the chunks up to
+// cp's offset.
+func verifyFile(path string, h *Header, cp checkpoint) error {
 	f, err := readOnly{}.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if m.state == sealed {
+	if cp.state == sealed {
 		return verify(fromDisk(f, h), h)
 	}
-	_, err = intactIn(f, h, 0, m.offset)
+	_, err = intactIn(f, h, 0, cp.offset)
 	return err
 }

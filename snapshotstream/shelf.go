@@ -16,9 +16,9 @@ import (
 
 // ShelfConfig configures a Shelf.
 type ShelfConfig struct {
-	// Rate is in bytes per second; 0 does not limit it.
+	// Rate limits the writing of snapshots, in bytes per second; 0 means no limit.
 	Rate int64
-	// Busy says that something more urgent waits for the disk; nil is never.
+	// Busy reports whether more urgent work waits for the disk. It may be nil.
 	Busy func() bool
 	// Epoch returns the node's applied epoch, for new headers. It may be nil.
 	Epoch func() epoch.Epoch
@@ -55,8 +55,8 @@ func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 	return h.Snapshot(), int64(h.BodyLength), true
 }
 
-// Save makes a snapshot of what write writes. Errors: wire.ErrNoSpace, and those of the store and
-// of write.
+// Save makes a snapshot whose body is the output of write. Errors: wire.ErrNoSpace, and those of
+// the store and of write.
 func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) error) error {
 	w, err := s.store.Create(s.stateOf(g, at))
 	if err != nil {
@@ -85,8 +85,9 @@ func (s *Shelf) Refer(g wire.GroupID, at wire.Snapshot, source Source) {
 	s.store.addReference(s.stateOf(g, at), source)
 }
 
-// Referred returns what Refer was last given for group g, if that is newer than all its files.
-// Otherwise the Source is nil. It may have been discarded since.
+// Referred returns the snapshot and the Source that Refer was last given for group g, if that
+// snapshot is newer than all the group's files. Otherwise the Source is nil. The machine may have
+// discarded the Source's state since.
 func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
 	r := s.store.newestReference(g)
 	if r == nil {
@@ -117,17 +118,17 @@ func markNoSpace(err error) error {
 // Load calls read with the body of a snapshot; read must consume all of it. A damaged snapshot is
 // set aside, and Load returns an ErrCorrupt.
 func (s *Shelf) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error {
-	x, err := s.store.Open(g, i)
+	snap, err := s.store.Open(g, i)
 	if err != nil {
 		return err
 	}
-	defer x.Close()
-	state, err := x.Body()
+	defer snap.Close()
+	state, err := snap.Body()
 	if err == nil {
 		err = read(state)
 	}
 	if errors.Is(err, ErrCorrupt) {
-		return errors.Join(err, s.store.SetAside(x.Header()))
+		return errors.Join(err, s.store.SetAside(snap.Header()))
 	}
 	return err
 }
@@ -159,15 +160,15 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 // is older than minIndex, Export returns ErrNotHeld. A damaged snapshot is set aside; Export then
 // returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index, w io.Writer) (Header, error) {
-	x, err := s.store.openNewest(g, minIndex, func(bytes int) error {
+	snap, err := s.store.openNewest(g, minIndex, func(bytes int) error {
 		return cmp.Or(context.Cause(ctx), s.urgent.Wait(ctx, bytes))
 	})
 	if err != nil {
 		return Header{}, err
 	}
-	defer x.Close()
-	h := x.Header()
-	err = copyOut(x, paced(ctx, s.pacer, w))
+	defer snap.Close()
+	h := snap.Header()
+	err = copyOut(snap, paced(ctx, s.pacer, w))
 	if errors.Is(err, ErrCorrupt) {
 		err = errors.Join(err, s.store.SetAside(h))
 	}
@@ -178,12 +179,12 @@ func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index,
 }
 
 // copyOut copies x to w. It writes the trailer only if the whole body has verified.
-func copyOut(x *Snapshot, w io.Writer) error {
-	body, err := x.Body()
+func copyOut(snap *Snapshot, w io.Writer) error {
+	body, err := snap.Body()
 	if err != nil {
 		return err
 	}
-	enc, err := NewEncoder(w, x.Header())
+	enc, err := NewEncoder(w, snap.Header())
 	if err != nil {
 		return err
 	}
@@ -222,8 +223,9 @@ func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership)
 // BareStateIndex is the index of the snapshots that StageState makes.
 const BareStateIndex = 1
 
-// StageState is Stage for a machine's bare state. Somebody waits for it, so it is written at
-// the Shelf's rate only while the disk is busy, and faster otherwise.
+// StageState is like Stage, but r holds a machine's bare state, without the header and chunks of a
+// snapshot. A caller waits for the result, so it is written at the Shelf's rate only while the disk
+// is busy, and faster otherwise.
 func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
 	state := State{Index: BareStateIndex, Term: 1, Membership: members, Epoch: s.cfg.Epoch()}
 	st, err := s.store.Stage(state, 0)
@@ -253,9 +255,9 @@ type contextReader struct {
 }
 
 // Read implements io.Reader.
-func (u *contextReader) Read(p []byte) (int, error) {
-	if u.ctx.Err() != nil {
-		return 0, context.Cause(u.ctx)
+func (c *contextReader) Read(p []byte) (int, error) {
+	if c.ctx.Err() != nil {
+		return 0, context.Cause(c.ctx)
 	}
-	return u.r.Read(p)
+	return c.r.Read(p)
 }

@@ -39,8 +39,8 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	return s.open(g, g.stored[i])
 }
 
-// openNewest opens the newest snapshot of a group, if its index is minIndex or higher. wait is that
-// of OpenReferences.
+// openNewest opens the newest snapshot of a group, if its index is minIndex or higher. wait is
+// called as in OpenReferences.
 func (s *Store) openNewest(id wire.GroupID, minIndex wire.Index, wait func(bytes int) error) (*Snapshot, error) {
 	if r := s.newestReference(id); r != nil && r.state.Index >= minIndex {
 		return s.openReference(r, wait)
@@ -54,14 +54,14 @@ func (s *Store) openNewest(id wire.GroupID, minIndex wire.Index, wait func(bytes
 	return s.open(g, g.stored[0])
 }
 
-// open opens k. The caller holds the group's lock.
-func (s *Store) open(g *group, k *storedSnapshot) (*Snapshot, error) {
-	file, err := s.files.Open(s.paths.file(&k.header, snapSuffix))
+// open opens the file of stored. The caller holds the group's lock.
+func (s *Store) open(g *group, stored *storedSnapshot) (*Snapshot, error) {
+	file, err := s.files.Open(s.paths.file(&stored.header, snapSuffix))
 	if err != nil {
-		return nil, fmt.Errorf("open snapshot %d of group %d: %w", k.header.Index, g.id, err)
+		return nil, fmt.Errorf("open snapshot %d of group %d: %w", stored.header.Index, g.id, err)
 	}
-	k.readers++
-	return &Snapshot{s: s, g: g, stored: k, file: file}, nil
+	stored.readers++
+	return &Snapshot{s: s, g: g, stored: stored, file: file}, nil
 }
 
 // Header returns the snapshot's header.
@@ -123,8 +123,8 @@ func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error
 	return dst, checkChunk(dst[start:], offset)
 }
 
-// intactIn reads the chunks between two offsets of the body. It returns where the intact ones end,
-// and what is wrong with the next.
+// intactIn verifies the chunks between two offsets of the body. It returns the offset at which the
+// intact chunks end, and the error of the chunk there, if any.
 func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
 	var buf []byte
 	for end = from; end < to; end += uint64(h.ChunkAt(end)) {

@@ -11,7 +11,9 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// staging is a group's partly received snapshot. It outlives sessions and restarts.
+// staging is a group's partly received snapshot. It consists of two files in recv/: the part, which
+// holds the chunks so far, and the checkpoint, which records how much of the part is durable. It
+// outlives sessions and restarts, so that a broken transfer can resume. The group's lock guards it.
 type staging struct {
 	header     Header
 	checkpoint checkpoint
@@ -40,6 +42,8 @@ func (s *Store) Accept(h Header) (*Receiver, error) {
 	return r, nil
 }
 
+// open resumes the group's partly received snapshot if that is the one on offer. Otherwise it
+// starts afresh.
 func (r *Receiver) open() error {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
@@ -52,7 +56,7 @@ func (r *Receiver) open() error {
 
 	if st := r.g.staged; st != nil && st.header.sameContent(&r.header) {
 		offered := r.header
-		r.header = st.header // as it stands in the file: the offer's may have another epoch
+		r.header = st.header // use the header in the file: the offer's may have another epoch
 		err := r.resume(st)
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -147,7 +151,8 @@ func (r *Receiver) resume(st *staging) (err error) {
 	}
 
 	r.written = st.checkpoint.offset
-	// a receiver that is taken over may have written chunks after its last checkpoint
+	// An earlier process, or a session that is taken over, may have written chunks after its last
+	// checkpoint.
 	if st.recheck || st.owner != nil {
 		if err := r.recheck(st); err != nil {
 			return err
@@ -233,7 +238,8 @@ func (g *group) addCorruption(h *Header, cause error) int {
 		if len(g.corruptions) == maxCorruptionRecords {
 			g.corruptions = slices.Delete(g.corruptions, 0, 1)
 		}
-		g.corruptions, i = append(g.corruptions, corruptionRecord{id: h.ID}), len(g.corruptions)
+		i = len(g.corruptions)
+		g.corruptions = append(g.corruptions, corruptionRecord{id: h.ID})
 	}
 	g.corruptions[i].count++
 	g.corruptions[i].err = cause
@@ -264,7 +270,7 @@ func (g *group) clearCorruptions(h *Header) {
 	})
 }
 
-// verify reads a file of h to its end.
+// verify reads a snapshot file to its end, and checks that it is intact and has the header h.
 func verify(part io.Reader, h *Header) error {
 	got, err := Verify(part)
 	if err == nil && !got.equal(h) {

@@ -25,8 +25,9 @@ type Config struct {
 	Files Files
 	// Free says how many bytes are free in a directory; nil asks the operating system.
 	Free func(dir string) (int64, error)
-	// ReserveBytes of free space are left alone; 0 is 128 MiB. A small snapshot leaves only three
-	// eighths of that, plus its own size: it may be what lets a long log or a large state go.
+	// ReserveBytes is the free space that snapshots must leave; 0 means 128 MiB. A small snapshot
+	// needs to leave only three eighths of that, plus its own size, because it may allow a long log
+	// or a large state to be removed.
 	ReserveBytes int64
 	// Admit may refuse to receive a snapshot, with a *fileutil.LowSpaceError. It is not asked when
 	// a transfer resumes. May be nil.
@@ -49,20 +50,21 @@ type Store struct {
 	groups map[wire.GroupID]*group
 }
 
-// group is what is known of one group's snapshots.
+// group holds the store's knowledge of one group's snapshots.
 type group struct {
 	id wire.GroupID
 	// newest is the header of stored[0], or nil. It can be read without mu, which is held during
 	// disk I/O.
 	newest atomic.Pointer[Header]
-	// latest is the newest reference, and sent the one that a transfer has last read a chunk of.
-	// Both may be nil, and need no lock.
+	// latest is the newest reference, a snapshot without a file (reference.go). sent is the
+	// reference from which a transfer last read a chunk. Both may be nil, and need no lock.
 	latest, sent atomic.Pointer[reference]
 
 	mu     sync.Mutex        // guards everything below and the group's files
 	stored []*storedSnapshot // newest first
 	staged *staging
-	// of the one Writer; Drop clears it, which invalidates that Writer
+	// creating is the file of the group's one Writer, or nil. Drop clears it, which invalidates
+	// that Writer.
 	creating    *draft
 	corruptions []corruptionRecord // oldest first
 }
@@ -106,7 +108,8 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// recover creates the directories, executes the plan, and loads what remains.
+// recover creates the directories, cleans up the files that the previous process left (see plan),
+// and loads the remaining ones.
 func (s *Store) recover() error {
 	for _, dir := range []string{s.paths.snaps(), s.paths.received()} {
 		if err := s.files.Mkdir(dir); err != nil {
@@ -198,7 +201,8 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 // Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail
 // with ErrTakenOver. Open snapshots stay readable.
 func (s *Store) Drop(id wire.GroupID) error {
-	// Drop precedes the creation of each replica, which should not allocate a record
+	// Drop is called before the creation of each replica. Do not allocate a record for a group that
+	// has neither a record nor files.
 	if s.lookupGroup(id) == nil {
 		if _, err := s.files.List(s.paths.group(id)); errors.Is(err, fs.ErrNotExist) {
 			return nil
@@ -214,7 +218,9 @@ func (s *Store) Drop(id wire.GroupID) error {
 }
 
 func (s *Store) drop(g *group) error {
-	g.creating, g.stored, g.corruptions = nil, nil, nil
+	g.creating = nil
+	g.stored = nil
+	g.corruptions = nil
 	g.sent.Store(nil)
 	g.latest.Store(nil)
 	g.updateNewest()
@@ -241,9 +247,9 @@ func (s *Store) drop(g *group) error {
 	return s.files.SyncDir(s.paths.snaps())
 }
 
-// Forget frees the memory that Drop has left of groups that are deleted for good. Drop itself
-// cannot, because the record also orders the calls for the group's next replica. deleted must not
-// call the Store.
+// Forget frees the in-memory records of groups that were dropped and are permanently deleted. Drop
+// itself cannot free a record, because its lock also orders the calls for the group's next replica.
+// deleted must not call the Store.
 func (s *Store) Forget(deleted func(wire.GroupID) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -348,19 +354,21 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	}
 }
 
-// prune removes all files but the newest keep, and those that are older than a reference. An open
-// one stays, so that a broken transfer can find it again. A removal that fails is retried by the
-// next call.
+// prune removes a group's snapshot files except for the newest keep. It also removes every file
+// that is older than the group's newest reference. An open file stays, so that a broken transfer
+// can find it again. A removal that fails is retried by the next call. The caller holds the
+// group's lock.
 func (s *Store) prune(g *group, keep int) {
 	var referred wire.Index
-	// its machine may have lost the state, and need an older one
+	// A reference whose state the machine has discarded does not count, because the machine may
+	// then need an older file.
 	if r := g.latest.Load(); r != nil && !r.source.Lapsed() {
 		referred = r.state.Index
 	}
 	for i := len(g.stored) - 1; i >= 0; i-- {
-		k := g.stored[i]
-		outdated := i >= keep || k.header.Index < referred
-		if outdated && k.readers == 0 && removeIfExists(s.files, s.paths.file(&k.header, snapSuffix)) == nil {
+		stored := g.stored[i]
+		outdated := i >= keep || stored.header.Index < referred
+		if outdated && stored.readers == 0 && removeIfExists(s.files, s.paths.file(&stored.header, snapSuffix)) == nil {
 			g.stored = slices.Delete(g.stored, i, i+1)
 			g.updateNewest()
 		}
@@ -403,7 +411,7 @@ func publish(files Files, from, to string) error {
 	if err := syncNames(files, from, to); err != nil {
 		return err
 	}
-	_ = removeIfExists(files, naming) // or the next start does it
+	_ = removeIfExists(files, naming) // if this fails, the next start removes it
 	return nil
 }
 

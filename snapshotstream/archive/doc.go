@@ -14,7 +14,8 @@
 //	err = f.Commit() // or Abort
 //
 //	r, err := archive.NewReader(file)
-//	for g, err := r.Next(); err == nil; g, err = r.Next() { // the data groups; io.EOF once all of it was checked
+//	// Next returns the data groups, and io.EOF once the whole archive has been checked.
+//	for g, err := r.Next(); err == nil; g, err = r.Next() {
 //		_, err := io.Copy(machine, g)
 //	}
 package archive

@@ -16,6 +16,11 @@ import (
 )
 
 const (
+	// An archive consists of these records; docs/internals/format.md has their bytes:
+	//
+	//   - a header with the Manifest, which error texts call the lead;
+	//   - for each group, a record with the length of its snapshot, followed by the snapshot;
+	//   - a trailer with the number of groups, and the length and SHA-256 of all bytes before it.
 	headerMagic   = 0x464c5441 // "FLTA"
 	formatVersion = 1
 	// headerFixed is the size of the header's first fields: magic, version and length.
@@ -37,7 +42,8 @@ func corrupt(what string, offset uint64, err error) error {
 	return &snapshotstream.CorruptError{What: "archive's " + what, Offset: offset, Err: err}
 }
 
-// Manifest says what was saved. Settings, topology, groups and routing are group 0's state.
+// Manifest says which cluster was saved, when and by which program. Settings, topology, groups and
+// routing are not here, but in group 0's state.
 type Manifest struct {
 	ClusterID wire.ClusterID
 	Cluster   string
@@ -89,7 +95,7 @@ func appendHeader(dst []byte, m *Manifest) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
-// LeadBytes is how much of a file Begins needs.
+// LeadBytes is how many bytes of a file's beginning the function Begins needs.
 const LeadBytes = 4
 
 // Begins reports whether a file that begins with lead is meant to be an archive.

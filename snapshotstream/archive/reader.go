@@ -18,13 +18,13 @@ import (
 // for concurrent use.
 type Reader struct {
 	in       io.Reader
-	seen     *hashingWriter // all that was read from in
+	seen     *hashingWriter // counts and hashes all bytes read from in
 	manifest Manifest
 	meta     snapshotstream.Header
 	catalog  *catalog.View
-	left     []wire.GroupID
-	groups   int
-	current  *Group // the group that Next returned last; nil for none
+	left     []wire.GroupID // the groups that are still to come
+	groups   int            // how many groups were begun
+	current  *Group         // the group that Next returned last; nil for none
 	sum      [32]byte
 	err      error
 }
@@ -45,80 +45,80 @@ func (g *Group) Read(p []byte) (int, error) { return g.body.Read(p) }
 // *snapshotstream.VersionError, or r's, wrapped.
 func NewReader(r io.Reader) (*Reader, error) {
 	seen := &hashingWriter{w: io.Discard, sum: sha256.New()}
-	x := &Reader{in: io.TeeReader(bufio.NewReaderSize(r, bufferBytes), seen), seen: seen}
+	ar := &Reader{in: io.TeeReader(bufio.NewReaderSize(r, bufferBytes), seen), seen: seen}
 	var err error
-	x.manifest, err = readHeader(x.in)
+	ar.manifest, err = readHeader(ar.in)
 	if err != nil {
 		return nil, err
 	}
 
-	g, err := x.begin(wire.MetadataGroup)
+	g, err := ar.begin(wire.MetadataGroup)
 	if err != nil {
 		return nil, err
 	}
 
-	at := x.seen.n
-	x.meta = g.Header
-	x.catalog, err = catalogOf(g.body)
+	at := ar.seen.n
+	ar.meta = g.Header
+	ar.catalog, err = catalogOf(g.body)
 	switch {
 	case errors.Is(err, ErrGroup):
 		return nil, corrupt("catalog", at, err)
 	case err != nil:
 		return nil, fmt.Errorf("group 0: %w", err)
 	}
-	x.left, x.groups = dataGroups(x.catalog), 1
-	return x, nil
+	ar.left, ar.groups = dataGroups(ar.catalog), 1
+	return ar, nil
 }
 
 // Manifest says what was saved.
-func (x *Reader) Manifest() Manifest { return x.manifest }
+func (ar *Reader) Manifest() Manifest { return ar.manifest }
 
 // Meta returns the header of group 0's snapshot.
-func (x *Reader) Meta() snapshotstream.Header { return x.meta }
+func (ar *Reader) Meta() snapshotstream.Header { return ar.meta }
 
 // Catalog is group 0's state: settings, topology, groups, routing.
-func (x *Reader) Catalog() *catalog.View { return x.catalog }
+func (ar *Reader) Catalog() *catalog.View { return ar.catalog }
 
 // Bytes returns the number of bytes read so far.
-func (x *Reader) Bytes() uint64 { return x.seen.n }
+func (ar *Reader) Bytes() uint64 { return ar.seen.n }
 
-// Sum is the checksum of the whole, which tells archives apart; known once Next has
+// Sum returns the checksum of the whole archive, which identifies it. It is valid once Next has
 // returned io.EOF.
-func (x *Reader) Sum() [32]byte { return x.sum }
+func (ar *Reader) Sum() [32]byte { return ar.sum }
 
 // Next skips the rest of the current group and returns the next data group. It returns io.EOF once
 // the whole archive is verified.
-func (x *Reader) Next() (*Group, error) {
-	if x.err == nil {
-		x.current, x.err = x.next()
+func (ar *Reader) Next() (*Group, error) {
+	if ar.err == nil {
+		ar.current, ar.err = ar.next()
 	}
-	return x.current, x.err
+	return ar.current, ar.err
 }
 
-func (x *Reader) next() (*Group, error) {
-	if g := x.current; g != nil {
+func (ar *Reader) next() (*Group, error) {
+	if g := ar.current; g != nil {
 		if _, err := io.Copy(io.Discard, g); err != nil {
 			return nil, fmt.Errorf("group %d: %w", g.Group, err)
 		}
 	}
-	if len(x.left) == 0 {
-		return nil, x.end()
+	if len(ar.left) == 0 {
+		return nil, ar.end()
 	}
-	g, err := x.begin(x.left[0])
+	g, err := ar.begin(ar.left[0])
 	if err != nil {
 		return nil, err
 	}
-	entry, _ := x.catalog.FindGroup(g.Group)
+	entry, _ := ar.catalog.FindGroup(g.Group)
 	g.Kind = entry.Kind
-	x.left, x.groups = x.left[1:], x.groups+1
+	ar.left, ar.groups = ar.left[1:], ar.groups+1
 	return g, nil
 }
 
-// begin reads up to the body of group id's snapshot.
-func (x *Reader) begin(id wire.GroupID) (*Group, error) {
-	at := x.seen.n
+// begin reads the record and the header that precede the body of group id's snapshot.
+func (ar *Reader) begin(id wire.GroupID) (*Group, error) {
+	at := ar.seen.n
 	prefix := make([]byte, groupSize)
-	if err := readFull(x.in, prefix, "group", at); err != nil {
+	if err := readFull(ar.in, prefix, "group", at); err != nil {
 		return nil, err
 	}
 
@@ -128,7 +128,7 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 	}
 
 	g := &Group{}
-	g.body, err = snapshotstream.NewDecoder(io.LimitReader(x.in, int64(length)))
+	g.body, err = snapshotstream.NewDecoder(io.LimitReader(ar.in, int64(length)))
 	if err != nil {
 		return nil, fmt.Errorf("group %d: %w", id, err)
 	}
@@ -141,13 +141,14 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 }
 
 // end verifies the trailer, and that no bytes follow it. It returns io.EOF on success, never nil.
-func (x *Reader) end() error {
-	at, sum := x.seen.n, [32]byte(x.seen.sum.Sum(nil))
+func (ar *Reader) end() error {
+	at, sum := ar.seen.n, [32]byte(ar.seen.sum.Sum(nil))
 	b := make([]byte, trailerSize)
-	if err := readFull(x.in, b, "trailer", at); err != nil {
+	if err := readFull(ar.in, b, "trailer", at); err != nil {
 		return err
 	}
-	if want := appendTrailer(nil, x.groups, at, sum); !bytes.Equal(b, want) {
+	if want := appendTrailer(nil, ar.groups, at, sum); !bytes.Equal(b, want) {
+		// If magic, number of groups and length agree, a checksum differs.
 		why := snapshotstream.ErrPlace
 		if bytes.Equal(b[:16], want[:16]) {
 			why = snapshotstream.ErrWhole
@@ -155,17 +156,17 @@ func (x *Reader) end() error {
 		return corrupt("trailer", at, why)
 	}
 
-	switch n, err := io.ReadFull(x.in, b[:1]); {
+	switch n, err := io.ReadFull(ar.in, b[:1]); {
 	case n > 0:
 		return corrupt("end", at+trailerSize, snapshotstream.ErrTrailing)
 	case err != io.EOF:
 		return fmt.Errorf("read end of an archive: %w", err)
 	}
-	x.sum = sum
+	ar.sum = sum
 	return io.EOF
 }
 
-// Summary is what an archive holds, every byte of it checked.
+// Summary describes an archive of which every byte was verified.
 type Summary struct {
 	Manifest Manifest
 	Catalog  *catalog.View
@@ -178,20 +179,20 @@ type Summary struct {
 
 // Inspect reads an archive to its end. Errors are those of a Reader.
 func Inspect(r io.Reader) (Summary, error) {
-	x, err := NewReader(r)
+	ar, err := NewReader(r)
 	if err != nil {
 		return Summary{}, err
 	}
 
 	s := Summary{
-		Manifest: x.Manifest(),
-		Catalog:  x.Catalog(),
-		Groups:   []snapshotstream.Header{x.Meta()},
+		Manifest: ar.Manifest(),
+		Catalog:  ar.Catalog(),
+		Groups:   []snapshotstream.Header{ar.Meta()},
 	}
 	for {
-		g, err := x.Next()
+		g, err := ar.Next()
 		if errors.Is(err, io.EOF) {
-			s.Sum, s.Bytes = x.Sum(), x.Bytes()
+			s.Sum, s.Bytes = ar.Sum(), ar.Bytes()
 			return s, nil
 		}
 		if err != nil {

@@ -17,7 +17,8 @@ func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 	if f.err != nil {
 		return snapshotstream.Header{}, f.err
 	}
-	// Package sha256 documents that its hashes can be saved and restored.
+	// Save the hash's state and flush the buffer, to have a point to roll back to. Package sha256
+	// documents that its hashes can be saved and restored.
 	sum, err := f.out.sum.(encoding.BinaryMarshaler).MarshalBinary()
 	if err := cmp.Or(err, f.buffer.Flush()); err != nil {
 		f.err = fmt.Errorf("save to %s: %w", f.path, err)

@@ -35,9 +35,8 @@ func TestAddAgain(t *testing.T) {
 			}
 		}
 
-		if _, err := f.Add(iotest.TimeoutReader(
-			iotest.HalfReader(bytes.NewReader(good)),
-		)); !errors.Is(err, iotest.ErrTimeout) {
+		timingOut := iotest.TimeoutReader(iotest.HalfReader(bytes.NewReader(good)))
+		if _, err := f.Add(timingOut); !errors.Is(err, iotest.ErrTimeout) {
 			t.Fatal(err)
 		}
 		if _, err := f.Add(iotest.ErrReader(torn)); !errors.Is(err, torn) {

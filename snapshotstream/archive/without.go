@@ -15,48 +15,49 @@ import (
 // chunkBytes is the chunk size of the snapshots that this package makes itself.
 const chunkBytes = 256 << 10
 
-// Without reads a snapshot of group 0, and returns one in which the groups ids are deleted. An
-// archive that begins with it needs none of theirs. The keys that were routed to one of them go to
-// another group; if there is none, it is an error.
+// Without reads a snapshot of group 0, and returns a copy in whose catalog the groups ids are
+// deleted. An archive that begins with that copy needs no snapshots of those groups. Shards of kv
+// that were routed to a deleted group go to another group. It is an error if no group with shards
+// remains.
 func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
-	d, err := snapshotstream.NewDecoder(r)
+	decoder, err := snapshotstream.NewDecoder(r)
 	if err != nil {
 		return nil, err
 	}
 
-	v, err := catalogOf(d)
+	view, err := catalogOf(decoder)
 	if err != nil {
 		return nil, err
 	}
 
 	gone := func(id wire.GroupID) bool { return slices.Contains(ids, id) }
-	successor := slices.IndexFunc(v.Routing.Shards[:], func(id wire.GroupID) bool {
+	successor := slices.IndexFunc(view.Routing.Shards[:], func(id wire.GroupID) bool {
 		return !gone(id)
 	})
 	if successor < 0 {
 		return nil, errors.New("no group is left that the keys of kv are routed to")
 	}
 
-	for shard, id := range v.Routing.Shards {
+	for shard, id := range view.Routing.Shards {
 		if gone(id) {
-			v.Routing.Shards[shard] = v.Routing.Shards[successor]
+			view.Routing.Shards[shard] = view.Routing.Shards[successor]
 		}
 	}
 
-	for i, g := range v.Groups {
+	for i, g := range view.Groups {
 		if g.ID != wire.MetadataGroup && gone(g.ID) {
-			v.Groups[i] = catalog.Group{ID: g.ID, Deleted: true}
+			view.Groups[i] = catalog.Group{ID: g.ID, Deleted: true}
 		}
 	}
 
 	var state, out bytes.Buffer
-	if _, err := v.WriteState(&state); err != nil {
+	if _, err := view.WriteState(&state); err != nil {
 		return nil, err
 	}
-	return &out, Encode(&out, d.Header().State, bytes.NewReader(state.Bytes()))
+	return &out, Encode(&out, decoder.Header().State, bytes.NewReader(state.Bytes()))
 }
 
-// Encode writes the snapshot that has body as the state s, as Writer.Add takes it. It reads
+// Encode writes a snapshot of s with the given body, in the form that Writer.Add takes. It reads
 // body twice.
 func Encode(w io.Writer, s snapshotstream.State, body io.ReadSeeker) error {
 	h, err := snapshotstream.HeaderOf(s, body, chunkBytes)

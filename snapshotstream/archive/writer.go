@@ -23,9 +23,9 @@ var ErrGroup = errors.New("snapshot does not belong here")
 // concurrent use.
 type Writer struct {
 	out     *hashingWriter
-	catalog *catalog.View // nil before group 0
-	left    []wire.GroupID
-	groups  int
+	catalog *catalog.View  // nil before group 0
+	left    []wire.GroupID // the groups that are still to be added
+	groups  int            // how many groups were added
 	sum     [32]byte
 	err     error
 	closed  bool
@@ -40,12 +40,12 @@ type hashingWriter struct {
 }
 
 // Write implements io.Writer.
-func (s *hashingWriter) Write(p []byte) (int, error) {
-	n, err := s.w.Write(p)
-	s.sum.Write(p[:n])
-	s.n += uint64(n)
-	if s.err == nil {
-		s.err = err
+func (h *hashingWriter) Write(p []byte) (int, error) {
+	n, err := h.w.Write(p)
+	h.sum.Write(p[:n])
+	h.n += uint64(n)
+	if h.err == nil {
+		h.err = err
 	}
 	return n, err
 }
@@ -55,58 +55,59 @@ func NewWriter(w io.Writer, m Manifest) (*Writer, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
-	x := &Writer{out: &hashingWriter{w: w, sum: sha256.New()}, left: []wire.GroupID{wire.MetadataGroup}}
-	if _, err := x.out.Write(appendHeader(nil, &m)); err != nil {
+	aw := &Writer{out: &hashingWriter{w: w, sum: sha256.New()}, left: []wire.GroupID{wire.MetadataGroup}}
+	if _, err := aw.out.Write(appendHeader(nil, &m)); err != nil {
 		return nil, fmt.Errorf("write lead of an archive: %w", err)
 	}
-	return x, nil
+	return aw, nil
 }
 
-// Next returns the group whose snapshot is wanted next; false when all are in.
-func (x *Writer) Next() (wire.GroupID, bool) {
-	if len(x.left) == 0 {
+// Next returns the group whose snapshot must be added next, or false if all have been added.
+func (aw *Writer) Next() (wire.GroupID, bool) {
+	if len(aw.left) == 0 {
 		return 0, false
 	}
-	return x.left[0], true
+	return aw.left[0], true
 }
 
-// Catalog is group 0's state once its snapshot is in, nil before.
-func (x *Writer) Catalog() *catalog.View { return x.catalog }
+// Catalog returns group 0's state once its snapshot has been added, and nil before.
+func (aw *Writer) Catalog() *catalog.View { return aw.catalog }
 
 // Bytes returns the number of bytes written so far.
-func (x *Writer) Bytes() uint64 { return x.out.n }
+func (aw *Writer) Bytes() uint64 { return aw.out.n }
 
 // Sum returns the archive's checksum, the same as Reader.Sum. It is valid after Close.
-func (x *Writer) Sum() [32]byte { return x.sum }
+func (aw *Writer) Sum() [32]byte { return aw.sum }
 
 // Add verifies and copies the snapshot of the group that Next names. r must hold exactly that
 // snapshot. Errors: ErrGroup; those of a snapshotstream.Decoder; I/O errors.
-func (x *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
-	assert.That(len(x.left) > 0 && !x.closed, "an archive has all its groups already")
-	if x.err != nil {
-		return snapshotstream.Header{}, x.err
+func (aw *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
+	assert.That(len(aw.left) > 0 && !aw.closed, "an archive has all its groups already")
+	if aw.err != nil {
+		return snapshotstream.Header{}, aw.err
 	}
 
-	h, err := x.add(r)
-	if x.out.err != nil {
-		// whatever the decoder made of it
-		err = fmt.Errorf("write archive at byte %d: %w", x.out.n, x.out.err)
+	h, err := aw.add(r)
+	if aw.out.err != nil {
+		// Report the failed write itself. The decoder has seen it only as a failed read.
+		err = fmt.Errorf("write archive at byte %d: %w", aw.out.n, aw.out.err)
 	}
 	if err != nil {
-		x.err = fmt.Errorf("save group %d: %w", x.left[0], err)
-		return snapshotstream.Header{}, x.err
+		aw.err = fmt.Errorf("save group %d: %w", aw.left[0], err)
+		return snapshotstream.Header{}, aw.err
 	}
 
-	x.left, x.groups = x.left[1:], x.groups+1
+	aw.left, aw.groups = aw.left[1:], aw.groups+1
 	if h.Group == wire.MetadataGroup {
-		x.left = dataGroups(x.catalog)
+		aw.left = dataGroups(aw.catalog)
 	}
 	return h, nil
 }
 
-func (x *Writer) add(r io.Reader) (snapshotstream.Header, error) {
+func (aw *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	var header bytes.Buffer
-	// the header waits here, because the record before it needs the snapshot's length
+	// The decoder's input is copied to the archive as it is read. The snapshot's header first goes
+	// to a buffer, because the record that precedes it needs the snapshot's length.
 	copied := &struct{ io.Writer }{&header}
 	d, err := snapshotstream.NewDecoder(io.TeeReader(r, copied))
 	if err != nil {
@@ -114,19 +115,20 @@ func (x *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	}
 
 	h := d.Header()
-	if h.Group != x.left[0] {
+	if h.Group != aw.left[0] {
 		return h, fmt.Errorf("%w: it is one of group %d", ErrGroup, h.Group)
 	}
-	if _, err := x.out.Write(append(appendGroup(nil, uint64(h.FileSize())), header.Bytes()...)); err != nil {
+	prefix := appendGroup(nil, uint64(h.FileSize()))
+	if _, err := aw.out.Write(append(prefix, header.Bytes()...)); err != nil {
 		return h, err
 	}
 
-	copied.Writer = x.out
+	copied.Writer = aw.out
 	if h.Group != wire.MetadataGroup {
 		_, err = io.Copy(io.Discard, d)
 		return h, err
 	}
-	x.catalog, err = catalogOf(d)
+	aw.catalog, err = catalogOf(d)
 	return h, err
 }
 
@@ -159,16 +161,16 @@ func dataGroups(s *catalog.View) (ids []wire.GroupID) {
 
 // Close writes the trailer. It does not close what it writes to. It fails with ErrGroup while
 // groups are missing.
-func (x *Writer) Close() error {
-	if x.closed || x.err != nil {
-		return x.err
+func (aw *Writer) Close() error {
+	if aw.closed || aw.err != nil {
+		return aw.err
 	}
-	if id, more := x.Next(); more {
+	if id, more := aw.Next(); more {
 		return fmt.Errorf("%w: group %d is still missing", ErrGroup, id)
 	}
-	x.closed, x.sum = true, [32]byte(x.out.sum.Sum(nil))
-	if _, err := x.out.Write(appendTrailer(nil, x.groups, x.out.n, x.sum)); err != nil {
-		x.err = fmt.Errorf("write trailer of an archive: %w", err)
+	aw.closed, aw.sum = true, [32]byte(aw.out.sum.Sum(nil))
+	if _, err := aw.out.Write(appendTrailer(nil, aw.groups, aw.out.n, aw.sum)); err != nil {
+		aw.err = fmt.Errorf("write trailer of an archive: %w", err)
 	}
-	return x.err
+	return aw.err
 }

@@ -38,12 +38,13 @@ type Config struct {
 	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per
 	// second. 0 means 32 MiB/s; a negative rate means no limit.
 	Rate int64
-	// Yield, if it is not nil, takes the place of Rate for the snapshots that are not urgent
-	// (Hurry). They then move at full speed, and sleep for most of the time while it returns true.
-	// It is multiraft.Engine's Yielding.
+	// Yield, if it is not nil, takes the place of Rate for snapshots that are not urgent (see
+	// Hurry). Such a transfer runs at full speed, but sleeps for most of the time while Yield
+	// returns true. It is multiraft.Engine's Yielding.
 	Yield func() bool
-	// Hurry picks the urgent snapshots, which somebody waits for. They share a limit of their own,
-	// of 16 times Rate, which falls to Rate while the node is busy. May be nil.
+	// Hurry reports whether a snapshot is urgent, because somebody waits for it. Urgent transfers
+	// share a limit of their own. It is 16 times Rate, and falls to Rate while the node is busy.
+	// Hurry may be nil.
 	Hurry func(wire.GroupID, wire.Index) bool
 	// Busy reports whether more urgent work waits, which halves the rate for a while. It may
 	// be nil.
@@ -56,7 +57,7 @@ type Config struct {
 	// Events is called from many goroutines and must not block. Failures before both sides have
 	// agreed on a snapshot are only counted, because a peer could flood the log with them.
 	Events func(Event)
-	// Patience is the timeout: how long a peer may take for a step; 0 is 30 s.
+	// Patience is how long a peer may take for one step of a transfer; 0 means 30 s.
 	Patience time.Duration
 	// Go runs f, a send or an install, in the background; nil starts a goroutine. A simulator puts
 	// its scheduler here.
@@ -72,8 +73,8 @@ var errClosed = errors.New("courier closed")
 // Courier sends and receives the snapshots of one node. It is safe for concurrent use.
 type Courier struct {
 	cfg Config
-	// out and in pace the two directions. Without in, the rates of several senders would add up at
-	// this node's disk.
+	// out and in limit the rates of the two directions. Without in, the rates of several senders
+	// would add up at this node's disk. urgent limits the transfers that Config.Hurry picks.
 	out, in *throttle.Pacer
 	urgent  *throttle.Pacer
 	ctx     context.Context
@@ -107,14 +108,17 @@ func New(cfg Config) *Courier {
 		cfg:        cfg,
 		out:        throttle.New(rate, cfg.Busy),
 		in:         throttle.New(rate, cfg.Busy),
+		urgent:     throttle.NewAdaptive(rate, cfg.Busy),
+		transfers:  map[*activeTransfer]struct{}{},
 		installing: map[wire.GroupID]bool{},
 	}
-	c.urgent, c.transfers = throttle.NewAdaptive(rate, cfg.Busy), map[*activeTransfer]struct{}{}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c
 }
 
-// pacing returns what limits a pass over a snapshot: a rate or a duty. The other is nil.
+// pacing returns how to slow down the reading or writing of group g's snapshot at an index. The
+// result is either a Pacer, which limits the rate, or a Duty, which sleeps while the node has other
+// work. The other result is nil.
 func (c *Courier) pacing(usual *throttle.Pacer, g wire.GroupID, at wire.Index) (*throttle.Pacer, *throttle.Duty) {
 	if c.cfg.Hurry != nil && c.cfg.Hurry(g, at) {
 		return c.urgent, nil
@@ -135,13 +139,13 @@ func (c *Courier) Close() {
 	c.running.Wait()
 }
 
-// finish ends a stream.
+// finish closes a stream, or resets it with ReasonShutdown if the Courier is closing.
 func (c *Courier) finish(s Stream) {
 	if c.ctx.Err() != nil {
 		s.Reset(quictransport.ReasonShutdown)
 		return
 	}
-	_ = s.Close() // the peer notices by itself if bytes are missing
+	_ = s.Close() // the peer notices if bytes are missing
 }
 
 // begin registers work that Close must wait for. It returns false if the Courier is closed.

@@ -8,7 +8,8 @@
 // after Close.
 //
 //	c := courier.New(courier.Config{
-//		Store: store, Open: open, Fence: fence, Offer: engine.OfferSnapshot, Install: engine.InstallSnapshot, Events: events,
+//		Store: store, Open: open, Fence: fence, Events: events,
+//		Offer: engine.OfferSnapshot, Install: engine.InstallSnapshot,
 //	})
 //	engine's Config.Courier = c; the transport's Config.Snapshot calls c.Serve
 //	c.Close()

@@ -19,8 +19,8 @@ type TransferStarted struct {
 	Peer      wire.NodeID
 	Direction Direction
 	Index     wire.Index
-	// BytesBefore of BytesTotal were durable at the receiver already; the total is 0 when it ended
-	// before that was known.
+	// BytesBefore is how many of BytesTotal were already durable at the receiver. BytesTotal is 0
+	// if the transfer ended before the size was known.
 	BytesBefore, BytesTotal uint64
 }
 
@@ -30,7 +30,8 @@ type TransferEnded struct {
 	Peer      wire.NodeID
 	Direction Direction
 	Index     wire.Index
-	// BytesDone of BytesTotal are durable at the receiver, BytesBefore were when it began.
+	// BytesDone is how many of BytesTotal are durable at the receiver, and BytesBefore how many
+	// were when the transfer began.
 	BytesBefore, BytesDone, BytesTotal uint64
 	Took                               time.Duration
 	// Err is nil if the receiver holds the complete snapshot durably.

@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// version is the version of the greeting. Any other is refused.
+	// version is the version of the greeting, the first exchange of a transfer, in which sender and
+	// receiver agree on a snapshot. Any other version is refused.
 	version = 1
 	// maxFrame bounds a frame of the greeting: a message without entries and a few offers, or
 	// an error.
 	maxFrame = 4 << 10
-	// maxOffers bounds the snapshots that are offered at once: a Store keeps two, and those that
-	// are being read.
+	// maxOffers bounds the snapshots in one greeting. A Store keeps two per group, and also any
+	// that are being read.
 	maxOffers = 8
 
 	// How many fields a request, an offer and a reply have.
@@ -80,41 +81,45 @@ func frameError(err error) error {
 	return nil
 }
 
-func appendGreeting(dst []byte, c *greetingRequest) []byte {
-	dst = wire.AppendUint(wire.AppendArray(dst, requestFields), version)
-	dst = wire.AppendMessages(appendStamp(dst, c.stamp), []wire.Message{c.m})
-	dst = wire.AppendArray(dst, len(c.offers))
-	for _, o := range c.offers {
-		dst = wire.AppendBytes(wire.AppendUint(wire.AppendArray(dst, offerFields), uint64(o.index)), o.id[:])
+func appendGreeting(dst []byte, request *greetingRequest) []byte {
+	dst = wire.AppendArray(dst, requestFields)
+	dst = wire.AppendUint(dst, version)
+	dst = appendStamp(dst, request.stamp)
+	dst = wire.AppendMessages(dst, []wire.Message{request.m})
+	dst = wire.AppendArray(dst, len(request.offers))
+	for _, o := range request.offers {
+		dst = wire.AppendArray(dst, offerFields)
+		dst = wire.AppendUint(dst, uint64(o.index))
+		dst = wire.AppendBytes(dst, o.id[:])
 	}
 	return dst
 }
 
-func parseGreeting(b []byte) (c greetingRequest, err error) {
+func parseGreeting(b []byte) (request greetingRequest, err error) {
 	r := wire.NewReader(b)
 	if err := readVersion(r, requestFields); err != nil {
-		return c, err
+		return request, err
 	}
 
-	c.stamp = readStamp(r)
+	request.stamp = readStamp(r)
 	msgs, _ := wire.ReadMessages(r, nil)
 	for range r.ArrayLen(maxOffers) {
-		c.offers = append(c.offers, readOffer(r))
+		request.offers = append(request.offers, readOffer(r))
 	}
 	if err := frameError(r.Done()); err != nil {
-		return c, err
+		return request, err
 	}
-	if len(msgs) != 1 || msgs[0].Type != wire.MsgSnapshot || len(c.offers) == 0 {
-		return c, fmt.Errorf("%d messages, %d offers: %w", len(msgs), len(c.offers), errFrame)
+	if len(msgs) != 1 || msgs[0].Type != wire.MsgSnapshot || len(request.offers) == 0 {
+		return request, fmt.Errorf("%d messages, %d offers: %w", len(msgs), len(request.offers), errFrame)
 	}
 
-	c.m = msgs[0]
-	for _, o := range c.offers {
-		if o.index == 0 || o.index > c.m.Index { // the core checks only the message's index
-			return c, fmt.Errorf("snapshot %d was not announced, %d was: %w", o.index, c.m.Index, errFrame)
+	request.m = msgs[0]
+	for _, o := range request.offers {
+		if o.index == 0 || o.index > request.m.Index { // the core checks only the message's index
+			return request, fmt.Errorf("snapshot %d was not announced, %d was: %w", o.index, request.m.Index, errFrame)
 		}
 	}
-	return c, nil
+	return request, nil
 }
 
 func readOffer(r *wire.Reader) offer {
@@ -128,32 +133,34 @@ func readOffer(r *wire.Reader) offer {
 	return o
 }
 
-func appendReply(dst []byte, p *greetingReply) []byte {
-	dst = wire.AppendUint(wire.AppendArray(dst, replyFields), version)
-	dst = wire.AppendUint(appendStamp(dst, p.stamp), uint64(p.index))
-	if p.refusal == nil {
+func appendReply(dst []byte, reply *greetingReply) []byte {
+	dst = wire.AppendArray(dst, replyFields)
+	dst = wire.AppendUint(dst, version)
+	dst = appendStamp(dst, reply.stamp)
+	dst = wire.AppendUint(dst, uint64(reply.index))
+	if reply.refusal == nil {
 		return wire.AppendNil(dst)
 	}
-	return wire.AppendError(dst, p.refusal)
+	return wire.AppendError(dst, reply.refusal)
 }
 
-func parseReply(b []byte) (p greetingReply, err error) {
+func parseReply(b []byte) (reply greetingReply, err error) {
 	r := wire.NewReader(b)
 	if err := readVersion(r, replyFields); err != nil {
-		return p, err
+		return reply, err
 	}
-	p.stamp = readStamp(r)
-	p.index = wire.Index(r.UintMax(wire.MaxNumber))
+	reply.stamp = readStamp(r)
+	reply.index = wire.Index(r.UintMax(wire.MaxNumber))
 	if !r.Nil() {
-		p.refusal = wire.ReadError(r)
+		reply.refusal = wire.ReadError(r)
 	}
 	if err := frameError(r.Done()); err != nil {
-		return p, err
+		return reply, err
 	}
-	if (p.index == 0) != (p.refusal != nil) {
-		return p, fmt.Errorf("neither yes nor no: %w", errFrame)
+	if (reply.index == 0) != (reply.refusal != nil) {
+		return reply, fmt.Errorf("neither yes nor no: %w", errFrame)
 	}
-	return p, nil
+	return reply, nil
 }
 
 // readFrame reads a frame of at most maxFrame.

@@ -14,13 +14,16 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// greetingTimeout bounds what comes before the session: opening a stream, two frames, and a turn of
-// the receiver's loop.
+// greetingTimeout bounds the steps before the session: opening a stream, and the greeting with its
+// two frames and one turn of the receiver's loop.
 const greetingTimeout = 10 * time.Second
 
-// Send implements multiraft.Courier. Neither onProgress nor done may wait for Close. done gets an
-// ErrCorrupt if the local file is damaged, and a *snapshotstream.RefusedError or *wire.Error if the
-// receiver refused.
+// Send implements multiraft.Courier. In the background, it sends the snapshot that m announces, or
+// an older one from minIndex on if the receiver prefers that. It then calls done. Neither
+// onProgress nor done may wait for Close.
+//
+// done gets an ErrCorrupt if the local file is damaged, and a *snapshotstream.RefusedError or
+// *wire.Error if the receiver refused.
 func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func(), done func(error)) {
 	if !c.begin() {
 		done(errClosed)
@@ -37,10 +40,13 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	})
 }
 
+// send runs one transfer. First, in the greeting, it offers the snapshots that this node has, and
+// the receiver picks one. Then, in the session, it sends the chunks that the receiver lacks.
 func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func()) error {
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
-	// The greeting names each snapshot by its ID, which for a reference may take a pass through the
-	// whole state to learn.
+	// A reference is a snapshot without a file, which is read from the machine's own state. The
+	// greeting names each snapshot by its ID, and learning the ID of a reference may take a pass
+	// through the whole state.
 	references, err := c.cfg.Store.OpenReferences(m.Group, minIndex, m.Index, func(bytes int) error {
 		onProgress()
 		duty.Record(ctx, bytes)
@@ -59,15 +65,15 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	}
 	defer c.finish(stream)
 
-	x, err := c.negotiate(ctx, stream, m, minIndex, references)
+	snap, err := c.negotiate(ctx, stream, m, minIndex, references)
 	if err != nil {
 		return err
 	}
-	defer x.Close()
+	defer snap.Close()
 
-	closeAllBut(references, x)
-	h := x.Header()
-	u := c.track(Transfer{
+	closeAllBut(references, snap)
+	h := snap.Header()
+	transfer := c.track(Transfer{
 		Group:     m.Group,
 		Peer:      m.To,
 		Direction: Out,
@@ -75,20 +81,20 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		Total:     h.BodyLength,
 	})
 	counted := uint64(0)
-	count := func(bytes uint64) {
+	count := func(bytes uint64) { // bytes is this transfer's total so far
 		c.stats.sent.Add(bytes - counted)
 		counted = bytes
 	}
 	pacer, duty = c.pacing(c.out, h.Group, h.Index)
-	sent, err := sendSnapshot(ctx, stream, x, sessionConfig{
+	sent, err := sendSnapshot(ctx, stream, snap, sessionConfig{
 		Pacer:   pacer,
 		Duty:    duty,
 		Timeout: c.cfg.Patience,
 		Stamp:   c.cfg.Fence.Stamp,
 		Admit:   c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
-			u.advance(durable)
-			count(durable - u.x.Before)
+			transfer.advance(durable)
+			count(durable - transfer.x.Before)
 			onProgress()
 		},
 	})
@@ -98,15 +104,15 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	} else {
 		err = withCause(ctx, err)
 	}
-	u.end(err)
+	transfer.end(err)
 	return err
 }
 
 // closeAllBut closes the snapshots other than keep. They were only read, so errors do not matter.
 func closeAllBut(all []*snapshotstream.Snapshot, keep *snapshotstream.Snapshot) {
-	for _, x := range all {
-		if x != keep {
-			_ = x.Close()
+	for _, snap := range all {
+		if snap != keep {
+			_ = snap.Close()
 		}
 	}
 }
@@ -121,8 +127,8 @@ func (c *Courier) negotiate(
 	references []*snapshotstream.Snapshot,
 ) (*snapshotstream.Snapshot, error) {
 	greeting := greetingRequest{m: m}
-	for _, x := range references {
-		greeting.offers = append(greeting.offers, offer{index: x.Header().Index, id: x.Header().ID})
+	for _, snap := range references {
+		greeting.offers = append(greeting.offers, offer{index: snap.Header().Index, id: snap.Header().ID})
 	}
 
 	for _, h := range c.cfg.Store.List(m.Group) {
@@ -161,11 +167,13 @@ func (c *Courier) negotiate(
 	}
 
 	for i, o := range greeting.offers {
-		if o.index == resp.index && i < len(references) {
-			return references[i], nil
-		} else if o.index == resp.index {
-			return c.cfg.Store.Open(m.Group, o.index)
+		if o.index != resp.index {
+			continue
 		}
+		if i < len(references) { // the references are the first offers
+			return references[i], nil
+		}
+		return c.cfg.Store.Open(m.Group, o.index)
 	}
 	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w",
 		m.To, resp.index, m.Group, ErrPeer)
@@ -212,6 +220,7 @@ func sendSnapshot(ctx context.Context, conn link, x *snapshotstream.Snapshot, cf
 	return s.sent, err
 }
 
+// sending is the sender's side of a session.
 type sending struct {
 	*session
 	x      *snapshotstream.Snapshot
@@ -220,6 +229,8 @@ type sending struct {
 	sent   sentRange
 }
 
+// run sends the header, and then one window of chunks for each response of the receiver, from the
+// offset that the receiver names. It ends with the trailer.
 func (s *sending) run() error {
 	err := s.write(frameOffer, func(dst []byte) ([]byte, error) {
 		return snapshotstream.AppendHeader(dst, &s.h), nil
@@ -228,25 +239,25 @@ func (s *sending) run() error {
 		return s.preferRefusal(err)
 	}
 
-	a, err := s.readResponse(0)
-	if err != nil || a.outcome == outcomeStored {
+	resp, err := s.readResponse(0)
+	if err != nil || resp.outcome == outcomeStored {
 		return err
 	}
 
-	s.sent.From, s.offset = a.offset, a.offset
+	s.sent.From, s.offset = resp.offset, resp.offset
 	for {
 		s.cfg.Progress(s.offset)
 		if s.offset == s.h.BodyLength {
 			return s.finish()
 		}
-		if err := s.window(a.window); err != nil {
+		if err := s.window(resp.window); err != nil {
 			return s.preferRefusal(err)
 		}
-		a, err = s.readResponse(0)
+		resp, err = s.readResponse(0)
 		if err != nil {
 			return err
 		}
-		if a.outcome != outcomeContinue || a.offset != s.offset {
+		if resp.outcome != outcomeContinue || resp.offset != s.offset {
 			return fmt.Errorf("%w: the receiver did not confirm offset %d", ErrPeer, s.offset)
 		}
 	}
@@ -292,16 +303,16 @@ func (s *sending) finish() error {
 		defer s.keepReporting()()
 	}
 
-	a, err := s.readResponse(verifying)
-	if err == nil && a.outcome != outcomeStored {
+	resp, err := s.readResponse(verifying)
+	if err == nil && resp.outcome != outcomeStored {
 		err = fmt.Errorf("%w: answer to the end", ErrPeer)
 	}
 	return err
 }
 
-// keepReporting reports progress until stop is called. The engine replaces a transfer that is
-// silent for ten election timeouts, and the next one would have the receiver verify from the
-// beginning again.
+// keepReporting reports progress while the receiver verifies the snapshot, until stop is called.
+// The engine replaces a transfer that is silent for ten election timeouts, and the new transfer
+// would make the receiver verify from the beginning again.
 func (s *sending) keepReporting() (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var running sync.WaitGroup
@@ -316,26 +327,28 @@ func (s *sending) keepReporting() (stop func()) {
 	}
 }
 
-// readResponse reads the receiver's next response; a refusal is an error.
-func (s *sending) readResponse(more time.Duration) (response, error) {
-	var a response
-	b, err := s.read(frameResponse, responseFixed, responseFixed+maxDetail, more)
+// readResponse reads the receiver's next response, and allows it extraTime beyond the usual
+// timeout. A refusal is an error.
+func (s *sending) readResponse(extraTime time.Duration) (response, error) {
+	var resp response
+	b, err := s.read(frameResponse, responseFixed, responseFixed+maxDetail, extraTime)
 	if err == nil {
-		a, err = parseResponse(b)
+		resp, err = parseResponse(b)
 	}
 
 	switch {
 	case errors.Is(err, snapshotstream.ErrCorrupt):
-		// not wrapped, or the intact local file would be set aside
+		// Do not wrap err. The caller would take ErrCorrupt for damage of the local file, and set
+		// that aside.
 		return response{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
 	case err != nil:
 		return response{}, err
-	case a.outcome == outcomeRefused:
-		return a, &snapshotstream.RefusedError{Reason: a.reason, Detail: a.detail}
-	case a.outcome == outcomeContinue && !s.h.Boundary(a.offset):
-		return response{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, a.offset)
+	case resp.outcome == outcomeRefused:
+		return resp, &snapshotstream.RefusedError{Reason: resp.reason, Detail: resp.detail}
+	case resp.outcome == outcomeContinue && !s.h.Boundary(resp.offset):
+		return response{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, resp.offset)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // preferRefusal replaces a write error with the receiver's refusal, if the receiver sent one before

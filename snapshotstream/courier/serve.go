@@ -14,7 +14,9 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Serve receives one transfer from a node and closes the stream. ctx is the stream's context.
+// Serve receives one transfer from a node and closes the stream. ctx is the stream's context. A
+// transfer has a greeting, in which this node picks one of the snapshots on offer, and then a
+// session, which moves that snapshot.
 func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	defer c.finish(stream)
 	if !c.begin() {
@@ -57,8 +59,8 @@ func (c *Courier) respondToGreeting(
 			}
 		}
 		resp.stamp = c.cfg.Fence.Stamp()
-		_, unsent := stream.Write(byteio.AppendFrame(nil, appendReply(nil, &resp)))
-		return errors.Join(err, unsent)
+		_, writeErr := stream.Write(byteio.AppendFrame(nil, appendReply(nil, &resp)))
+		return errors.Join(err, writeErr)
 	})
 	return request, want, err
 }
@@ -107,8 +109,8 @@ func (c *Courier) askEngine(ctx context.Context, m wire.Message) error {
 	return &wire.Error{Code: wire.CodeInternal, Group: m.Group, Detail: err.Error(), Cause: err}
 }
 
-// choose prefers the offer that is here in part, if the engine still wants it. Otherwise it picks
-// the newest.
+// choose picks the offered snapshot that this node has already received in part, if the engine
+// still wants it. Otherwise it picks the newest.
 func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
 	newest := slices.MaxFunc(request.offers, func(a, b offer) int {
 		return cmp.Compare(a.index, b.index)
@@ -135,7 +137,7 @@ func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 // receive receives the agreed snapshot and starts its install.
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, request *greetingRequest, want offer) {
 	g := request.m.Group
-	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
+	transfer := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
 	pacer, duty := c.pacing(c.in, g, want.index)
 	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
 		Pacer:   pacer,
@@ -144,34 +146,35 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 		Stamp:   c.cfg.Fence.Stamp,
 		Admit:   c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
-			if h.Group != g ||
-				h.Index != want.index ||
-				h.ID != want.id ||
-				h.Index == request.m.Index && h.Term != request.m.LogTerm {
+			agreed := h.Group == g && h.Index == want.index && h.ID == want.id
+			wrongTerm := h.Index == request.m.Index && h.Term != request.m.LogTerm
+			if !agreed || wrongTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d",
 					want.index, g, h.Index, h.Group)
 			}
-			u.size(h.BodyLength)
+			transfer.size(h.BodyLength)
 			return nil
 		},
 		Progress: func(durable uint64) {
-			c.stats.received.Add(u.advance(durable))
+			c.stats.received.Add(transfer.advance(durable))
 		},
 	})
 	switch {
 	case err == nil || errors.Is(err, snapshotstream.ErrHeld):
-		u.end(nil)
+		transfer.end(nil)
 	case errors.Is(err, snapshotstream.ErrOvertaken):
-		// a newer one came before, and was not installed
-		u.end(err)
+		// The store has a newer snapshot, which arrived earlier and was not installed. Install that
+		// one instead.
+		transfer.end(err)
 		newest, ok := c.cfg.Store.Newest(g)
-		// a restarted engine has not seen its announcement
+		// Announce it to the engine first. After a restart, the engine has not seen its
+		// announcement.
 		if !ok || c.askEngine(ctx, retarget(request.m, newest.State)) != nil {
 			return
 		}
 		h = newest
 	default:
-		u.end(withCause(ctx, err))
+		transfer.end(withCause(ctx, err))
 		return
 	}
 	c.install(from, h)
@@ -205,14 +208,15 @@ func (c *Courier) isInstalling(g wire.GroupID) bool {
 	return c.installing[g]
 }
 
-// ErrNotWanted says that Wants refused a snapshot.
+// ErrNotWanted says that the receiver refused a snapshot by its header, which is not the one
+// agreed on.
 var ErrNotWanted = errors.New("snapshot is not wanted")
 
 // receiveSnapshot runs the receiver's side of a session. If it returns nil or an ErrHeld, store
 // holds the complete snapshot durably. After other errors the next session resumes, unless the
-// store has discarded the part.
+// store has discarded the chunks received so far.
 //
-// Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said;
+// Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; those of cfg.Admit;
 // *VersionError; the connection's.
 func receiveSnapshot(
 	ctx context.Context,
@@ -220,22 +224,23 @@ func receiveSnapshot(
 	store *snapshotstream.Store,
 	cfg sessionConfig,
 ) (snapshotstream.Header, error) {
-	r := newSession(ctx, conn, cfg)
-	defer r.release()
-	h, err := r.receive(store)
+	s := newSession(ctx, conn, cfg)
+	defer s.release()
+	h, err := s.receive(store)
 	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
-		if writeErr := r.sendResponse(response{outcome: outcomeStored}); writeErr != nil {
+		if writeErr := s.sendResponse(response{outcome: outcomeStored}); writeErr != nil {
 			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, writeErr)
 		}
 		return h, err
 	}
 	if reason := reasonOf(err); reason != 0 {
-		// err matters more than a failed write
-		_ = r.sendResponse(response{outcome: outcomeRefused, reason: reason, detail: err.Error()})
+		// Ignore a failed write, because err matters more.
+		_ = s.sendResponse(response{outcome: outcomeRefused, reason: reason, detail: err.Error()})
 	}
 	return h, err
 }
 
+// receive reads the header, the chunks and the trailer, and stores the snapshot.
 func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header, err error) {
 	b, err := s.read(frameOffer, snapshotstream.HeaderLead, snapshotstream.MaxHeader, 0)
 	if err != nil {
@@ -257,7 +262,8 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 		return h, err
 	}
 
-	// the last sender has timed out during the verification, as one of an older release soon does
+	// If the whole body is here already, the previous sender timed out while this node verified it,
+	// as a sender of an older release soon does. Verify without pauses this time.
 	if r.Offset() == h.BodyLength {
 		s.cfg.Duty = nil
 	}
@@ -274,10 +280,12 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 	return h, errors.Join(err, r.Close())
 }
 
-// receiveBody receives all chunks. At the start and after each window it tells the sender where to
+// receiveBody receives all chunks. After each window of chunks, the Receiver makes them durable
+// with a checkpoint. At the start and after each window, receiveBody tells the sender where to
 // continue.
 func (s *session) receiveBody(r *snapshotstream.Receiver) error {
-	h, windowBegan := r.Header(), time.Now()
+	h := r.Header()
+	windowBegan := time.Now()
 	for {
 		if durable := r.Durable(); durable == r.Offset() {
 			windowBegan = time.Now()
@@ -312,11 +320,13 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		}
 
 		// A checkpoint takes two syncs. On a network disk, they would take most of the time of a
-		// narrow window.
-		if s.cfg.Duty != nil &&
-			r.Durable() == r.Offset() &&
-			time.Since(arrived) > max(slowCheckpoint, arrived.Sub(windowBegan)) {
-			r.Widen()
+		// narrow window. So widen the window if its checkpoint was slow, and took longer than
+		// its chunks.
+		if s.cfg.Duty != nil && r.Durable() == r.Offset() {
+			chunksTook := arrived.Sub(windowBegan)
+			if time.Since(arrived) > max(slowCheckpoint, chunksTook) {
+				r.Widen()
+			}
 		}
 		s.cfg.Duty.Record(s.ctx, n)
 	}

@@ -23,8 +23,8 @@ const (
 	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports
 	// progress every verifyReportInterval.
 	verifyReportInterval = 100 * time.Millisecond
-	// slowCheckpoint is the duration of a checkpoint above which a wider window is worth what a
-	// broken connection then loses.
+	// slowCheckpoint is how long the receiver's syncs after a window of chunks may take before it
+	// widens the window. A wider window needs fewer syncs, but a broken connection then loses more.
 	slowCheckpoint = 4 * time.Millisecond
 )
 
@@ -47,8 +47,8 @@ type sessionConfig struct {
 	Wants func(snapshotstream.Header) error
 }
 
-// session is the part of a transfer that follows the greeting. It reads and writes frames for
-// either side.
+// session is the part of a transfer that moves a snapshot, after the greeting has agreed on one. It
+// reads and writes frames for either side.
 //
 // The connection must buffer one response (1 KiB), as QUIC and TCP do, because a refusal may arrive
 // while the sender is writing. A stalled peer or the end of ctx interrupts a blocked read or write.
@@ -93,7 +93,7 @@ func (s *session) extendDeadline(more time.Duration) error {
 	return context.Cause(s.ctx)
 }
 
-// write sends one frame in a single Write.
+// write sends one frame in a single Write. payload appends the frame's content to dst.
 func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)) error {
 	b, err := payload(append(s.buf[:0], make([]byte, framePrefix)...))
 	s.buf = b
@@ -110,8 +110,9 @@ func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)
 	return nil
 }
 
-// read returns the payload of the next frame. The frame must have the given kind, pass the fence,
-// and hold minSize to maxSize bytes. The payload is valid until the next read or write.
+// read returns the payload of the next frame. The frame must have the given kind, pass cfg.Admit,
+// and hold minSize to maxSize bytes. more is added to the usual timeout. The payload is valid
+// until the next read or write.
 func (s *session) read(kind frameKind, minSize, maxSize int, more time.Duration) ([]byte, error) {
 	if err := s.extendDeadline(more); err != nil {
 		return nil, err

@@ -246,8 +246,9 @@ func TestRefusals(t *testing.T) {
 		}
 		res := transfer(t.Context(), x, s, sessionConfig{}, c.rc, nil, nil)
 		var refused *snapshotstream.RefusedError
-		if !errors.As(res.send, &refused) || refused.Reason != c.reason || res.recv == nil ||
-			c.is != nil && !errors.Is(res.recv, c.is) {
+		senderOK := errors.As(res.send, &refused) && refused.Reason == c.reason
+		receiverOK := res.recv != nil && (c.is == nil || errors.Is(res.recv, c.is))
+		if !senderOK || !receiverOK {
 			t.Errorf("%s: %+v", c.name, res)
 		}
 	}

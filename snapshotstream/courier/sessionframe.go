@@ -11,9 +11,11 @@ import (
 
 const (
 	sessionVersion = 1
-	// framePrefix is the size of the fields before a frame's payload.
+	// framePrefix is the size of the fields before a frame's payload: version u8, kind u8, two zero
+	// bytes, length of the payload u32, observed epoch u64, applied epoch u64, CRC32C u32.
 	framePrefix = 28
-	// responseFixed is the size of a response without its detail.
+	// responseFixed is the size of a response without its detail. A response is: outcome u8, reason
+	// u8, length of the detail u16, offset u64, window u64, detail, CRC32C u32.
 	responseFixed = 24
 	// maxDetail bounds the text of a response in bytes: a sentence with its next step.
 	maxDetail = 512
@@ -23,6 +25,8 @@ func corrupt(what string, offset uint64, err error) error {
 	return &snapshotstream.CorruptError{What: what, Offset: offset, Err: err}
 }
 
+// frameKind is the kind of a frame in a session, the part of a transfer that moves the snapshot.
+// The sender writes an offer, chunks, and a done frame. The receiver writes responses.
 type frameKind uint8
 
 const (
@@ -70,8 +74,8 @@ func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 type outcome uint8
 
 const (
-	// outcomeContinue: the body is durable up to the offset; send from there, a window at most,
-	// and wait.
+	// outcomeContinue: the body is durable up to the offset. The sender must send one window of
+	// chunks from there, and wait for the next response.
 	outcomeContinue outcome = 1
 	// outcomeStored: the receiver holds the complete snapshot durably.
 	outcomeStored outcome = 2
@@ -88,13 +92,13 @@ type response struct {
 	detail  string                // of a refusal
 }
 
-func appendResponse(dst []byte, a *response) []byte {
+func appendResponse(dst []byte, resp *response) []byte {
 	start := len(dst)
-	detail := a.detail[:min(len(a.detail), maxDetail)]
-	dst = append(dst, byte(a.outcome), byte(a.reason))
+	detail := resp.detail[:min(len(resp.detail), maxDetail)]
+	dst = append(dst, byte(resp.outcome), byte(resp.reason))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(detail)))
-	dst = binary.BigEndian.AppendUint64(dst, a.offset)
-	dst = binary.BigEndian.AppendUint64(dst, a.window)
+	dst = binary.BigEndian.AppendUint64(dst, resp.offset)
+	dst = binary.BigEndian.AppendUint64(dst, resp.window)
 	dst = append(dst, detail...)
 	return snapshotstream.AppendChecksum(dst, start)
 }
@@ -110,21 +114,24 @@ func parseResponse(b []byte) (response, error) {
 		return bad(snapshotstream.ErrChecksum)
 	}
 
-	a := response{
+	resp := response{
 		outcome: outcome(b[0]),
 		reason:  snapshotstream.Reason(b[1]),
 		offset:  binary.BigEndian.Uint64(b[4:]),
 		window:  binary.BigEndian.Uint64(b[12:]),
 		detail:  string(b[20 : len(b)-4]),
 	}
-	refused := a.outcome == outcomeRefused
-	resumes := a.outcome == outcomeContinue
-	switch {
-	case a.outcome < outcomeContinue || a.outcome > outcomeRefused,
-		refused == (a.reason == 0), !refused && a.detail != "", !resumes && a.offset != 0, resumes == (a.window == 0):
+	refused := resp.outcome == outcomeRefused
+	resumes := resp.outcome == outcomeContinue
+	// Only a refusal has a reason, which it must have, and a detail. Only outcomeContinue has a
+	// window, which it must have, and an offset.
+	known := resp.outcome >= outcomeContinue && resp.outcome <= outcomeRefused
+	reasonOK := refused == (resp.reason != 0) && (refused || resp.detail == "")
+	windowOK := resumes == (resp.window != 0) && (resumes || resp.offset == 0)
+	if !known || !reasonOK || !windowOK {
 		return bad(snapshotstream.ErrPlace)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // ErrPeer means that the peer has violated the protocol.

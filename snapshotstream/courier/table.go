@@ -33,79 +33,80 @@ type Transfer struct {
 // changes it.
 type activeTransfer struct {
 	c     *Courier
-	begun bool
+	begun bool     // TransferStarted was emitted
 	x     Transfer // the Courier's mutex guards changes
 }
 
 // track adds a new transfer to the table.
-func (c *Courier) track(x Transfer) *activeTransfer {
-	x.Since = time.Now()
-	u := &activeTransfer{c: c, x: x}
+func (c *Courier) track(row Transfer) *activeTransfer {
+	row.Since = time.Now()
+	t := &activeTransfer{c: c, x: row}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.transfers[u] = struct{}{}
-	return u
+	c.transfers[t] = struct{}{}
+	return t
 }
 
-func (u *activeTransfer) change(f func(x *Transfer)) {
-	u.c.mu.Lock()
-	defer u.c.mu.Unlock()
-	f(&u.x)
+func (t *activeTransfer) change(f func(row *Transfer)) {
+	t.c.mu.Lock()
+	defer t.c.mu.Unlock()
+	f(&t.x)
 }
 
 // size records the body's length.
-func (u *activeTransfer) size(total uint64) { u.change(func(x *Transfer) { x.Total = total }) }
+func (t *activeTransfer) size(total uint64) { t.change(func(row *Transfer) { row.Total = total }) }
 
 // advance records how much is durable at the receiver and returns the increase. The first call sets
 // the baseline and returns 0.
-func (u *activeTransfer) advance(durable uint64) (more uint64) {
-	if !u.begun {
+func (t *activeTransfer) advance(durable uint64) (more uint64) {
+	if !t.begun {
 		if durable > 0 {
-			u.c.stats.resumed.Add(1)
+			t.c.stats.resumed.Add(1)
 		}
-		u.begin(durable)
+		t.begin(durable)
 	}
-	more = durable - u.x.Done
-	u.change(func(x *Transfer) { x.Done = durable })
+	more = durable - t.x.Done
+	t.change(func(row *Transfer) { row.Done = durable })
 	return more
 }
 
-func (u *activeTransfer) begin(before uint64) {
-	u.begun = true
-	u.change(func(x *Transfer) { x.Before, x.Done = before, before })
-	x := &u.x
-	u.c.cfg.Events(TransferStarted{
-		Group:       x.Group,
-		Peer:        x.Peer,
-		Direction:   x.Direction,
-		Index:       x.Index,
-		BytesBefore: x.Before,
-		BytesTotal:  x.Total,
+// begin records how many bytes the receiver had at the start, and emits TransferStarted.
+func (t *activeTransfer) begin(before uint64) {
+	t.begun = true
+	t.change(func(row *Transfer) { row.Before, row.Done = before, before })
+	row := &t.x
+	t.c.cfg.Events(TransferStarted{
+		Group:       row.Group,
+		Peer:        row.Peer,
+		Direction:   row.Direction,
+		Index:       row.Index,
+		BytesBefore: row.Before,
+		BytesTotal:  row.Total,
 	})
 }
 
 // end removes the transfer from the table and emits TransferEnded.
-func (u *activeTransfer) end(err error) {
-	x := &u.x
+func (t *activeTransfer) end(err error) {
+	row := &t.x
 	switch {
-	case !u.begun && err == nil:
-		u.begin(x.Total) // all of it was there
-	case !u.begun:
-		u.begin(0) // the receiver never reported an offset
+	case !t.begun && err == nil:
+		t.begin(row.Total) // the receiver had the whole snapshot already
+	case !t.begun:
+		t.begin(0) // the receiver never reported an offset
 	}
 
-	u.c.mu.Lock()
-	delete(u.c.transfers, u)
-	u.c.mu.Unlock()
-	u.c.cfg.Events(TransferEnded{
-		Group:       x.Group,
-		Peer:        x.Peer,
-		Direction:   x.Direction,
-		Index:       x.Index,
-		BytesBefore: x.Before,
-		BytesDone:   x.Done,
-		BytesTotal:  x.Total,
-		Took:        time.Since(x.Since).Round(time.Millisecond),
+	t.c.mu.Lock()
+	delete(t.c.transfers, t)
+	t.c.mu.Unlock()
+	t.c.cfg.Events(TransferEnded{
+		Group:       row.Group,
+		Peer:        row.Peer,
+		Direction:   row.Direction,
+		Index:       row.Index,
+		BytesBefore: row.Before,
+		BytesDone:   row.Done,
+		BytesTotal:  row.Total,
+		Took:        time.Since(row.Since).Round(time.Millisecond),
 		Err:         err,
 	})
 }
@@ -115,8 +116,8 @@ func (c *Courier) Transfers() []Transfer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all := make([]Transfer, 0, len(c.transfers))
-	for u := range c.transfers {
-		all = append(all, u.x)
+	for t := range c.transfers {
+		all = append(all, t.x)
 	}
 	slices.SortFunc(all, func(a, b Transfer) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Peer, b.Peer))

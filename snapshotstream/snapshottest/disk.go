@@ -26,13 +26,14 @@ const sector = 512
 type Disk struct {
 	mu       sync.Mutex
 	root     *node
-	left     int // changes until the power is cut; below 0 never
+	left     int // how many changes remain until the power is cut; -1 for no limit
 	cut      bool
 	steps    []string
 	capacity int64 // bytes that fit in all
 }
 
-// node is a file or directory, with both its current and its synced content.
+// node is a file or a directory. data and names are its current content. durable and synced are the
+// content as of the last sync.
 type node struct {
 	dir           bool
 	data, durable []byte
@@ -161,10 +162,10 @@ func (d *Disk) Size(file string) int {
 // Survival is called for each unsynced change and reports whether it survives a restart.
 type Survival func() bool
 
-// All is what a killed process leaves: everything.
+// All is the Survival after a killed process: every change survives.
 func All() bool { return true }
 
-// None is the worst that a power cut leaves: what was synced.
+// None is the Survival after the worst power cut: only synced changes survive.
 func None() bool { return false }
 
 // Torn keeps each unsynced change with probability one half.
@@ -175,8 +176,9 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
+	tree := &survivorTree{survives: survives, copies: map[*node]*node{}, moved: map[*node]bool{}}
 	return &Disk{
-		root:     (&survivorTree{survives, map[*node]*node{}, map[*node]bool{}}).of(d.root),
+		root:     tree.of(d.root),
 		left:     -1,
 		capacity: d.capacity,
 	}
@@ -191,7 +193,7 @@ func (d *Disk) Kill() *Disk {
 	return &Disk{root: d.root.copy(map[*node]*node{}), left: -1, capacity: d.capacity}
 }
 
-// copy copies n and what is below it; copies has what was copied.
+// copy makes a deep copy of n. copies maps the nodes that were copied already to their copies.
 func (n *node) copy(copies map[*node]*node) *node {
 	if n == nil || copies[n] != nil {
 		return copies[n]
@@ -210,45 +212,48 @@ func (n *node) copy(copies map[*node]*node) *node {
 	return c
 }
 
-// survivorTree decides once per node what survives. A rename therefore takes effect for both names
-// or neither, as with a journal.
+// survivorTree builds the tree that a restart finds. It decides once per node whether the unsynced
+// changes of its name survive. A rename therefore takes effect for both names or neither, as in a
+// journalling file system.
 type survivorTree struct {
 	survives Survival
 	copies   map[*node]*node
 	moved    map[*node]bool
 }
 
-func (f *survivorTree) of(n *node) *node {
-	if found, ok := f.copies[n]; ok {
+// of returns n as a restart finds it.
+func (t *survivorTree) of(n *node) *node {
+	if found, ok := t.copies[n]; ok {
 		return found // a file that was moved may be under both names
 	}
-	left := &node{dir: n.dir}
-	f.copies[n] = left
+	survivor := &node{dir: n.dir}
+	t.copies[n] = survivor
 	if !n.dir {
-		left.data = survivingBytes(n, f.survives)
-		left.durable = slices.Clone(left.data)
-		return left
+		survivor.data = survivingBytes(n, t.survives)
+		survivor.durable = slices.Clone(survivor.data)
+		return survivor
 	}
 
-	left.names, left.synced = map[string]*node{}, map[string]*node{}
+	survivor.names, survivor.synced = map[string]*node{}, map[string]*node{}
 	for _, name := range allNames(n) {
 		then, now := n.synced[name], n.names[name]
-		if then != now && f.happened(cmp.Or(now, then)) {
+		if then != now && t.happened(cmp.Or(now, then)) {
 			then = now
 		}
 		if then != nil {
-			left.names[name] = f.of(then)
-			left.synced[name] = left.names[name]
+			survivor.names[name] = t.of(then)
+			survivor.synced[name] = survivor.names[name]
 		}
 	}
-	return left
+	return survivor
 }
 
-func (f *survivorTree) happened(n *node) bool {
-	if _, ok := f.moved[n]; !ok {
-		f.moved[n] = f.survives()
+// happened reports whether the unsynced creation, rename or removal of n survives.
+func (t *survivorTree) happened(n *node) bool {
+	if _, ok := t.moved[n]; !ok {
+		t.moved[n] = t.survives()
 	}
-	return f.moved[n]
+	return t.moved[n]
 }
 
 // allNames returns the synced and current names, sorted to keep runs deterministic.
@@ -258,14 +263,17 @@ func allNames(n *node) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
+// survivingBytes returns the content of file n after a restart. It decides for each unsynced sector
+// whether that survives.
 func survivingBytes(n *node, survives Survival) []byte {
 	if len(n.data) > 8*sector && survives() {
-		return slices.Clone(n.data) // the cache was written back by itself
+		return slices.Clone(n.data) // the kernel had written the whole file back
 	}
 	b := slices.Clone(n.durable)
 	for at := 0; at < len(n.data); at += sector {
 		end := min(at+sector, len(n.data))
-		if end <= len(n.durable) && string(n.data[at:end]) == string(n.durable[at:end]) || !survives() {
+		unchanged := end <= len(n.durable) && string(n.data[at:end]) == string(n.durable[at:end])
+		if unchanged || !survives() {
 			continue
 		}
 		if len(b) < end {
@@ -276,7 +284,7 @@ func survivingBytes(n *node, survives Survival) []byte {
 	return b
 }
 
-// step records a change that is about to happen, or cuts the power. With the lock held.
+// step records a change that is about to happen, or cuts the power. The caller holds mu.
 func (d *Disk) step(what, name string) error {
 	if !d.cut {
 		d.steps = append(d.steps, what+" "+name)
@@ -289,7 +297,8 @@ func (d *Disk) step(what, name string) error {
 	return nil
 }
 
-// find returns the node at a path and the directory that it is in.
+// find returns the node at a path and the directory that it is in. If only the path's last element
+// is missing, it returns the directory together with the error.
 func (d *Disk) find(at string) (n, parent *node, err error) {
 	if d.cut {
 		return nil, nil, ErrCut

@@ -6,8 +6,9 @@
 // entry may or may not survive.
 //
 //	disk := snapshottest.NewDisk()
-//	disk.CutAfter(17)                       // the 17th change from now on fails, and everything after it
-//	store, err := snapshotstream.Open(snapshotstream.Config{Dir: "/", Files: disk, Free: disk.Free})
+//	disk.CutAfter(17) // 17 more changes succeed, and everything after them fails
+//	cfg := snapshotstream.Config{Dir: "/", Files: disk, Free: disk.Free}
+//	store, err := snapshotstream.Open(cfg)
 //	...
 //	disk = disk.Restart(snapshottest.Torn(rng)) // what is there afterwards
 package snapshottest

@@ -12,8 +12,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyJob is one unit of work for a group's machine: committed entries, a read, a freeze, an
-// install or the replica's removal.
+// applyJob is one unit of work for a group's machine: committed entries, a read, a freeze of the
+// state for a snapshot, the install of a snapshot, or the replica's removal. A job goes this way:
+//
+//	worker.applyGroup -> applyPool -> applier.run -> StateMachine.Apply -> the callers
 type applyJob struct {
 	g       *group
 	entries []wire.Entry // contiguous
@@ -70,7 +72,7 @@ func (w *worker) applyGroup(job *applyJob) {
 				w.e.foreground.recordRequest(g)
 			}
 
-			// split the job, so that the state is frozen at exactly this entry
+			// Split the job, so that the state is frozen at exactly this entry.
 			if w.snapshotDue(g, e) {
 				rest := entries[i+1:]
 				job.entries = job.entries[:len(job.entries)-len(rest)]
@@ -95,7 +97,9 @@ func (w *worker) submit(job *applyJob) {
 	w.e.appliers.submit(*job)
 }
 
-// applier runs machines, one group at a time. Its buffers are reused.
+// applier is the state of one goroutine that runs state machines, one group at a time. It collects
+// the commands of the group's jobs in a batch, and passes the batch to the machine. Its buffers
+// are reused.
 type applier struct {
 	e    *Engine
 	jobs []applyJob
@@ -180,8 +184,9 @@ func (a *applier) handleError(g *group, err error) (noSpace bool) {
 	return false
 }
 
-// addToBatch adds a job's commands to the batch, and applies the batch when it is full. On error
-// what was not added to the batch is left in the job.
+// addToBatch adds a job's commands to the batch, and applies the batch when it is full. A freeze or
+// an install runs after the batch has been applied. On error, the entries that were not added to
+// the batch are left in the job.
 func (a *applier) addToBatch(g *group, job *applyJob) error {
 	for i := range job.entries {
 		e := &job.entries[i]
@@ -252,7 +257,7 @@ func (a *applier) flush(g *group) error {
 	g.applied.Store(uint64(last.index))
 	a.deliverResults(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
-	notice := (appliedNotice{g: g, index: last.index, term: last.term})
+	notice := appliedNotice{g: g, index: last.index, term: last.term}
 	if a.canDeferNotice(g) {
 		g.w.inbox.appliedNoWake(notice)
 	} else {
@@ -287,7 +292,7 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 		}
 		failure = fmt.Errorf("apply entries %d to %d of group %d: %w",
 			a.spans[0].index, a.spans[len(a.spans)-1].index, g.id, err)
-		// after a Goexit, no caller is left to do this
+		// After a Goexit this function does not return, so no caller is left to handle the error.
 		if _, aborted := err.(*guard.Abort); aborted {
 			a.handleError(g, failure)
 		}
@@ -304,7 +309,7 @@ func (a *applier) deliverResults(g *group, results [][]byte) {
 		for n, p := range s.waiting {
 			var value []byte
 			if results != nil && n < s.count {
-				// it may be part of the state, or of the log
+				// Copy the result, because it may share memory with the state or the log.
 				value = byteio.CloneLarge(results[at+n])
 			}
 			p.finish(Result{Index: s.index, Term: s.term, Value: value}, nil)
@@ -377,12 +382,12 @@ func (g *group) clearNoSpace() {
 }
 
 // drop fails the requests in the deferred batch and jobs.
-func (h *deferredWork) drop(g *group, why *wire.Error) {
-	if h.batch != nil {
-		h.batch.refuse(g, why)
+func (d *deferredWork) drop(g *group, why *wire.Error) {
+	if d.batch != nil {
+		d.batch.refuse(g, why)
 	}
-	for i := range h.jobs {
-		h.jobs[i].refuse(why)
+	for i := range d.jobs {
+		d.jobs[i].refuse(why)
 	}
-	*h = deferredWork{}
+	*d = deferredWork{}
 }

@@ -8,19 +8,24 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// applyLane is a queue of runnable groups and the appliers that serve it. The pool's lock
-// guards it.
+// applyLane is a queue of runnable groups, which are those with jobs, and the appliers that serve
+// it. The applyPool has one lane for group 0 and one for the data groups. The pool's lock
+// guards both.
 type applyLane struct {
-	cond     *sync.Cond // a group is runnable, or the pool is closed
+	cond     *sync.Cond // signalled when a group is runnable, or the pool is closed
 	runnable []*group
-	head     int
+	// head is the position in runnable of the next group to run. Earlier elements are nil.
+	head int
 
+	// appliers counts the lane's goroutines, and idle those of them that wait on cond.
 	appliers, idle int
-	taken          uint64 // groups, since the start
+	taken          uint64 // how many groups were popped since the start
 }
 
 func (l *applyLane) len() int { return len(l.runnable) - l.head }
 
+// push appends g and wakes an applier. Before it grows the slice, it reuses the space in front
+// of head.
 func (l *applyLane) push(g *group) {
 	if l.head > 0 && len(l.runnable) == cap(l.runnable) {
 		n := copy(l.runnable, l.runnable[l.head:])
@@ -119,7 +124,9 @@ func (p *applyPool) grow() {
 
 		late := time.Since(began) > lateTimer
 		p.mu.Lock()
-		if served := l.taken - taken; p.needsApplier() && served < waiting && (served == 0 || !late) {
+		served := l.taken - taken
+		shortOfProcessors := late && served != 0
+		if p.needsApplier() && served < waiting && !shortOfProcessors {
 			p.addApplier(l)
 		}
 		p.wakeGrower()
@@ -127,7 +134,7 @@ func (p *applyPool) grow() {
 	}
 }
 
-// spawn runs f in a goroutine that Close waits for. It returns false after close.
+// spawn runs f in a goroutine that Engine.Close waits for. It returns false if the pool is closed.
 func (p *applyPool) spawn(f func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

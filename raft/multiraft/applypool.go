@@ -27,22 +27,26 @@ type applyPool struct {
 
 // applyState is the appliers' part of a group.
 type applyState struct {
-	queue     []applyJob // guarded by the pool
-	scheduled bool       // guarded by the pool: in runnable, or being run
-	running   bool       // guarded by the pool
+	queue     []applyJob // waiting jobs; guarded by the pool's lock
+	scheduled bool       // in a lane, or being run; guarded by the pool's lock
+	running   bool       // an applier runs the group; guarded by the pool's lock
 
-	// Owned by the applier that runs the group.
+	// The remaining fields are owned by the applier that runs the group.
+	//
+	// pruneAt is the number of parked reads at which park next drops the abandoned ones.
 	pruneAt int32
-	// the index of the last command applied, or of the last snapshot restored; anyone may read it
+	// lastCommand is the index of the last command applied, or of the last snapshot restored.
+	// Anyone may read it.
 	lastCommand atomic.Uint64
-	parked      []*read // by rising index
+	parked      []*read // reads that wait for their index to be applied, by rising index
 	deferred    deferredWork
 	frozen      chan struct{} // closed when the last FreezeBeside has ended; nil before the first
 }
 
 func newApplyPool(e *Engine) *applyPool {
 	p := &applyPool{e: e, growWake: make(chan struct{}, 1)}
-	p.mu.data.cond, p.mu.metadata.cond = sync.NewCond(&p.mu), sync.NewCond(&p.mu)
+	p.mu.data.cond = sync.NewCond(&p.mu)
+	p.mu.metadata.cond = sync.NewCond(&p.mu)
 	return p
 }
 
@@ -60,7 +64,7 @@ func (p *applyPool) submitLast(g *group, do func()) bool {
 }
 
 // read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier whose
-// index is applied already needs no applier, and is released at once.
+// index is applied already needs no applier, and is released immediately.
 func (p *applyPool) read(r *read) bool {
 	if r.concurrent && uint64(r.index) <= r.g.applied.Load() {
 		r.g.w.inbox.callers.Expect(1)
@@ -98,16 +102,18 @@ func (p *applyPool) push(g *group) {
 	p.wakeGrower()
 }
 
-// runNext runs the next group of an engine that was not started; false when there is none, or
-// after close.
+// runNext runs the next group of an engine that was not started. It returns false if there is none,
+// or after close.
 func (p *applyPool) runNext(a *applier) bool { return p.runNextOf(&p.mu.data, a) }
 
-// runNextOf runs the next group of l. It returns false after close, and when there is none and a is
-// not to wait for one. Only the appliers of a started engine wait.
+// runNextOf has a run the jobs of the next group in l, and reports whether it did. It returns false
+// after close. If no group is runnable, the applier of a started engine waits for one, unless
+// enough others are waiting already. In all other cases runNextOf returns false, which ends the
+// applier.
 func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	p.mu.Lock()
 	for l.len() == 0 && !p.mu.closed && p.e.started.Load() {
-		if l.idle >= p.e.cfg.ApplyWorkers { // enough others wait
+		if l.idle >= p.e.cfg.ApplyWorkers { // enough other appliers are idle
 			l.appliers--
 			break
 		}

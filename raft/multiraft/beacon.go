@@ -30,19 +30,22 @@ type peer struct {
 	id wire.NodeID
 
 	// What this node sends.
-	// replicas here that have the peer as a member; it gets beacons while there are any
+	//
+	// sharedGroups counts the replicas here that have the peer as a member. The peer gets beacons
+	// while there are any.
 	sharedGroups int
 	wakeUpsOut   uint64         // wake-ups for the peer since this process started, sent or not
-	unsent       []wire.GroupID // the groups of the latest of those, which leave with the next tick
+	unsent       []wire.GroupID // the groups of the wake-ups that leave with the next tick
 
 	// What this node has received.
 	bootID uint64 // names the process that sent the last beacon
-	// that process's count of wake-ups, as far as they were acted on; a jump shows that one
-	// was lost
+	// wakeUpsIn is that process's count of wake-ups, as far as this node has acted on them. A jump
+	// in the count shows that a wake-up was lost.
 	wakeUpsIn   uint64
 	silentTicks int  // ticks since the last beacon
 	alive       bool // beacons pass in both directions
-	// it has connected and sent no beacon since, so it may be a version without beacons
+	// noBeacons is set if the peer has connected and sent no beacon since. It may then run a
+	// version without beacons.
 	noBeacons bool
 }
 
@@ -115,13 +118,14 @@ func (b *beacons) tick() {
 		return
 	}
 
+	// Send the beacons of each peer, which are next to each other, in one frame.
 	for len(out) > 0 {
 		n := 1
 		for n < len(out) && out[n].To == out[0].To {
 			n++
 		}
 		b.e.stats.beacons.Add(1)
-		// the next beacon's count reveals lost wake-ups
+		// A failed send needs no retry: the count in the next beacon reveals lost wake-ups.
 		_ = b.e.cfg.Transport.Send(out[0].To, wire.LaneControl, out[:n])
 		out = out[n:]
 	}
@@ -130,7 +134,7 @@ func (b *beacons) tick() {
 // appendBeacons appends p's unsent wake-ups, or else a plain beacon. A peer that sends beacons gets
 // them even if it shares no group: a new or lagging replica here may not know yet that it does.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
-	// Alarms counts wake-ups
+	// Alarms is the wire's name for the count of wake-ups.
 	beacon := wire.Beacon{Boot: b.bootID, Alarms: p.wakeUpsOut - uint64(len(p.unsent))}
 	if p.silentTicks <= b.e.cfg.electionTicks() {
 		beacon.Hears = p.bootID
@@ -138,7 +142,8 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	if len(p.unsent) == 0 && (p.sharedGroups > 0 || beacon.Hears != 0) {
 		return append(out, beacon.Message(b.e.cfg.Self, p.id))
 	}
-	for _, beacon.Wake = range p.unsent {
+	for _, id := range p.unsent {
+		beacon.Wake = id
 		beacon.Alarms++
 		out = append(out, beacon.Message(b.e.cfg.Self, p.id))
 	}
@@ -155,6 +160,8 @@ func (e *Engine) isResponsive() bool {
 	return !e.halted.Load() && !slices.ContainsFunc(e.workers, hangs)
 }
 
+// handleBeacon records a peer's beacon, and wakes the groups that the beacon asks for. The peer
+// counts as alive only if the beacon shows that it hears this process too.
 func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	if b.e.cfg.NoSleep {
 		return
@@ -204,7 +211,7 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}
-	if alive || p.noBeacons { // one with noBeacons may be back as a version without beacons
+	if alive || p.noBeacons { // with noBeacons, it may be back as a version without beacons
 		b.forAllGroups((*worker).wakeIfReliesOn, p.id)
 	}
 }

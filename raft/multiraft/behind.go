@@ -26,17 +26,20 @@ type requiredTracker struct {
 	next  wire.Index // what was applied here when index last moved by time
 }
 
-// tickRequiredIndex moves the required index on, and publishes who is behind.
+// tickRequiredIndex advances the required index, and publishes which members are behind. Once no
+// follower is catching up any more, it asks for the compaction that was held back for them.
 func (g *group) tickRequiredIndex() {
-	d, applied := &g.required, g.snaps.applied
+	required := &g.required
+	applied := g.snaps.applied
 	g.sleep.requiredTicks++
 	if int(g.sleep.requiredTicks) >= behindElections*g.e.cfg.electionTicks() {
-		d.index = max(d.index, d.next)
-		d.next = applied
+		required.index = max(required.index, required.next)
+		required.next = applied
 		g.sleep.requiredTicks = 0
 	}
 	if g.view.Load().role == raft.Leader {
-		d.index = max(d.index, min(applied, max(g.snaps.log.before(behindBytes), g.compactedPastFollower())))
+		byLog := max(g.snaps.log.before(behindBytes), g.compactedPastFollower())
+		required.index = max(required.index, min(applied, byLog))
 		g.core.SetRecent(g.handedOut)
 	}
 	g.publishBehind()
@@ -67,10 +70,10 @@ func (g *group) membersBehind() (nodes []wire.NodeID) {
 	if g.isBehind() {
 		nodes = append(nodes, g.e.cfg.Self)
 	}
-	// A new leader knows nothing of a follower's log until that has answered.
-	fresh := g.e.ticks.Load()-g.leaderSince.Load() < int64(g.e.cfg.electionTicks())
+	// A new leader knows nothing of a follower's log until the follower has answered.
+	newLeader := g.e.ticks.Load()-g.leaderSince.Load() < int64(g.e.cfg.electionTicks())
 	for node, match := range g.core.Matches() {
-		if match < g.required.index && (match != 0 || !fresh) {
+		if match < g.required.index && (match != 0 || !newLeader) {
 			nodes = append(nodes, node)
 		}
 	}

@@ -58,8 +58,8 @@ func (g *group) closed() bool {
 	return fault != nil && fault.Cause == ErrGroupClosed
 }
 
-// refuseCode returns what peers are told of a replica that is out of service. They warn of one that
-// is quarantined, so one that is only closed or being removed counts as gone.
+// refuseCode returns the reason that peers are given when g is out of service. Peers warn of a
+// quarantined replica, so a replica that is only closed or being removed is reported as unknown.
 func (g *group) refuseCode() wire.RefuseCode {
 	if fault := g.fault.Load(); fault != nil && fault.Code == wire.CodeUnknownGroup {
 		return wire.RefuseUnknownGroup
@@ -67,6 +67,8 @@ func (g *group) refuseCode() wire.RefuseCode {
 	return wire.RefuseQuarantined
 }
 
+// proposeClosing proposes the entry that closes p's group. p then waits like any other proposal,
+// until closeAt ends the replica.
 func (w *worker) proposeClosing(p *proposal) {
 	g := p.g
 	if !p.accept() {

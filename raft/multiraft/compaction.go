@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A group's log keeps up to neededBytes for a reader, and among many groups at least
-// minNeededBytes. That covers minutes of an outage for a busy group, and hours for an ordinary one.
+// A group's log keeps up to neededBytes for the reader of Config.NeededAfter. On a node with many
+// groups that bound shrinks, but not below minNeededBytes. That covers minutes of an outage for a
+// busy group, and hours for an ordinary one.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
 // logSizes estimates how many bytes of log follow an index, from checkpoints at regular distances.
@@ -27,55 +28,55 @@ type sizeCheckpoint struct {
 
 // start resets the count. The log begins after base, and the entries from there to index
 // take bytes.
-func (m *logSizes) start(base, index wire.Index, bytes int64) {
-	m.total = bytes
-	m.checkpoints = append(m.checkpoints[:0], sizeCheckpoint{index: base})
+func (sizes *logSizes) start(base, index wire.Index, bytes int64) {
+	sizes.total = bytes
+	sizes.checkpoints = append(sizes.checkpoints[:0], sizeCheckpoint{index: base})
 	if index > base {
-		m.checkpoints = append(m.checkpoints, sizeCheckpoint{index: index, total: bytes})
+		sizes.checkpoints = append(sizes.checkpoints, sizeCheckpoint{index: index, total: bytes})
 	}
 }
 
 // add counts an entry. It sets a checkpoint every step bytes, and reports whether it did.
-func (m *logSizes) add(index wire.Index, size, step int64) bool {
-	m.total += size
-	if n := len(m.checkpoints); n > 0 && m.total-m.checkpoints[n-1].total < step {
+func (sizes *logSizes) add(index wire.Index, size, step int64) bool {
+	sizes.total += size
+	if n := len(sizes.checkpoints); n > 0 && sizes.total-sizes.checkpoints[n-1].total < step {
 		return false
 	}
-	m.checkpoints = append(m.checkpoints, sizeCheckpoint{index: index, total: m.total})
+	sizes.checkpoints = append(sizes.checkpoints, sizeCheckpoint{index: index, total: sizes.total})
 	return true
 }
 
 // before returns the last checkpoint's index that is followed by at least bytes of log, 0 for none.
-func (m *logSizes) before(bytes int64) wire.Index {
-	at := sort.Search(len(m.checkpoints), func(i int) bool {
-		return m.total-m.checkpoints[i].total < bytes
+func (sizes *logSizes) before(bytes int64) wire.Index {
+	at := sort.Search(len(sizes.checkpoints), func(i int) bool {
+		return sizes.total-sizes.checkpoints[i].total < bytes
 	})
 	if at == 0 {
 		return 0
 	}
-	return m.checkpoints[at-1].index
+	return sizes.checkpoints[at-1].index
 }
 
 // after returns about how many bytes of log follow index.
-func (m *logSizes) after(index wire.Index) int64 {
-	at := sort.Search(len(m.checkpoints), func(i int) bool {
-		return m.checkpoints[i].index >= index
+func (sizes *logSizes) after(index wire.Index) int64 {
+	at := sort.Search(len(sizes.checkpoints), func(i int) bool {
+		return sizes.checkpoints[i].index >= index
 	})
-	if at == len(m.checkpoints) {
+	if at == len(sizes.checkpoints) {
 		return 0
 	}
-	return m.total - m.checkpoints[at].total
+	return sizes.total - sizes.checkpoints[at].total
 }
 
 // forget drops the checkpoints below index.
-func (m *logSizes) forget(index wire.Index) {
-	m.checkpoints = slices.DeleteFunc(m.checkpoints, func(k sizeCheckpoint) bool {
+func (sizes *logSizes) forget(index wire.Index) {
+	sizes.checkpoints = slices.DeleteFunc(sizes.checkpoints, func(k sizeCheckpoint) bool {
 		return k.index < index
 	})
 }
 
-// shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it
-// shrinks, down to minBytes.
+// shareOf returns how many bytes of log one group may keep: full, as long as the node has at most
+// fullLogs groups. With more groups the share shrinks, down to minBytes.
 func (w *worker) shareOf(full, minBytes int64) int64 {
 	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
 		return max(full*fullLogs/groups, min(full, minBytes))
@@ -121,29 +122,32 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	s := &g.snaps
 	s.refresh(w.e, g) // a damaged snapshot may have been set aside
 	if s.newest > g.handedOut {
-		return // received but not installed; if it is damaged, the older snapshot needs the log
+		return // not installed yet; if it proves damaged, the older snapshot needs the log
 	}
 
 	to := min(s.newest, s.applied, wire.Index(g.durableApplied.Load()))
 	forFollowers := max(s.bytes, minTailBytes)
 	if !lowSpace {
-		to, forFollowers = min(to, w.beforeTail(s), w.limitForReader(g)), w.keptForFollowers(s)
+		to = min(to, w.beforeTail(s), w.limitForReader(g))
+		forFollowers = w.keptForFollowers(s)
 	}
 	if !lowSpace && s.followerCatchingUp {
 		forFollowers = max(forFollowers, w.shareOf(neededBytes, minNeededBytes))
 	}
 
-	minBytes := s.log.before(forFollowers)
-	for _, x := range s.sends {
-		to = min(to, max(x.minIndex, minBytes))
+	// No follower or transfer can hold back the entries up to this index.
+	floor := s.log.before(forFollowers)
+	for _, send := range s.sends {
+		to = min(to, max(send.minIndex, floor))
 	}
 	if first, _ := w.e.cfg.Log.Bounds(g.id); to < first {
 		return
 	}
 
-	compacted := core.Compact(to, minBytes)
+	compacted := core.Compact(to, floor)
 	s.log.forget(compacted)
-	if compacted < to { // kept for a follower, which may stop sending and not need it
+	// The rest is kept for a follower. That follower may fall silent, so try again later.
+	if compacted < to {
 		s.compactIn = uint8(min(w.e.cfg.electionTicks(), math.MaxUint8))
 	}
 	w.activate(g)

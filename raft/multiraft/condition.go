@@ -23,8 +23,8 @@ const (
 	Replaying
 	// Stalled says that the disk hangs, is full or has failed, so nothing new is applied.
 	Stalled
-	// Stuck says that a call of the machine makes no progress, and that commands wait behind it. Or
-	// a read of its file hangs.
+	// Stuck says that a call of the machine makes no progress while commands wait behind it, or
+	// that a read of the machine's file hangs.
 	Stuck
 	// Slow says that one write to the log after another takes a large part of an election timeout.
 	Slow
@@ -44,8 +44,8 @@ func (c Condition) HasState() bool { return c > Replaying }
 // changes at it.
 func (c Condition) Serves() bool { return c >= Slow }
 
-// CanLead reports whether the replica is a good leader. Any other hands the leadership to one that
-// is, and does not take it back.
+// CanLead reports whether the replica is a good leader. A replica that is not hands the leadership
+// to one that is, and does not take it back.
 func (c Condition) CanLead() bool { return c == Fit }
 
 // Condition returns the condition of this node's replica of group id. It takes no lock and does not
@@ -85,9 +85,10 @@ func (g *group) localCondition() Condition {
 const maxIdleTail = 16
 
 // lastCommand returns how far a replica must replay before it may serve again: the highest index at
-// which it may have applied a command before this start. known is an index that it will reach
-// without a leader. The stored commit index lags, so every command in the log counts. Entries
-// without commands at the end of the log do not, because they change nothing that a client sees.
+// which it may have applied a command before this start. known is an index that the replica will
+// reach without a leader, and last is the end of its log. The stored commit index lags, so every
+// command in the log counts. Entries without commands at the end of the log do not, because they
+// change nothing that a client sees.
 func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index {
 	var entries []wire.Entry
 	for n := 0; last > known && n < maxIdleTail; last, n = last-1, n+1 {
@@ -125,8 +126,8 @@ func (w *worker) unfit(g *group) bool {
 // command, they have not had the time to say so yet.
 func (g *group) newlyStuck() bool {
 	cfg := &g.e.cfg
-	return g.localCondition() == Stuck &&
-		g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(responsiveTicks+1)*cfg.Heartbeat
+	limit := stuckElections*cfg.ElectionTimeout + (responsiveTicks+1)*cfg.Heartbeat
+	return g.localCondition() == Stuck && g.e.calls.stuckNow()[g.id].For <= limit
 }
 
 // handleCondition acts on g's condition once per tick. It notifies the feeds of a change, and has

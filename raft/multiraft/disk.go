@@ -8,8 +8,8 @@ import (
 )
 
 // watchDisk counts the ticks for which this worker has waited for the disk. After an election
-// timeout it hands its leaderships over. A core with a pending write steps down by itself; this
-// also moves idle groups, before a request needs them.
+// timeout it hands its leaderships over. A core with a pending write steps down automatically; the
+// hand-over also moves idle groups, before a request needs them.
 func (w *worker) watchDisk() {
 	w.ticked.Store(w.e.ticks.Load())
 	w.stallTicks++
@@ -111,18 +111,20 @@ type logSlowness struct {
 
 // watchSlowness checks the write in progress. The ticker calls it.
 func (e *Engine) watchSlowness() {
-	p, limit := &e.slowness, slowElections*e.cfg.electionTicks()
+	slowness := &e.slowness
+	limit := slowElections * e.cfg.electionTicks()
 	switch {
 	case e.log.hangs(e.cfg.ElectionTimeout) != nil:
+		// A hang is not slowness, and leaves the score as it is.
 	case e.log.hangs(max(e.cfg.ElectionTimeout/slowShare, e.cfg.Heartbeat)) != nil:
-		p.score = min(p.score+slowWeight, limit)
+		slowness.score = min(slowness.score+slowWeight, limit)
 	default:
-		p.score = max(p.score-1, 0)
+		slowness.score = max(slowness.score-1, 0)
 	}
 	switch {
-	case p.score == limit && !p.slow.Swap(true):
+	case slowness.score == limit && !slowness.slow.Swap(true):
 		e.emit(DiskSlow{})
-	case p.score == 0 && p.slow.Swap(false):
+	case slowness.score == 0 && slowness.slow.Swap(false):
 		e.emit(DiskRecovered{})
 	}
 }

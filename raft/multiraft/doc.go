@@ -11,7 +11,7 @@
 // The engine owns the machines given to AddGroup. The caller closes the log store and the transport
 // after Close has returned.
 //
-//	e, err := multiraft.New(multiraft.Config{Self: 1, Log: store, Transport: transport, Seed: seed})
+//	e, err := multiraft.New(cfg) // needs Self, Log, Transport and Seed
 //	err = e.AddGroup(multiraft.GroupConfig{ID: 7, Machine: machine})
 //	e.Start()
 //	result, err := e.Propose(ctx, 7, []byte("command"))
@@ -25,15 +25,15 @@
 //	engine.go           Engine, New, Start, AddGroup
 //	ticker.go           the ticks, and when they fall together with those of other nodes
 //	config.go           Config and its defaults
-//	ports.go            what the engine needs from outside: transport, log, state machine, snapshot store
+//	ports.go            interfaces to the transport, log, state machine and snapshot store
 //	limits.go           the bounds, each with its reason
-//	group.go            one replica: its fields, who owns them, and the memory limit for its waiting requests
+//	group.go            one replica: its fields, their owners, the memory limit for its requests
 //	worker.go           the goroutine that owns the cores of some groups
 //	turn.go             one pass of a worker, phase by phase
 //	inbox.go            how other goroutines hand work to a worker
 //	outbox.go           outgoing messages, batched by peer; those that may wait a millisecond
-//	handler.go          incoming messages and peer events; refusals; messages that arrive before their replica exists
-//	leadership.go       what follows a change of leader; how long a proposal waits for a leader that was replaced
+//	handler.go          incoming messages and peer events; refusals; messages for a future replica
+//	leadership.go       what follows a change of leader; how long proposals wait for the old one
 //	overload.go         slower ticks for a worker that cannot keep up
 //	stepper.go          the same loop without goroutines, for simulators
 //
@@ -58,10 +58,10 @@
 //
 // Applying:
 //
-//	apply.go            from committed entries to StateMachine.Apply and the callers' results; a machine without space
+//	apply.go            from committed entries to the callers' results; a machine without space
 //	applypool.go        the queue of jobs of each group
 //	applylane.go        the queue of groups with jobs; starting more appliers
-//	machinecall.go      calls into the embedder's code: containing panics, finding calls that are stuck
+//	machinecall.go      calls into the embedder's code: containing panics, finding stuck calls
 //	sample.go           a replica's state at an index that all replicas pass, to compare them
 //	filemachine.go      finding a machine whose read of its own file hangs
 //
@@ -72,8 +72,8 @@
 //	snapshotrefer.go    snapshots that refer to a machine's file instead of copying it
 //	snapshotsend.go     sending a snapshot to a follower
 //	snapshotinstall.go  installing a snapshot that was received
-//	snapshotio.go       the reader and writer that a machine gets, which check that it uses them correctly
-//	yield.go            when background work yields to clients, and when a transfer cannot afford to
+//	snapshotio.go       the reader and writer that a machine gets, which check how it uses them
+//	yield.go            when background work yields to clients, and when a transfer is urgent
 //	compaction.go       how much of the log is dropped after a snapshot
 //
 // Sleep:
@@ -89,7 +89,7 @@
 //	diverged.go         a replica whose history is proven to differ from its group's
 //	restart.go          bringing a replica back into service without a restart of the node
 //	closegroup.go       the last entry of a group that is being deleted
-//	rescue.go           a leader for a group whose majority is lost for good
+//	rescue.go           a leader for a group whose majority is permanently lost
 //	shutdown.go         Close and Kill
 //
 // Reporting:

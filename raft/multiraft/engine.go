@@ -23,10 +23,10 @@ import (
 //   - At most one creation, restart or removal of a group is in progress at a time.
 //   - The requests that wait in the node have reserved their bytes, within Config.NodeBytes. Those
 //     that wait for a stuck machine count only against Config.GroupBytes.
-//   - After a log commit with an unknown outcome, the engine has halted for good, and no group acts
-//     here any more.
+//   - After a log commit with an unknown outcome, the engine has halted permanently, and no group
+//     acts here any more.
 //   - A stop closes each queue before it empties it, so every request is either answered or refused
-//     at once.
+//     immediately.
 type Engine struct {
 	// The parts. They are set up before the first use and never replaced; each says what guards its
 	// own state.
@@ -49,11 +49,12 @@ type Engine struct {
 	groups           sync.Map // wire.GroupID -> *group
 	awake            sync.Map // set of *group: those that do not sleep
 	outOfSpaceGroups sync.Map // set of *group: those whose machine has no space
-	// set of wire.GroupID: replicas that are being created, restarted or removed (see lockGroup)
+	// lockedGroups is the set of the wire.GroupIDs whose replicas are being created, restarted or
+	// removed (see lockGroup).
 	lockedGroups sync.Map
 	feeds        sync.Map // set of *Feed; each is notified when the status of a replica changes
 
-	sampling atomic.Pointer[Sample] // the one that waits for its entry, or nil
+	sampling atomic.Pointer[Sample] // the sample that waits for its entry, or nil
 
 	// Memory that is reused, so that a request or a frame of messages need not allocate.
 	proposals      sync.Pool // of *proposal
@@ -70,7 +71,8 @@ type Engine struct {
 
 	// The time, written by the ticker.
 	ticks atomic.Int64 // since the start
-	// closed and replaced at each tick, so that a waiting read needs no timer of its own
+	// nextTick is closed and replaced at each tick, so that a waiting read needs no timer of
+	// its own.
 	nextTick atomic.Pointer[chan struct{}]
 	electing chan struct{} // signals the ticker: see expectElection
 
@@ -90,13 +92,14 @@ type Engine struct {
 	started atomic.Bool
 	closing atomic.Bool   // new work is refused
 	killed  chan struct{} // closed by Kill, to skip the draining
-	// for work that must end with the engine, such as forwards and snapshot transfers
+	// ctx is for work that must end with the engine, such as forwards and snapshot transfers.
 	ctx    context.Context
 	cancel context.CancelCauseFunc // cancels ctx
 	done   chan struct{}           // closed when the goroutines are to return
-	// the workers and the ticker, which never wait for anything outside
+	// looping counts the workers and the ticker, which never wait for anything outside.
 	looping sync.WaitGroup
-	// the log writer, appliers and savers, which may hang in the disk or in a machine
+	// running counts the log writer, appliers and savers, which may hang in the disk or in a
+	// machine.
 	running sync.WaitGroup
 	once    struct{ start, killed, stop sync.Once }
 	stopErr error // written within once.stop
@@ -111,13 +114,18 @@ func New(cfg Config) (*Engine, error) {
 		return nil, fmt.Errorf("configure engine: %w", err)
 	}
 	e := &Engine{
-		cfg: cfg.withDefaults(), ready: make(chan struct{}), failedCh: make(chan struct{}),
-		killed: make(chan struct{}), done: make(chan struct{}), electing: make(chan struct{}, 1),
+		cfg:      cfg.withDefaults(),
+		ready:    make(chan struct{}),
+		failedCh: make(chan struct{}),
+		killed:   make(chan struct{}),
+		done:     make(chan struct{}),
+		electing: make(chan struct{}, 1),
 	}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
+	e.beacons.e = e
 	// The clock is mixed in because a data directory that was restored from a copy repeats a seed.
-	e.beacons.e, e.beacons.bootID = e, 1+mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
+	e.beacons.bootID = 1 + mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)
@@ -143,7 +151,7 @@ func (e *Engine) AddGroup(cfg GroupConfig) error {
 		return fmt.Errorf("add group %d: %w", cfg.ID, err)
 	}
 	if _, loaded := e.groups.LoadOrStore(cfg.ID, g); loaded {
-		return fmt.Errorf("add group %d: it is here already", cfg.ID)
+		return fmt.Errorf("add group %d: this node already has a replica of the group", cfg.ID)
 	}
 
 	e.stats.groups.Add(1)

@@ -3,9 +3,9 @@ package multiraft
 import "sync"
 
 // A read of a machine's file can hang in a concurrent query, or in a call that the engine knows
-// nothing of, such as that of a watch. The duration of such a call says nothing, because its caller
-// chose it. So the machine marks each single read, and the engine watches those as it watches its
-// own calls.
+// nothing of, such as that of a watch. The duration of the whole call proves nothing, because its
+// caller chose how much to read. So the machine marks each single read, and the engine watches
+// those reads as it watches its own calls.
 
 // FileMachine is a state machine that reads a file of its own.
 type FileMachine interface {
@@ -28,7 +28,8 @@ type fileRead struct {
 
 var fileReads sync.Pool
 
-// beginRead is what FileMachine.Attach gets.
+// beginRead registers a read of the machine's file with the engine's callWatch, until end is
+// called. It is the function that FileMachine.Attach gets.
 func (g *group) beginRead() (end func()) {
 	r, _ := fileReads.Get().(*fileRead)
 	if r == nil {

@@ -8,12 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// operation is what a request asks for. The numbers up to maxForwardOp are part of the wire format.
+// operation is what a request asks for. A request that this node cannot serve is forwarded to
+// another, as a forwardRequest. The numbers up to maxForwardOp are therefore part of the
+// wire format.
 type operation uint8
 
 const (
 	opPropose operation = 1 // data is a command; reply [index, term, value]
-	// data is a request; reply [applied index, term, answer], where version 0.2 has zeros
+	// For opQuery, data is a request, and the reply is [applied index, term, answer]. Version 0.2
+	// sends 0 for both numbers.
 	opQuery      operation = 2
 	opQueryStale operation = 3 // as opQuery
 	opChange     operation = 4 // data is a change; reply [index, term, nil]
@@ -26,7 +29,7 @@ const (
 	opWait    = maxForwardOp + 2
 )
 
-// forwardRequest is [group, op, data].
+// forwardRequest is a request on its way to another node. It is encoded as [group, op, data].
 type forwardRequest struct {
 	group wire.GroupID
 	op    operation
@@ -174,8 +177,8 @@ func readOnly(err error) error {
 	return err
 }
 
-// forward sends req to another node and returns its answer. It gives up when ctx, the caller's
-// context, or until ends. until must end when the engine stops, if not before.
+// forward sends req to another node and returns its answer. It gives up when either context ends:
+// ctx is the caller's, and until must end when the engine stops, if not before.
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
 	encoded, err := e.beginForward(&req)
 	if err != nil {
@@ -231,7 +234,8 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
 	if err != nil {
 		failure := toWireError(id, err, wire.CodeUnknownOutcome)
-		// the transport knows no groups, and may give one error to many requests
+		// The transport knows no groups, and may give one error to many requests. Name the group in
+		// a copy.
 		if failure.Group != id {
 			named := *failure
 			named.Group, failure = id, &named
@@ -284,9 +288,11 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 		))
 	}
 	if req.op == opQueryStale {
-		if c := g.condition(); c == Replaying || c == Stuck && g.readers == nil {
+		condition := g.condition()
+		waitsForApplier := condition == Stuck && g.readers == nil
+		if condition == Replaying || waitsForApplier {
 			return request{}, e.countFailure(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v",
-				e.cfg.Self, c))
+				e.cfg.Self, condition))
 		}
 	}
 
@@ -353,22 +359,25 @@ func (e *Engine) StartForward(
 	}
 
 	g := e.lookup(req.group)
-	// a slow Vet would hold up the peer's requests for all groups
+	// A slow Vet needs a goroutine. Here it would hold up the peer's requests for all groups.
 	if g == nil || g.isBackedUp() || !g.validateIsQuick(req.data) {
 		return nil
 	}
 
-	s := &forwardedProposal{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
-	s.r.callback = s.handleResponse
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	s.r.begin(e, nil)
-	s.r.data = nil
-	if s.r.local == nil {
-		s.finish()
+	f := &forwardedProposal{
+		r:    request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true},
+		done: done,
 	}
-	return s.cancel
+	f.r.callback = f.handleResponse
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.r.begin(e, nil)
+	f.r.data = nil
+	if f.r.local == nil {
+		f.finish()
+	}
+	return f.cancel
 }
 
 // maxQuickValidateBytes is the largest command for which a validator (GroupConfig.Vet) counts
@@ -380,22 +389,22 @@ func (g *group) validateIsQuick(command []byte) bool {
 	return g.validate == nil || g.quickValidate && g.e.cfg.NoGoexit && len(command) <= maxQuickValidateBytes
 }
 
-func (s *forwardedProposal) handleResponse(out outcome) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.r.local != nil {
-		s.r.handleResponse(out)
-		s.finish()
+func (f *forwardedProposal) handleResponse(out outcome) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.r.local != nil {
+		f.r.handleResponse(out)
+		f.finish()
 	}
 }
 
-func (s *forwardedProposal) cancel(cause error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.r.local != nil {
-		s.r.handleCancel(s.r.local.cancel(s.r.group, cause))
-		s.finish()
+func (f *forwardedProposal) cancel(cause error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.r.local != nil {
+		f.r.handleCancel(f.r.local.cancel(f.r.group, cause))
+		f.finish()
 	}
 }
 
-func (s *forwardedProposal) finish() { s.done(s.r.reply(s.r.out.result, s.r.out.err)) }
+func (f *forwardedProposal) finish() { f.done(f.r.reply(f.r.out.result, f.r.out.err)) }

@@ -8,19 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// When the log has no space, the refused updates wait in the log writer. What could free space must
-// not wait behind them, so the store keeps a reserve, and these updates bypass the queue and
-// use it:
-//
+// When the log has no space, the refused updates wait in the log writer. Work that could free space
+// must not wait behind them, so the store keeps a reserve. These updates bypass the queue and use
+// the reserve:
 //   - those of a group without waiting entries, such as votes, compactions and drops;
 //   - those of group 0, which decides on deletions;
 //   - those of a group whose waiting entries are all empty. A new leader answers no read before it
-//     has committed one;
+//     has committed an empty entry;
 //   - those of a group that is being closed. Its last entry can commit only after the ones
 //     before it.
 //
-// The updates of one group always stay in order. One that is written leaves the queue: writing it
-// again later could lower a term, and the store would refuse that and halt.
+// The updates of one group always stay in order. An update that is written leaves the queue:
+// writing it again later could lower a term, and the store would refuse that and halt.
 
 // closingElections is for how many election timeouts after a call of CloseGroup the group may use
 // the reserve.
@@ -53,6 +52,7 @@ func (l *logWriter) commitFromReserve() error {
 	waiting.move(&l.mu.queue, len(l.mu.queue.turns))
 	l.mu.Unlock()
 	defer func() {
+		// Put the rest back, in front of the turns that were submitted meanwhile.
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		waiting.move(&l.mu.queue, len(l.mu.queue.turns))
@@ -60,27 +60,31 @@ func (l *logWriter) commitFromReserve() error {
 	}()
 
 	l.forgetDropped()
-	blocked := map[wire.GroupID]bool{}
+	hasEntries := map[wire.GroupID]bool{}
 	hasData := map[wire.GroupID]bool{}
-	var ahead []wire.GroupID
+	var privileged []wire.GroupID
 	for i := range waiting.updates {
 		u := &waiting.updates[i]
 		hasData[u.Group] = hasData[u.Group] ||
 			slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 })
-		if len(u.Entries) > 0 && !blocked[u.Group] {
-			blocked[u.Group] = true
+		if len(u.Entries) > 0 && !hasEntries[u.Group] {
+			hasEntries[u.Group] = true
 			if l.mayUseReserve(u.Group) {
-				ahead = append(ahead, u.Group)
+				privileged = append(privileged, u.Group)
 			}
 		}
 	}
 
-	if _, err := l.commitPart(func(id wire.GroupID) bool { return !blocked[id] }); err != nil {
+	// First commit the groups without entries.
+	if _, err := l.commitPart(func(id wire.GroupID) bool { return !hasEntries[id] }); err != nil {
 		return err
 	}
-	slices.Sort(ahead)
+
+	// Then commit group 0 and the groups that are being closed.
+	slices.Sort(privileged)
 	exhausted := false
-	for _, group := range ahead { // each alone, so that a large one does not keep the others out
+	// Commit each alone, so that a large one does not keep the others out.
+	for _, group := range privileged {
 		refused, err := l.commitPart(func(id wire.GroupID) bool { return id == group })
 		if err != nil {
 			return err
@@ -88,13 +92,15 @@ func (l *logWriter) commitFromReserve() error {
 		exhausted = exhausted || refused && group == wire.MetadataGroup
 	}
 	l.reserveExhausted.Store(exhausted)
+
+	// Last, commit the groups whose entries are all empty.
 	_, err := l.commitPart(func(id wire.GroupID) bool { return !hasData[id] })
 	return err
 }
 
-// forgetDropped discards what the cores of removed replicas have left waiting, so that their drops
-// need no space for it. Such a core has stopped, and has not reported that these updates were
-// durable.
+// forgetDropped discards the waiting updates of the cores of removed replicas, so that dropping
+// those replicas needs no space for them. This is safe because such a core has stopped, and has
+// told nobody that these updates were durable.
 func (l *logWriter) forgetDropped() {
 	b, dropped := &l.writing, map[wire.GroupID]bool{}
 	for i := range b.updates {
@@ -109,12 +115,13 @@ func (l *logWriter) forgetDropped() {
 	}
 }
 
-// commitPart commits the waiting updates of some groups, unless there is no space for them either.
-func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err error) {
+// commitPart commits the waiting updates of the groups for which include returns true. refused
+// reports that there was no space for them either.
+func (l *logWriter) commitPart(include func(wire.GroupID) bool) (refused bool, err error) {
 	var part logBatch
 	b := &l.writing
 	for i, u := range b.updates {
-		if has(u.Group) {
+		if include(u.Group) {
 			u.Closing = len(u.Entries) > 0 && u.Group != wire.MetadataGroup
 			part.updates = append(part.updates, u)
 			part.notices = append(part.notices, b.notices[i])
@@ -127,14 +134,15 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 		return false, err
 	}
 	l.deliver(part.notices)
-	l.remove(func(i int) bool { return has(b.updates[i].Group) })
+	l.remove(func(i int) bool { return include(b.updates[i].Group) })
 	return false, nil
 }
 
-// remove takes updates out of the batch by their position. Their turns still count, so workers go
-// on seeing that the disk is behind.
+// remove takes those updates out of the batch for whose position gone returns true. Their turns
+// still count, so workers go on seeing that the disk is behind.
 func (l *logWriter) remove(gone func(i int) bool) {
-	b, from, to := &l.writing, 0, 0
+	b := &l.writing
+	from, to := 0, 0 // the updates that stay are moved to the front
 	for n := range b.turns {
 		t := &b.turns[n]
 		for end := from + t.updates; from < end; from++ {
@@ -147,13 +155,14 @@ func (l *logWriter) remove(gone func(i int) bool) {
 			for i := range entries {
 				size += entries[i].Size()
 			}
-			t.updates = t.updates - 1
-			t.entries = t.entries - len(entries)
-			t.bytes = t.bytes - size
+			t.updates--
+			t.entries -= len(entries)
+			t.bytes -= size
 			l.bytes.Add(int64(-size))
 		}
 	}
-	b.updates, b.notices = slices.Delete(b.updates, to, from), slices.Delete(b.notices, to, from)
+	b.updates = slices.Delete(b.updates, to, from)
+	b.notices = slices.Delete(b.notices, to, from)
 	b.mergeEmptyTurns()
 }
 
@@ -174,12 +183,12 @@ func (b *logBatch) mergeEmptyTurns() {
 	b.turns = kept
 }
 
-// handleFullLog has the leaders of this worker tick when the log runs full. Those that sleep then
-// see their condition, and hand over if a follower is fit.
+// handleFullLog wakes the leaders of this worker at the moment when the log runs full. Those that
+// slept then tick again, see their condition, and hand over if a follower is fit.
 func (w *worker) handleFullLog() {
-	saw := w.sawFull
+	wasFull := w.sawFull
 	w.sawFull = w.e.full.Load()
-	if saw || !w.sawFull {
+	if wasFull || !w.sawFull {
 		return
 	}
 	for _, g := range w.groups {
@@ -199,7 +208,7 @@ func (e *Engine) outOfSpace(err error) {
 	}
 }
 
-// clearNoSpace accepts commands again.
+// clearNoSpace undoes outOfSpace, so that commands are accepted again.
 func (e *Engine) clearNoSpace() {
 	if e.full.Load() && e.full.Swap(false) {
 		e.log.reserveExhausted.Store(false)

@@ -40,7 +40,8 @@ type group struct {
 	w        *worker
 	machine  StateMachine               // called by the applier that runs the group
 	validate func(command []byte) error // GroupConfig.Vet; nil accepts every command
-	// one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	// readers is a semaphore with one element per concurrent query. It is nil unless machine is a
+	// ConcurrentQuerier.
 	readers       chan struct{}
 	progress      *atomic.Uint64 // nil unless machine is a Progressor
 	maxCommand    int32          // in bytes
@@ -61,22 +62,23 @@ type group struct {
 	transfer     []*transferWait // callers that wait for the leadership to move
 	deposedTicks int32           // since the leadership was lost with proposals pending
 
-	// Owned by the worker: what it does by itself about elections and members.
-	campaignTicks int32 // for which GroupConfig.Campaign still holds
-	// the last term in which the epoch bump was proposed
+	// Owned by the worker: what it does automatically about elections and members.
+	campaignTicks int32 // ticks left of GroupConfig.Campaign
+	// bumpedTerm is the last term in which the epoch bump was proposed.
 	bumpedTerm wire.Term
-	learner    wire.NodeID // caught up as of this turn, NoNode for none
-	// the entry of the promotion in progress, 0 for none
+	learner    wire.NodeID // a learner that has caught up in this turn, or NoNode
+	// promote is the index of the promotion in progress, 0 for none.
 	promote wire.Index
-	// peers that do not serve the group, until they do; MaxMembers at most
+	// refused holds the peers that do not serve the group, until they do. It has MaxMembers
+	// at most.
 	refused map[wire.NodeID]wire.RefuseCode
 
 	// Owned by the worker: how far the machine is, as the worker knows it.
 	handedOut   wire.Index // the last entry given to the apply pool
 	appliedTerm wire.Term  // of the last entry that the machine has reported as applied
-	// the applied index plus the machine's progress counter, as of the last tick
+	// lastProgress is the applied index plus the machine's progress counter, as of the last tick.
 	lastProgress uint64
-	required     requiredTracker // how far it should be
+	required     requiredTracker // how far the machine should be (behind.go)
 	snaps        snapshots       // anyone may read snaps.machine, which never changes
 
 	// fault says why the replica is out of service, closed or removed, and is nil while it serves.
@@ -88,26 +90,32 @@ type group struct {
 	// of the core.
 	view      atomic.Pointer[view]           // replaced through publish
 	unhealthy atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
-	// the last entry given to the apply pool; an install raises it from the applier
+	// commit is the last entry given to the apply pool. An install raises it from the applier.
 	commit atomic.Uint64
-	// the replica is Replaying until it has applied this index
+	// replayTo is the index that the replica must apply before it stops being Replaying.
 	replayTo    atomic.Uint64
 	snapshot    atomic.Uint64 // the index of the newest snapshot here
 	leaderSince atomic.Int64  // Engine.ticks when the leader last changed
-	// for which a leader has had entries to apply and its machine has done nothing
+	// noProgressTicks counts the ticks for which a leader has had entries to apply and its machine
+	// has done nothing.
 	noProgressTicks atomic.Int32
 	asleep          atomic.Bool
 
 	// Written by the applier that runs the group, and read by anyone.
-	// raised only after the machine has returned, so the data is visible by then
+	//
+	// applied is raised only after the machine has returned, so the data is visible by then.
 	applied atomic.Uint64
-	// a machine on disk restarts at this index or later, so compaction stops here
+	// durableApplied is the earliest index at which a machine on disk may restart, so compaction
+	// stops there.
 	durableApplied atomic.Uint64
-	// the machine has refused a batch for lack of space, and apply.deferred has it
+	// noSpace says that the machine has refused a batch for lack of space. apply.deferred holds
+	// the batch.
 	noSpace atomic.Bool
 
 	// Written by any goroutine.
-	// low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
+	//
+	// lastHeartbeatTick holds the low bits of Engine.ticks at the last heartbeat that came while
+	// the replica was out of service, or 0 for none.
 	lastHeartbeatTick atomic.Uint32
 	work              atomic.Uint32 // requests since the last TakeWork
 	bytes             atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
@@ -227,7 +235,9 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	}
 
 	g.leaderSince.Store(e.ticks.Load())
-	// without a machine, a damaged replica could not be rebuilt either
+	// Reconcile the machine with the snapshots and the log, unless the replica is known to be
+	// damaged. An error from here on quarantines the replica. cfg.Fault comes first, because
+	// without a machine a damaged replica could not be rebuilt either.
 	err := cmp.Or(cfg.Fault, state.Err)
 	if err == nil {
 		var r restored
@@ -264,11 +274,13 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 			Applied:    cfg.Applied,
 		})
 	}
-	// the machine may have applied changes of membership that the store has not recorded
+	// Take the membership from the core, because the machine may have applied changes that the
+	// store has not recorded.
 	if err == nil {
 		g.snaps.begin(e, g, cfg.Applied)
-		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
-		g.sleep.commitUnstored = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
+		committed := max(cfg.Applied, state.HardState.Commit)
+		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, committed, state.Last)))
+		g.sleep.commitUnstored = g.replayTo.Load() > uint64(committed)
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 		g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
 		if m, ok := cfg.Machine.(FileMachine); ok {
@@ -279,7 +291,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		}
 	}
 	if err != nil {
-		// the node starts with its other groups
+		// Only this replica fails. The node starts with its other groups.
 		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err))
 	}
 	return g, nil
@@ -348,7 +360,7 @@ func (g *group) stoppedError() *wire.Error {
 	return &wire.Error{Code: wire.CodeStopped, Group: g.id}
 }
 
-// haltedError returns the error for a request that meets a log which has failed for good.
+// haltedError returns the error for a request that meets a log which has failed permanently.
 func (g *group) haltedError() *wire.Error {
 	return g.errorf(wire.CodeStorage, "the log has halted")
 }

@@ -13,7 +13,8 @@ import (
 // entries, but not the slice msgs. Each message for a group that is not served here gets a refusal,
 // all in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
-	s, beacons := e.newRoutingBuffer(), 0
+	buf := e.newRoutingBuffer()
+	beacons := 0
 	for i := range msgs {
 		m := &msgs[i]
 		if m.From != from || m.To != e.cfg.Self {
@@ -33,29 +34,29 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 
 		switch {
 		case g == nil:
-			s.refuse(m, wire.RefuseUnknownGroup)
+			buf.refuse(m, wire.RefuseUnknownGroup)
 		case g.fault.Load() != nil:
 			g.observeHeartbeat(m)
-			s.refuse(m, g.refuseCode())
+			buf.refuse(m, g.refuseCode())
 		default:
 			n := g.w.number
-			s.inbound[n] = append(s.inbound[n], inboundMessage{g: g, m: *m})
+			buf.inbound[n] = append(buf.inbound[n], inboundMessage{g: g, m: *m})
 		}
 	}
 
 	e.stats.messagesIn.Add(uint64(len(msgs) - beacons))
-	for n, inbound := range s.inbound {
+	for n, inbound := range buf.inbound {
 		if len(inbound) > 0 {
 			e.stats.dropped.Add(uint64(e.workers[n].inbox.deliver(inbound)))
 		}
 	}
-	if len(s.refusals) > 0 {
-		e.stats.refusedHere.Add(uint64(len(s.refusals)))
+	if len(buf.refusals) > 0 {
+		e.stats.refusedHere.Add(uint64(len(buf.refusals)))
 		if !e.halted.Load() {
-			_ = e.cfg.Transport.Send(from, wire.LaneControl, s.refusals) // it will ask again
+			_ = e.cfg.Transport.Send(from, wire.LaneControl, buf.refusals) // it will ask again
 		}
 	}
-	e.putBack(s)
+	e.putBack(buf)
 }
 
 // routingBuffer is the reusable memory in which one call of HandleMessages sorts the messages of a
@@ -65,9 +66,9 @@ type routingBuffer struct {
 	refusals []wire.Message
 }
 
-func (s *routingBuffer) refuse(m *wire.Message, why wire.RefuseCode) {
+func (b *routingBuffer) refuse(m *wire.Message, why wire.RefuseCode) {
 	if m.Type != wire.MsgGroupRefused {
-		s.refusals = append(s.refusals, refusal(m, why))
+		b.refusals = append(b.refusals, refusal(m, why))
 	}
 }
 
@@ -78,13 +79,13 @@ func (e *Engine) newRoutingBuffer() *routingBuffer {
 	return &routingBuffer{inbound: make([][]inboundMessage, len(e.workers))}
 }
 
-func (e *Engine) putBack(s *routingBuffer) {
-	for n := range s.inbound {
-		clear(s.inbound[n])
-		s.inbound[n] = s.inbound[n][:0]
+func (e *Engine) putBack(buf *routingBuffer) {
+	for n := range buf.inbound {
+		clear(buf.inbound[n])
+		buf.inbound[n] = buf.inbound[n][:0]
 	}
-	s.refusals = s.refusals[:0]
-	e.routingBuffers.Put(s)
+	buf.refusals = buf.refusals[:0]
+	e.routingBuffers.Put(buf)
 }
 
 // refusal answers m with the reason why its group is not served here. It is never the answer to a
@@ -151,7 +152,7 @@ func (w *worker) isVoteFromNonMember(g *group, m *wire.Message) bool {
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	e.beacons.handlePeerEvent(id, event == wire.PeerUp)
 	if event == wire.PeerUp {
-		return // the next heartbeat finds out by itself
+		return // the next heartbeat will reach it
 	}
 	e.expectElection()
 	for _, w := range e.workers {
@@ -159,6 +160,8 @@ func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	}
 }
 
+// peerLeft tells the cores of this worker that a peer was lost or said goodbye. A peer's death is
+// only noted here, for handleDeaths.
 func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 	if w.halted {
 		return
@@ -212,10 +215,12 @@ type earlyMessage struct {
 // keepEarly keeps m, whose group was not found, if it is a first request for a vote or a first
 // append. If the group has been added meanwhile, it returns that instead.
 func (e *Engine) keepEarly(m wire.Message) *group {
-	if m.Term != 1 || m.Index != 0 || m.Type != wire.MsgPreVote && m.Type != wire.MsgVote && m.Type != wire.MsgAppend {
+	voteOrAppend := m.Type == wire.MsgPreVote || m.Type == wire.MsgVote || m.Type == wire.MsgAppend
+	if m.Term != 1 || m.Index != 0 || !voteOrAppend {
 		return nil
 	}
-	// only the empty entry that begins the term is kept, because data would hold on to its frame
+	// Keep only the empty entry that begins the term, because an entry with data would keep its
+	// whole frame in memory.
 	if len(m.Entries) > 0 {
 		if m.Entries[0].Kind != wire.EntryEmpty {
 			return nil
@@ -239,13 +244,13 @@ func (e *Engine) keepEarly(m wire.Message) *group {
 // repeat it.
 func (e *Engine) deliverEarly(g *group) {
 	e.early.mu.Lock()
-	l, found := e.early.kept[g.id]
+	early, found := e.early.kept[g.id]
 	delete(e.early.kept, g.id)
 	if len(e.early.kept) == 0 {
 		e.early.kept = nil // an empty map keeps its memory
 	}
 	e.early.mu.Unlock()
-	if found && e.ticks.Load()-l.tick <= campaignInterval && g.fault.Load() == nil {
-		e.stats.dropped.Add(uint64(g.w.inbox.deliver([]inboundMessage{{g: g, m: l.m}})))
+	if found && e.ticks.Load()-early.tick <= campaignInterval && g.fault.Load() == nil {
+		e.stats.dropped.Add(uint64(g.w.inbox.deliver([]inboundMessage{{g: g, m: early.m}})))
 	}
 }

@@ -46,33 +46,36 @@ type appliedNotice struct {
 // task is a function that the worker runs at the start of a turn. It serves for infrequent work.
 type task func(w *worker)
 
-// reset empties m and keeps its memory; nothing stays reachable from it.
-func (m *inboxItems) reset() {
-	clear(m.messages)
-	clear(m.proposals)
-	clear(m.reads)
-	clear(m.durable)
-	clear(m.applied)
-	clear(m.tasks)
-	*m = inboxItems{
-		messages: m.messages[:0], proposals: m.proposals[:0], reads: m.reads[:0],
-		durable: m.durable[:0], applied: m.applied[:0], tasks: m.tasks[:0],
+// reset empties the lists and keeps their memory. No item stays reachable from them.
+func (in *inboxItems) reset() {
+	clear(in.messages)
+	clear(in.proposals)
+	clear(in.reads)
+	clear(in.durable)
+	clear(in.applied)
+	clear(in.tasks)
+	*in = inboxItems{
+		messages: in.messages[:0], proposals: in.proposals[:0], reads: in.reads[:0],
+		durable: in.durable[:0], applied: in.applied[:0], tasks: in.tasks[:0],
 	}
 }
 
 // inbox collects a worker's pending items, which each turn swaps for an empty set. After close it
-// accepts nothing, so every request is either answered by the shutdown or refused at once.
+// accepts nothing, so every request is either answered by the shutdown or refused immediately.
 type inbox struct {
 	wake chan struct{} // capacity 1
 	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives.
 	maxBytes int
-	callers  syncutil.Coalescer
+	// callers counts the callers that were just answered, so that the worker can wait a moment for
+	// their next requests.
+	callers syncutil.Coalescer
 
 	mu struct {
 		sync.Mutex
 		closed bool
 		in     inboxItems
-		// the last swap left the proposals here, because the disk is behind
+		// proposalsHeld says that the last swap left the proposals here, because the disk
+		// is behind.
 		proposalsHeld bool
 		lastLoneGroup wire.GroupID // of the last request that mayStartBurst found alone
 	}
@@ -82,7 +85,7 @@ func newInbox(maxBytes int) *inbox {
 	return &inbox{wake: make(chan struct{}, 1), maxBytes: maxBytes}
 }
 
-// put lets f add to the pending items and wakes the owner; false after close.
+// put lets f add to the pending items, and wakes the worker. It returns false after close.
 func (b *inbox) put(f func(in *inboxItems)) bool {
 	defer syncutil.Notify(b.wake)
 	return b.putNoWake(f)
@@ -121,8 +124,9 @@ func (b *inbox) requests() int {
 	return len(b.mu.in.proposals) + len(b.mu.in.reads)
 }
 
-// mayStartBurst reports whether one request waits, of another group than the last that came alone.
-// A client that repeats its requests to one group is thus never taken for the first of many.
+// mayStartBurst guesses whether more requests are about to arrive. It reports whether exactly one
+// request waits, and its group differs from that of the last request that came alone. A single
+// client that repeats its requests to one group is thus never taken for the start of a burst.
 func (b *inbox) mayStartBurst() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -137,14 +141,14 @@ func (b *inbox) mayStartBurst() bool {
 	return b.mu.lastLoneGroup != last
 }
 
-// read queues r; false after close.
+// read queues r. It returns false after close.
 func (b *inbox) read(r *read) bool {
 	return b.put(func(in *inboxItems) { in.reads = append(in.reads, r) })
 }
 
-// enqueueTask queues o; false after close.
-func (b *inbox) enqueueTask(o task) bool {
-	return b.put(func(in *inboxItems) { in.tasks = append(in.tasks, o) })
+// enqueueTask queues t. It returns false after close.
+func (b *inbox) enqueueTask(t task) bool {
+	return b.put(func(in *inboxItems) { in.tasks = append(in.tasks, t) })
 }
 
 // deliver queues messages and returns how many it dropped because the inbox is full. Control

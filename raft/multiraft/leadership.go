@@ -21,6 +21,8 @@ func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
 	}
 }
 
+// leadershipMoved reacts to a new role, term or leader. It ends early campaigns, answers the
+// callers that wait for a transfer, and restarts the reads that waited for a leader.
 func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	if rd.Role != raft.Leader && before.role == raft.Leader {
 		g.promote = 0
@@ -70,7 +72,7 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 
 // tickDeposed counts the ticks since leadership was lost with proposals pending. The new leader's
 // first commit decides them. If that does not arrive within two election timeouts, they fail with
-// CodeUnknownOutcome. They fail at once if this replica could not apply them anyway.
+// CodeUnknownOutcome. They fail immediately if this replica could not apply them anyway.
 func (g *group) tickDeposed() {
 	g.deposedTicks++
 	if int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
@@ -130,8 +132,8 @@ func (t *tenure) context() context.Context {
 
 func (t *tenure) ended() bool { return t.age > 2*t.g.e.cfg.electionTicks() }
 
-// tenureAfter returns the tenure of view v, which replaces old. Without a leader it is that of the
-// last one.
+// tenureAfter returns the tenure of view v, which replaces old, and lets the old tenure expire if
+// its leader is gone. While there is no leader, a view keeps the tenure of the last one.
 func (g *group) tenureAfter(old, v *view) *tenure {
 	t := old.tenure
 	if t != nil && !t.expired && (v.leader == wire.NoNode || v.term != t.term) {
@@ -155,7 +157,7 @@ func (w *worker) ageTenures() {
 			t.age++
 		}
 		if t.ended() {
-			t.context()
+			t.context() // makes t.cancel, if nobody has needed it yet
 			t.cancel(errLeaderGone)
 		}
 		return t.ended()
@@ -174,7 +176,8 @@ func (g *group) tenureContext(n wire.NodeID) context.Context {
 	return g.e.ctx
 }
 
-// waitInTenure is caller.wait for a proposal that was given to g's worker.
+// waitInTenure is caller.wait for a proposal that was given to g's worker. It also gives up when
+// the tenure of this node ends.
 func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
 	tenure := g.tenureContext(g.e.cfg.Self)
 	select {

@@ -4,12 +4,14 @@ import "time"
 
 // Limits of the loop. Every queue is bounded.
 const (
-	// maxWorkers: beyond eight, the log writer and the appliers are what a node waits for.
+	// maxWorkers bounds Config.Workers. Beyond eight, a node waits for the log writer and the
+	// appliers anyway.
 	maxWorkers = 8
-	// minApplyWorkers: with two, one slow state machine leaves somebody to serve the others.
+	// minApplyWorkers is the least default of Config.ApplyWorkers. With two, one slow state machine
+	// leaves an applier to serve the others.
 	minApplyWorkers = 2
-	// defaultMaxApplyWorkers: a machine that blocks in a system call holds a thread, and this many
-	// threads are harmless.
+	// defaultMaxApplyWorkers is the default of Config.MaxApplyWorkers. A machine that blocks in a
+	// system call holds a thread, and this many threads are harmless.
 	defaultMaxApplyWorkers = 256
 	// applierTimeout is how long a group waits before another applier is started: about one disk
 	// commit. If that timer takes lateTimer, it had to wait for a processor.
@@ -103,8 +105,9 @@ const (
 	// minPruneReads is the number of parked reads from which park looks for abandoned ones.
 	minPruneReads = 64
 
-	// defaultSnapshotBytes: a start replays up to that much of each group's log, which takes some
-	// seconds. With less, writing states would cost more than writing commands.
+	// defaultSnapshotBytes is the default of Config.SnapshotBytes. A start replays up to that much
+	// of each group's log, which takes some seconds. With less, writing states would cost more than
+	// writing commands.
 	defaultSnapshotBytes = 64 << 20
 	defaultTailBytes     = defaultSnapshotBytes / 4
 	// defaultSnapshotSends is small because the courier's pace limits the transfers, so more of
@@ -125,9 +128,10 @@ const (
 	// size. That bounds disk use to two states and that much log, and disk writes to five bytes per
 	// byte of log.
 	stateShare = 4
-	// referredShare is stateShare for snapshots that are references. They cost next to nothing, but
-	// a new leader can resume a transfer only until its next one, and a follower that is down needs
-	// a transfer the sooner the shorter the log is.
+	// referredShare is stateShare for snapshots that are references to the machine's file. They
+	// cost next to nothing, but there are two reasons not to take them often. A new leader can
+	// resume a transfer only until its next snapshot. And the shorter the log is, the sooner a
+	// follower that is down needs a transfer.
 	referredShare = 8
 	// checkpointsPerTail is the number of logSizes per TailBytes, and so the precision of
 	// compaction.

@@ -64,11 +64,12 @@ func (b *logBatch) reset() {
 // logWriter is the goroutine that writes the log of all groups.
 //
 // A sync costs about the same for one update as for a thousand, so the groups share it. When the
-// writer is idle, it commits at once. Whatever the workers submit during a commit goes into the
+// writer is idle, it commits immediately. Whatever the workers submit during a commit goes into the
 // next one together. It never waits to fill a batch, so a lone write pays for one sync and no
 // timer. An update goes this way:
 //
-//	worker.persist -> submit -> queue -> take -> writing -> LogStore.Commit -> deliver -> inbox -> Core.Persisted
+//	worker.persist -> submit -> queue -> take -> writing -> LogStore.Commit
+//	  -> deliver -> inbox -> Core.Persisted
 //
 // Invariants:
 //
@@ -99,14 +100,16 @@ type logWriter struct {
 
 	// How long the store is taking, written by the writer and read by anyone. Busy needs the
 	// precision of the clock. A hang is judged in ticks, which do not jump when the clock is set.
-	// when the commit in progress began, in nanoseconds of Config.Now; 0 for none
+	//
+	// since is when the commit in progress began, in nanoseconds of Config.Now, or 0 for none.
 	since   atomic.Int64
 	inStore atomic.Bool  // a call of the store is in progress
 	entered atomic.Int64 // Engine.ticks at the start of that call
 
 	// Who may still write when the disk is full.
-	reserveExhausted atomic.Bool // by the writer: the store has no space even for group 0
-	// by CloseGroup: wire.GroupID -> the tick until which that group may use the store's reserve
+	reserveExhausted atomic.Bool // the store has no space even for group 0; set by the writer
+	// closing maps a wire.GroupID to the tick until which that group may use the store's reserve.
+	// CloseGroup fills it.
 	closing sync.Map
 }
 
@@ -163,7 +166,7 @@ func (l *logWriter) commit() {
 	}
 }
 
-// begin takes the next batch; false when there is nothing to write.
+// begin takes the next batch. It returns false if there is nothing to write, or the log has halted.
 func (l *logWriter) begin() bool {
 	l.more = l.take()
 	l.began = l.e.cfg.Now()
@@ -248,9 +251,9 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 
 // deliver tells each worker, in one go, which tokens and how many of its turns became durable.
 func (l *logWriter) deliver(notices []durableNotice) {
-	for _, m := range notices {
-		d := &l.deliveries[m.w.number]
-		d.notices = append(d.notices, m)
+	for _, notice := range notices {
+		d := &l.deliveries[notice.w.number]
+		d.notices = append(d.notices, notice)
 	}
 	for n := range l.deliveries {
 		d := &l.deliveries[n]

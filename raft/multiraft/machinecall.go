@@ -18,7 +18,7 @@ type machineCall struct {
 	method   string
 	reader   *group         // the replica that reads, for methodRead
 	progress *atomic.Uint64 // the counter of methodFlush
-	position int            // in its callList, guarded by that lock
+	position int            // its index in its callList, whose lock guards it
 	age      atomic.Int64   // ticks since the call last made progress
 	seen     uint64         // the machine's progress at the last tick; owned by the ticker
 	inEngine atomic.Bool    // it has called back into the engine, to read or write a snapshot
@@ -52,11 +52,11 @@ func (g *group) progressed() uint64 {
 	return g.progress.Load()
 }
 
-// Names of the methods that run beside a group's applier.
+// Names of the methods that run concurrently with a group's applier.
 const (
 	methodValidate        = "Vet"
 	methodQueryConcurrent = "QueryConcurrent"
-	// FreezeBeside, after it has let the group continue
+	// methodFlush is what remains of FreezeBeside after it has let the group continue.
 	methodFlush       = "the flush for a snapshot"
 	methodWriteTo     = "Frozen.WriteTo"
 	methodCloseFrozen = "Frozen.Close"
@@ -66,18 +66,20 @@ func calledBySaver(method string) bool {
 	return method == methodWriteTo || method == methodCloseFrozen
 }
 
-// blocksApplier reports whether a call of method that hangs stops the group's applier, at once or
-// soon. The empty name stands for no call. A read of the file does, because the next command may
-// need the same page. So does a flush, because changes pile up behind it.
+// blocksApplier reports whether a call of method that hangs stops the group's applier, immediately
+// or soon. The empty name stands for no call. A read of the machine's file counts, because the next
+// command may need the same page. So does a flush, because changes pile up behind it.
 func blocksApplier(method string) bool {
 	return method != "" && method != methodValidate && method != methodQueryConcurrent && !calledBySaver(method)
 }
 
-// callWatch knows the machine calls in progress. The zero value is ready.
+// callWatch keeps track of the machine calls in progress, and of those that are stuck. The zero
+// value is ready.
 type callWatch struct {
-	lists      [callShards]callList                          // by group id
-	stuck      atomic.Pointer[map[wire.GroupID]MachineStuck] // immutable; replaced by the ticker
-	stuckBytes atomic.Int64                                  // waiting in the groups of stuck
+	lists [callShards]callList                          // by group id
+	stuck atomic.Pointer[map[wire.GroupID]MachineStuck] // immutable; replaced by the ticker
+	// stuckBytes is the size of the requests that wait in stuck groups.
+	stuckBytes atomic.Int64
 }
 
 // callList holds the machine calls of some of the groups.
@@ -143,8 +145,8 @@ func (l *callList) remove(c *machineCall) {
 	l.calls = l.calls[:n]
 }
 
-// continueAsFlush turns c into a call of methodFlush. It gets its own counter, because commands
-// raise the machine's even if c hangs.
+// continueAsFlush turns c into a call of methodFlush. The flush gets its own progress counter,
+// because commands raise the machine's counter even while the flush hangs.
 func (w *callWatch) continueAsFlush(c *machineCall, progress *atomic.Uint64) {
 	l := &w.lists[c.group%callShards]
 	l.mu.Lock()
@@ -184,9 +186,11 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 	return nil
 }
 
-// tick ages the calls. It returns one stuck call of each group, and how many savers of data groups
-// are in a machine's code. That call is the one that blocks the applier, or else the oldest. A
-// concurrent query is never stuck: it holds up only its caller, who also chose how long it takes.
+// tick ages the calls. It returns one stuck call for each group that has any: the call that blocks
+// the applier, or else the oldest. It also returns how many savers of data groups are in a
+// machine's code.
+//
+// A concurrent query is never stuck: it holds up only its caller, who also chose how long it takes.
 // The single reads of a FileMachine are watched instead.
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
@@ -195,7 +199,7 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 			return
 		}
 		g := e.lookup(c.group)
-		if c.method == methodRead && c.reader != g { // of an earlier replica
+		if c.method == methodRead && c.reader != g { // the read is that of an earlier replica
 			return
 		}
 		if c.group != wire.MetadataGroup && calledBySaver(c.method) {
@@ -208,10 +212,12 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 		}
 
 		age := time.Duration(c.age.Add(1)) * e.cfg.Heartbeat
+		if age <= stuckElections*e.cfg.ElectionTimeout {
+			return
+		}
 		other := stuck[c.group]
-		if age > stuckElections*e.cfg.ElectionTimeout &&
-			!blocksApplier(other.Method) &&
-			(blocksApplier(c.method) || age > other.For) {
+		outranksOther := !blocksApplier(other.Method) && (blocksApplier(c.method) || age > other.For)
+		if outranksOther {
 			stuck[c.group] = MachineStuck{Group: c.group, Method: c.method, For: age}
 		}
 	})

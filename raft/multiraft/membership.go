@@ -8,10 +8,10 @@ import (
 )
 
 // Change commits a change of group id's membership, and returns when the leader has applied it. set
-// is copied. Only one set can be in progress at a time. The loop promotes learners by itself when
-// they have caught up. If set moves more than one voter, the group is in a joint configuration when
-// Change returns; the leader leaves it by itself, and GroupStatus shows when. CodeConflict means
-// that the membership is not the one that set expects.
+// is copied. Only one set can be in progress at a time. The loop promotes learners automatically
+// when they have caught up. If set moves more than one voter, the group is in a joint configuration
+// when Change returns; the leader leaves it automatically, and GroupStatus shows when. CodeConflict
+// means that the membership is not the one that set expects.
 func (e *Engine) Change(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	_, err := e.do(ctx, &request{group: id, op: opChange, change: &set})
 	return err
@@ -37,8 +37,9 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 	}
 }
 
-// promoteLearners proposes to make voters of learners that have caught up, one of a group at a
-// time. If another change is in progress the core refuses, and names the learner again later.
+// promoteLearners proposes to make voters of learners that have caught up, one per group at a time.
+// If another change is in progress, the core refuses, and reports the learner as promotable
+// again later.
 func (w *worker) promoteLearners() {
 	for _, g := range w.active {
 		node := g.learner

@@ -7,19 +7,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outbox collects one turn's messages of all groups by peer and lane, so that each peer costs one
-// Send a lane.
+// outbox collects one turn's messages of all groups by peer and lane, so that a turn makes one Send
+// for each peer and lane. Some messages linger: they stay behind for a moment, in case a later one
+// makes them unnecessary (see lingerTime). Owner: the worker.
 type outbox struct {
 	peers   map[wire.NodeID]*peerBuffer
-	touched []*peerBuffer // those with messages, in the order of their first one
+	touched []*peerBuffer // the peers with messages, in the order of their first one
 	clock   lingerClock
 }
 
 // peerBuffer holds what goes to one peer. It is kept once made, which is cheap because a cluster
 // has at most 64 nodes.
 type peerBuffer struct {
-	id        wire.NodeID
-	lanes     [wire.LaneAppend + 1][]wire.Message
+	id    wire.NodeID
+	lanes [wire.LaneAppend + 1][]wire.Message
+	// busy says that the buffer is in outbox.touched. A failed send clears it early, which is how
+	// flush counts the failures.
 	busy      bool
 	lingering lingering
 }
@@ -70,7 +73,8 @@ func (o *outbox) flush(w *worker) {
 	o.touched = o.touched[:0]
 }
 
-// send sends one lane's messages to one peer; if they do not leave, their groups' cores are told.
+// send sends one lane's messages to one peer. If they cannot be sent, it tells the cores of their
+// groups that the peer is unreachable.
 func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	e, msgs := w.e, b.lanes[lane]
 	if len(msgs) == 0 {
@@ -92,9 +96,9 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 
 // After a commit, a leader sends each follower an empty append with the new commit index. In a busy
 // group these are a third of all messages, although the next append says the same. So a busy worker
-// lets empty appends linger in its outbox. The same goes for the heartbeats of read rounds that the
-// quicker followers confirm alone (raft.Core.Spare). To the cores that is a network that delays or
-// loses a message.
+// lets empty appends linger in its outbox. The same goes for redundant heartbeats: those of read
+// rounds that the quicker followers can confirm alone (raft.Core.Spare). To the cores, this looks
+// like a network that delays or loses a message.
 const (
 	// lingerTime is how much later a follower may learn of a commit, and how long a read waits for
 	// a quick follower that stalls.
@@ -105,25 +109,28 @@ const (
 
 // lingering holds the waiting messages for one peer, at most one per group.
 type lingering struct {
-	msgs []wire.Message       // those that were taken out are zero
-	at   map[wire.GroupID]int // in msgs
+	msgs []wire.Message       // a message that was taken out leaves a zero element
+	at   map[wire.GroupID]int // the position of each group's message in msgs
 }
 
 // lingerClock decides when messages linger. With the zero value none does, as in an engine without
 // goroutines.
 type lingerClock struct {
-	timer          *time.Timer // sets due
+	timer *time.Timer // sets due
+	// armed says that the timer runs. due says that it has fired, so the next flush sends what
+	// lingers.
 	armed, due     bool
-	tick           int64 // Engine.ticks when seen was last reset
-	seen           int   // empty appends
-	redundantCount int   // redundant heartbeats
-	reading        bool  // in the last tick, those came more often than once per lingerTime
+	tick           int64 // Engine.ticks when the two counts were last reset
+	seen           int   // empty appends in this tick
+	redundantCount int   // redundant heartbeats in this tick
+	reading        bool  // in the last tick, those came more than once per lingerTime
 }
 
 // start allows lingering in w's outbox.
 func (c *lingerClock) start(w *worker) {
 	expire := func(*worker) { c.armed, c.due = false, true }
-	c.armed, c.timer = true, time.AfterFunc(lingerTime, func() { w.inbox.enqueueTask(expire) })
+	c.armed = true
+	c.timer = time.AfterFunc(lingerTime, func() { w.inbox.enqueueTask(expire) })
 }
 
 // shouldLinger reports whether m is to linger, and then arms the timer. Group 0 is exempt, because
@@ -154,9 +161,9 @@ func (l *lingering) add(m *wire.Message) {
 	l.msgs = append(l.msgs, *m)
 }
 
-// releaseLingering ends the wait of the lingering message of next's group, if there is one. It is
-// dropped if next says all that it says. Otherwise it leaves now, so that a read or a handover does
-// not wait for the commit index.
+// releaseLingering ends the wait of the lingering message of next's group, if there is one. That
+// message is dropped if next supersedes it. Otherwise it leaves now, so that a read or a hand-over
+// does not wait for the commit index.
 func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 	at, lingers := b.lingering.at[next.Group]
 	if !lingers {
@@ -181,13 +188,14 @@ func supersedes(next, m *wire.Message) bool {
 		(m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
 }
 
-// endLingering queues all that lingers if its time is up or the worker stops. A halted worker
-// is silent.
+// endLingering queues all lingering messages if their time is up or the engine is closing. A halted
+// worker drops them instead. At each new tick, it also restarts the counts of the lingerClock.
 func (o *outbox) endLingering(w *worker) {
 	c := &o.clock
 	if now := w.e.ticks.Load(); now != c.tick {
 		c.reading = c.redundantCount > int(w.e.cfg.Heartbeat/lingerTime)
-		c.tick, c.seen, c.redundantCount = now, 0, 0
+		c.tick = now
+		c.seen, c.redundantCount = 0, 0
 	}
 	if !c.due && !w.e.closing.Load() {
 		return

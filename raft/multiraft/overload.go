@@ -23,8 +23,8 @@ const (
 
 // overload decides which ticks a worker withholds from its groups.
 type overload struct {
-	left    int // ticks for which the worker counts as overloaded
-	skipped int // ticks in a row
+	left    int // how many more ticks the worker counts as overloaded
+	skipped int // how many ticks in a row were withheld
 }
 
 // recordTurn records a turn of duration d.
@@ -34,11 +34,13 @@ func (o *overload) recordTurn(cfg *Config, d time.Duration) {
 	}
 }
 
-// skips reports whether to withhold this tick. A follower whose time is not slowed still gets three
+// skips reports whether to withhold this tick from a worker that is ticking the given number of
+// groups. The slowdown is bounded, so that a follower whose time is not slowed still gets three
 // heartbeats per election timeout.
 func (o *overload) skips(cfg *Config, ticking int) bool {
 	o.left = max(o.left-1, 0)
-	if o.left == 0 || ticking < minOverloadGroups || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
+	overloaded := o.left != 0 && ticking >= minOverloadGroups
+	if !overloaded || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
 		o.skipped = 0
 		return false
 	}

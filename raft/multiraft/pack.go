@@ -6,12 +6,14 @@ import (
 	"flotilla/raft/wire"
 )
 
+// packVersion is the version of the format in which commands are packed into a log entry.
+//
 // An entry of kind EntryData holds one to maxPackedCommands commands: [version, command...] with
 // each command as binary. Results are addressed by the entry's index and the command's position.
 const packVersion = 1
 
-// maxUnpackedCommands bounds what is read; more than is ever written, so that the limit may rise
-// while nodes of two versions run together.
+// maxUnpackedCommands bounds the commands that are read from one entry. It is more than is ever
+// written, so that the limit for writing may rise while nodes of two versions run together.
 const maxUnpackedCommands = 1 << 16
 
 // packOverhead bounds what packing adds to one command.

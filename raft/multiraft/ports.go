@@ -118,13 +118,14 @@ type SnapshotStore interface {
 
 // Courier carries snapshots to other nodes.
 type Courier interface {
-	// Send starts to transfer a snapshot of m.Group to m.To and returns at once. It sends the
-	// snapshot at m.Index, or resumes another stored one with an index of least or more if the
+	// Send starts to transfer a snapshot of m.Group to m.To and returns immediately. It sends the
+	// snapshot at m.Index, or resumes another stored one with an index of minIndex or more if the
 	// receiver has a part of that. The receiving courier passes m to Engine.OfferSnapshot before it
-	// accepts data, and calls Engine.InstallSnapshot when it has all. moved is called now and then
-	// as the transfer progresses. done is called once, at the latest soon after ctx ends; nil means
-	// that the receiver holds the snapshot durably. Both may be called from any goroutine, and from
-	// within Send.
+	// accepts data, and calls Engine.InstallSnapshot when it has all.
+	//
+	// moved is called now and then as the transfer progresses. done is called once, at the latest
+	// soon after ctx ends; nil means that the receiver holds the snapshot durably. Both may be
+	// called from any goroutine, and from within Send.
 	Send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 
@@ -142,8 +143,8 @@ type GroupConfig struct {
 	Restored RestoreNote
 	// Since is raft.Config.Since: 0 for a member from the group's beginning.
 	Since wire.Index
-	// Campaign has the replica stand for election at once, unless the group has a leader. Set it on
-	// one replica of a group.
+	// Campaign has the replica stand for election immediately, unless the group has a leader. Set
+	// it on one replica of a group.
 	Campaign bool
 	// Vet, if not nil, checks a command before this node proposes it, forwarded commands included.
 	// An error refuses the command with CodeBadRequest. Once in the log, a command that the machine

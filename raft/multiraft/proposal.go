@@ -10,24 +10,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// proposal is a command, or a change of the membership, on its way through a group's log.
+// proposal is a command, a change of the membership or a barrier, on its way through a group's log.
+// It passes from the worker's inbox to group.incoming, then to group.pending once it is in the log,
+// and to an applier once it is committed. Whoever holds it last calls finish. Proposals are pooled.
 type proposal struct {
 	caller
 	g            *group
 	data         []byte
 	change       *wire.ChangeSet // nil for a command
-	empty        bool            // an entry without content
-	cost         int
-	buffer       []byte // memory for data that is reused with the proposal
+	empty        bool            // a barrier, which is an entry without content
+	cost         int             // the bytes that it reserves
+	buffer       []byte          // memory for data that is reused with the proposal
 	validateCall machineCall
 }
 
 // Propose has group id's machine apply data and returns the result. data is copied. If another node
 // leads the group, the request is forwarded to it. During a planned hand-over it waits for the new
-// leader. If no leader is known otherwise, it fails at once with CodeNoLeader. Errors are
-// *wire.Error, and the code says whether the command may have been applied. If ctx ends before the
-// loop has taken the command, it is dropped: CodeTimeout. If ctx ends later, the command goes on
-// and may be applied: CodeUnknownOutcome.
+// leader. If no leader is known otherwise, it fails immediately with CodeNoLeader.
+//
+// Errors are *wire.Error, and the code says whether the command may have been applied. If ctx ends
+// before the loop has taken the command, it is dropped: CodeTimeout. If ctx ends later, the command
+// goes on and may be applied: CodeUnknownOutcome.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
 	return e.do(ctx, &request{group: id, op: opPropose, data: data})
 }
@@ -38,7 +41,8 @@ func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Res
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
 	r := &request{group: id, op: opPropose, data: data}
 	r.begin(e, context.Cause(ctx))
-	// the leader may change before wait is called, so start again then
+	// The request must be forwarded, but the leader may change before wait is called. So wait
+	// starts it again.
 	if r.forwardTo != wire.NoNode {
 		data := bytes.Clone(data)
 		return func() (Result, error) { return e.Propose(ctx, id, data) }
@@ -190,56 +194,57 @@ type pendingQueue struct {
 }
 
 // len returns the number of entries waited for.
-func (b *pendingQueue) len() int { return len(b.entries) - b.head }
+func (q *pendingQueue) len() int { return len(q.entries) - q.head }
 
-// add keeps what was proposed at index and term.
-func (b *pendingQueue) add(p pendingEntry) {
-	if n := b.len(); n > 0 {
-		last := &b.entries[len(b.entries)-1]
+// add appends the proposals of one entry.
+func (q *pendingQueue) add(p pendingEntry) {
+	if n := q.len(); n > 0 {
+		last := &q.entries[len(q.entries)-1]
 		assert.That(p.term > last.term || p.term == last.term && p.index > last.index,
 			"proposals in order: %d/%d after %d/%d", p.index, p.term, last.index, last.term)
 	}
-	if b.head >= b.len() { // also if some are left, because a busy group may never run empty
-		b.entries = slices.Delete(b.entries, 0, b.head)
-		b.head = 0
+	// Reclaim the space of finished entries even if others wait: a busy queue may never run empty.
+	if q.head >= q.len() {
+		q.entries = slices.Delete(q.entries, 0, q.head)
+		q.head = 0
 	}
-	b.entries = append(b.entries, p)
+	q.entries = append(q.entries, p)
 }
 
 // commit records that the entry at index is committed with term, and returns the proposals in it.
 // It fails the proposals that can no longer commit. For example, once index 7 has committed in term
 // 3, a proposal at index 9 of term 2 is lost, because terms never fall along a log.
-func (b *pendingQueue) commit(g *group, index wire.Index, term wire.Term) []*proposal {
-	for b.len() > 0 {
-		p := b.entries[b.head]
+func (q *pendingQueue) commit(g *group, index wire.Index, term wire.Term) []*proposal {
+	for q.len() > 0 {
+		p := q.entries[q.head]
 		if p.term == term && p.index == index {
-			return b.pop()
+			return q.pop()
 		}
 		if p.term >= term && p.index > index {
 			return nil
 		}
-		b.failFirst(g.errorf(wire.CodeNotApplied, "another leader's entry took its place"))
+		q.failFirst(g.errorf(wire.CodeNotApplied, "another leader's entry took its place"))
 	}
 	return nil
 }
 
-func (b *pendingQueue) pop() []*proposal {
-	props := b.entries[b.head].props
-	b.entries[b.head] = pendingEntry{}
-	b.head++
+func (q *pendingQueue) pop() []*proposal {
+	props := q.entries[q.head].props
+	q.entries[q.head] = pendingEntry{}
+	q.head++
 	return props
 }
 
 // failFirst fails the proposals of the oldest entry with why.
-func (b *pendingQueue) failFirst(why *wire.Error) {
-	for _, p := range b.pop() {
+func (q *pendingQueue) failFirst(why *wire.Error) {
+	for _, p := range q.pop() {
 		p.finish(Result{}, why)
 	}
 }
 
 // drop fails all proposals with why.
-func (b *pendingQueue) drop(why *wire.Error) {
-	for b.len() > 0 {
-		b.failFirst(why)
+func (q *pendingQueue) drop(why *wire.Error) {
+	for q.len() > 0 {
+		q.failFirst(why)
 	}
 }

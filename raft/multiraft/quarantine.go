@@ -7,7 +7,9 @@ import "flotilla/raft/wire"
 // may call it; the first cause is kept. Other groups continue.
 func (g *group) quarantine(cause error) {
 	fault := &wire.Error{
-		Code: wire.CodeQuarantined, Group: g.id, Cause: cause,
+		Code:   wire.CodeQuarantined,
+		Group:  g.id,
+		Cause:  cause,
 		Detail: "the replica on node " + g.e.cfg.Self.String() + " is out of service: see its status and events",
 	}
 	if !g.fault.CompareAndSwap(nil, fault) {
@@ -18,7 +20,7 @@ func (g *group) quarantine(cause error) {
 	g.changed()
 	g.e.emit(GroupQuarantined{Group: g.id, Err: cause})
 	g.w.inbox.enqueueTask(func(w *worker) { w.evict(g) })
-	g.e.appliers.put(g, nil)
+	g.e.appliers.put(g, nil) // an applier sees the fault, and fails the requests that wait there
 }
 
 // Quarantine takes this node's replica of group id out of service, for damage found outside the

@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// serveReads answers the parked reads that the applied index has reached.
+// serveReads answers the parked reads whose index the machine has applied. A read is parked at the
+// applier from when it knows its index until then.
 func (a *applier) serveReads(g *group) {
 	if n := g.apply.reached(wire.Index(g.applied.Load())); n > 0 {
 		g.w.inbox.callers.Expect(n)
@@ -21,11 +22,13 @@ func (a *applier) serveReads(g *group) {
 	}
 }
 
-// serve answers and removes the first n parked reads. They share one machine call until a query
-// fails, because such a call costs more than a typical query.
+// serve answers and removes the first n parked reads. They share one guarded call of the machine
+// (callMachine), because the guard costs more than a typical query. A query that fails ends that
+// call, and the next call continues with the read after it.
 func (a *applier) serve(g *group, n int) {
-	served, inQuery := 0, false
-	// also after a Goexit
+	served := 0
+	inQuery := false // an error must come from the machine's Query, and not from this code
+	// This is deferred so that it also runs if the machine calls runtime.Goexit.
 	defer func() { g.apply.parked = slices.Delete(g.apply.parked, 0, served) }()
 	ask := func() error {
 		for ; served < n; served++ {
@@ -36,7 +39,7 @@ func (a *applier) serve(g *group, n int) {
 			case r.cancelled():
 				r.release()
 			case r.op == opWait || r.concurrent:
-				r.finish(nil, nil)
+				r.finish(nil, nil) // the caller only waits for the index
 			default:
 				inQuery = true
 				value, err := g.machine.Query(r.request)
@@ -44,7 +47,7 @@ func (a *applier) serve(g *group, n int) {
 					return err
 				}
 				inQuery = false
-				a.call.age.Store(0)
+				a.call.age.Store(0) // each answer is progress, so the call is not stuck
 				r.finish(bytes.Clone(value), nil)
 			}
 		}
@@ -119,7 +122,8 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 			return err
 		}, func(err error) {
 			err = g.queryError("QueryConcurrent", err)
-			// the query may have seen what a failed Apply left behind
+			// Discard the answer after a fault: the query may have seen what a failed Apply
+			// left behind.
 			if fault := g.fault.Load(); fault != nil {
 				err = fault
 			}

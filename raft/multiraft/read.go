@@ -23,8 +23,8 @@ type read struct {
 	request []byte
 	index   wire.Index
 	cost    int
-	// for a ConcurrentQuerier: finish only says that the index is applied, and queryConcurrently
-	// then asks
+	// concurrent is set for a ConcurrentQuerier. finish then only says that the index is applied,
+	// and queryConcurrently asks the machine afterwards.
 	concurrent bool
 }
 
@@ -74,11 +74,12 @@ func (e *Engine) query(ctx context.Context, id wire.GroupID, query []byte, op op
 
 // beginRead reserves memory for a query and queues it.
 func (r *request) beginRead() error {
-	g, cost := r.g, len(r.data)+commandOverhead
+	g := r.g
+	cost := len(r.data) + commandOverhead
 	if r.op == opQuery && g.e.halted.Load() {
 		return g.errorf(wire.CodeStorage, "the log has halted: ask another node")
 	}
-	// not reserve: reads continue when the disk is full
+	// Use reserveBytes and not reserve, because reads continue when the disk is full.
 	if err := g.reserveBytes(cost); err != nil {
 		return err
 	}
@@ -121,7 +122,8 @@ type readRound struct {
 	reads   []*read
 }
 
-// readTracker keeps one group's reads until they have an index. Owner: the worker.
+// readTracker keeps one group's linearizable reads until they have a read index. The reads that
+// wait are put into a round, and the core confirms or refuses the whole round. Owner: the worker.
 type readTracker struct {
 	// next numbers the rounds. A number must never repeat, or a late answer could confirm a newer
 	// read. So each start begins at a value drawn from Config.Seed.
@@ -136,18 +138,18 @@ type readTracker struct {
 }
 
 // startRound begins a round for the reads that wait.
-func (b *readTracker) startRound(core *raft.Core) {
-	if b.refused || len(b.rounds) >= maxReadRounds {
+func (t *readTracker) startRound(core *raft.Core) {
+	if t.refused || len(t.rounds) >= maxReadRounds {
 		return
 	}
-	b.waiting = dropAbandoned(b.waiting)
-	if len(b.waiting) == 0 {
+	t.waiting = dropAbandoned(t.waiting)
+	if len(t.waiting) == 0 {
 		return
 	}
-	b.next++
-	b.rounds = append(b.rounds, readRound{context: b.next, reads: b.waiting})
-	b.waiting = nil
-	core.ReadIndex(b.next)
+	t.next++
+	t.rounds = append(t.rounds, readRound{context: t.next, reads: t.waiting})
+	t.waiting = nil
+	core.ReadIndex(t.next)
 }
 
 // dropAbandoned forgets the reads whose callers have cancelled.
@@ -161,28 +163,28 @@ func dropAbandoned(reads []*read) []*read {
 	})
 }
 
-// handleReadIndex hands the reads of a confirmed round to the machine; those of a refused one wait
-// for the next.
-func (b *readTracker) handleReadIndex(g *group, a raft.Read) {
-	for i, round := range b.rounds {
-		if round.context != a.Context {
+// handleReadIndex takes the core's answer to a round. The reads of a confirmed round go to the
+// machine, and those of a refused round wait for the next.
+func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
+	for i, round := range t.rounds {
+		if round.context != answer.Context {
 			continue
 		}
-		b.rounds = append(b.rounds[:i], b.rounds[i+1:]...)
-		if a.Err != nil {
-			b.waiting = append(b.waiting, round.reads...)
-			b.refused = true
+		t.rounds = append(t.rounds[:i], t.rounds[i+1:]...)
+		if answer.Err != nil {
+			t.waiting = append(t.waiting, round.reads...)
+			t.refused = true
 			g.e.stats.readRetries.Add(1)
 			return
 		}
 
 		for _, r := range round.reads {
-			r.index = a.Index
+			r.index = answer.Index
 			if !g.e.appliers.read(r) {
 				r.finish(nil, g.stoppedError())
 			}
 		}
-		if len(b.waiting) > 0 {
+		if len(t.waiting) > 0 {
 			g.w.activate(g)
 		}
 		return
@@ -193,39 +195,39 @@ func (b *readTracker) handleReadIndex(g *group, a raft.Read) {
 // after limit ticks is repeated under a new number, because a message may be lost. If no leader is
 // known for limit ticks, all reads fail: that is longer than an election, so the majority is
 // probably lost.
-func (b *readTracker) tick(g *group, limit int) bool {
-	b.leaderless = min(b.leaderless, math.MaxInt32-1) + 1
+func (t *readTracker) tick(g *group, limit int) bool {
+	t.leaderless = min(t.leaderless, math.MaxInt32-1) + 1
 	if g.view.Load().leader != wire.NoNode {
-		b.leaderless = 0
+		t.leaderless = 0
 	}
-	if int(b.leaderless) > limit && len(b.waiting)+len(b.rounds) > 0 {
-		b.drop(g.errorf(wire.CodeNoLeader, "none for %v", time.Duration(b.leaderless)*g.e.cfg.Heartbeat))
+	if int(t.leaderless) > limit && len(t.waiting)+len(t.rounds) > 0 {
+		t.drop(g.errorf(wire.CodeNoLeader, "none for %v", time.Duration(t.leaderless)*g.e.cfg.Heartbeat))
 	}
 
-	for i := 0; i < len(b.rounds); i++ {
-		b.rounds[i].age++
-		if b.rounds[i].age > limit {
-			b.waiting = append(b.waiting, b.rounds[i].reads...)
-			b.rounds = append(b.rounds[:i], b.rounds[i+1:]...)
+	for i := 0; i < len(t.rounds); i++ {
+		t.rounds[i].age++
+		if t.rounds[i].age > limit {
+			t.waiting = append(t.waiting, t.rounds[i].reads...)
+			t.rounds = append(t.rounds[:i], t.rounds[i+1:]...)
 			i--
 		}
 	}
-	b.refused = false
-	b.waiting = dropAbandoned(b.waiting)
-	return len(b.waiting) > 0
+	t.refused = false
+	t.waiting = dropAbandoned(t.waiting)
+	return len(t.waiting) > 0
 }
 
 // drop answers all reads with err.
-func (b *readTracker) drop(err error) {
-	for _, round := range b.rounds {
+func (t *readTracker) drop(err error) {
+	for _, round := range t.rounds {
 		for _, r := range round.reads {
 			r.finish(nil, err)
 		}
 	}
-	for _, r := range b.waiting {
+	for _, r := range t.waiting {
 		r.finish(nil, err)
 	}
-	b.rounds, b.waiting = nil, nil
+	t.rounds, t.waiting = nil, nil
 }
 
 // A replica applies only what is durable on its own disk. If that disk hangs or is full, or if the
@@ -248,7 +250,10 @@ func (g *group) leaderFallback() *wire.Error {
 	}
 	why := cmp.Or(g.diskErr(), fmt.Errorf("the replica is %v", condition))
 	return &wire.Error{
-		Code: wire.CodeNotLeader, Group: g.id, Leader: leader, Cause: errReadAtLeader,
+		Code:   wire.CodeNotLeader,
+		Group:  g.id,
+		Leader: leader,
+		Cause:  errReadAtLeader,
 		Detail: fmt.Sprintf("on node %d %v", g.e.cfg.Self, why),
 	}
 }

@@ -29,7 +29,7 @@ func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
 
 // createGroup is CreateGroup with a callback, which must not block.
 func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone func(error)) {
-	made, ok := e.lockGroup(cfg.ID, onDone)
+	done, ok := e.lockGroup(cfg.ID, onDone)
 	if !ok {
 		return
 	}
@@ -37,25 +37,25 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 	_, exists := e.cfg.Log.State(cfg.ID)
 	switch {
 	case e.lookup(cfg.ID) != nil:
-		made(nil)
+		done(nil)
 		return
 	case cfg.Machine == nil && cfg.Fault == nil:
-		made(fmt.Errorf("create group %d: state machine is missing", cfg.ID))
+		done(fmt.Errorf("create group %d: state machine is missing", cfg.ID))
 		return
 	case exists:
-		made(e.AddGroup(cfg))
+		done(e.AddGroup(cfg))
 		return
 	}
 
 	update := wire.LogUpdate{Group: cfg.ID, Create: true, SetMembership: true, Membership: origin}
-	// a crash may have left snapshots of an earlier replica
+	// First drop any snapshots of an earlier replica, which a crash may have left.
 	e.dropSnapshots(cfg.ID, func(err error) {
 		if err != nil {
-			made(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
+			done(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
 			return
 		}
-		e.enqueueTask(cfg.ID, made, func(w *worker) {
-			w.commitUpdates(func() { made(e.AddGroup(cfg)) }, update)
+		e.enqueueTask(cfg.ID, done, func(w *worker) {
+			w.commitUpdates(func() { done(e.AddGroup(cfg)) }, update)
 		})
 	})
 }
@@ -67,6 +67,7 @@ func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot)
 	return e.await(ctx, id, func(onDone func(error)) { e.createLog(id, s, onDone) })
 }
 
+// createLog is LayGroup with a callback, which must not block.
 func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, onDone func(error)) {
 	done, ok := e.lockGroup(id, onDone)
 	if !ok {
@@ -76,18 +77,18 @@ func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, onDone func(error))
 		done(&wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  id,
-			Detail: "there is a log of it already",
+			Detail: "the group already has a log on this node",
 		})
 		return
 	}
-	made := wire.LogUpdate{Group: id, Create: true, SetMembership: true}
+	create := wire.LogUpdate{Group: id, Create: true, SetMembership: true}
 	reset := raft.MoveTo(id, wire.HardState{}, s, s.Term)
-	e.enqueueTask(id, done, func(w *worker) { w.commitUpdates(func() { done(nil) }, made, reset) })
+	e.enqueueTask(id, done, func(w *worker) { w.commitUpdates(func() { done(nil) }, create, reset) })
 }
 
-// lockGroup reserves group id for one creation or removal. If another is in progress, it calls
-// onDone and returns false. Otherwise the operation must end with done, which frees the group and
-// calls onDone, even if its caller has cancelled.
+// lockGroup reserves group id for one creation, restart or removal. If another is in progress, it
+// calls onDone with an error and returns false. Otherwise the operation must end with a call of
+// done, even if its caller has cancelled. done frees the group and calls onDone.
 func (e *Engine) lockGroup(id wire.GroupID, onDone func(error)) (done func(error), ok bool) {
 	if _, exists := e.lockedGroups.LoadOrStore(id, true); exists {
 		onDone(busyError(id))
@@ -143,18 +144,18 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	g.changed()
 	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was removed", e.cfg.Self)
 	if !g.fault.CompareAndSwap(nil, gone) {
-		e.stats.quarantined.Add(^uint64(0)) // it was out of service, and is no longer counted
+		e.stats.quarantined.Add(^uint64(0)) // subtract one: it was counted as out of service
 	}
 
-	var closed error
+	var closeErr error
 	remove := func(w *worker) {
 		w.removeGroup(g)
-		e.dropLog(w, g.id, func(err error) { done(errors.Join(closed, err)) })
+		e.dropLog(w, g.id, func(err error) { done(errors.Join(closeErr, err)) })
 	}
 	// Close the machine first, because it may still read entries. Then the worker drops the log,
 	// behind the group's earlier writes.
 	queued := e.appliers.submitLast(g, func() {
-		closed = g.closeMachine()
+		closeErr = g.closeMachine()
 		e.enqueueTask(id, onDone, remove)
 	})
 	if !queued {

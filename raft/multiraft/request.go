@@ -27,10 +27,11 @@ type request struct {
 	change   *wire.ChangeSet // for opChange
 	target   wire.NodeID     // for opTransfer
 	index    wire.Index      // for opWait
-	applied  wire.Index      // for an opQueryStale from a peer: how far the replica was before it
+	applied  wire.Index      // for a peer's opQueryStale: the applied index before the query
 	fromPeer bool            // another node forwarded it
 	onlyHere bool            // it must not be forwarded
-	// the callback of a Call or a forwardedProposal for the local answer; nil if wait is used
+	// callback receives the local answer for a Call or a forwardedProposal. It is nil if wait
+	// is used.
 	callback func(outcome)
 
 	g         *group
@@ -97,9 +98,9 @@ func (r *request) fail(err error) {
 func (r *request) handleResponse(out outcome) {
 	e := r.g.e
 	r.local, r.out = nil, out
-	w, ok := errors.AsType[*wire.Error](out.err)
-	if ok && r.mayForward() && w.Code == wire.CodeNotLeader && w.Leader != e.cfg.Self {
-		r.forwardTo = w.Leader
+	refusal, ok := errors.AsType[*wire.Error](out.err)
+	if ok && r.mayForward() && refusal.Code == wire.CodeNotLeader && refusal.Leader != e.cfg.Self {
+		r.forwardTo = refusal.Leader
 	}
 	if p := r.proposal; p != nil { // proposal.finish has counted it
 		if r.forwardTo != wire.NoNode {
@@ -114,7 +115,8 @@ func (r *request) handleResponse(out outcome) {
 		if out.err == nil && r.op != opWait {
 			e.stats.reads.Add(1)
 		}
-		// a stale read concerns no other replica, and leaves the group asleep
+		// Only a linearizable read counts as work. A stale one concerns no other replica, and
+		// leaves the group asleep.
 		if out.err == nil && r.op == opQuery {
 			r.g.countWork(1, len(out.result.Value))
 		}
@@ -160,23 +162,27 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 // leader and the result is true.
 func (r *request) redirected(err error) bool {
 	refusal, ok := errors.AsType[*wire.Error](err)
-	if !ok ||
-		r.op != opPropose ||
-		r.redirects == maxRedirects ||
-		refusal.Ambiguous() ||
-		!refusal.Retryable() && refusal.Code != wire.CodeUnknownGroup {
+	if !ok || r.op != opPropose || r.redirects == maxRedirects {
+		return false
+	}
+	mayWorkElsewhere := refusal.Retryable() || refusal.Code == wire.CodeUnknownGroup
+	if refusal.Ambiguous() || !mayWorkElsewhere {
 		return false
 	}
 
 	e := r.g.e
 	leader := cmp.Or(refusal.Leader, r.g.view.Load().leader)
-	if leader == r.forwardTo || leader == wire.NoNode && refusal.Code != wire.CodeStopped || e.closing.Load() {
+	noSuccessor := leader == wire.NoNode && refusal.Code != wire.CodeStopped
+	if leader == r.forwardTo || noSuccessor || e.closing.Load() {
 		return false
 	}
 
 	r.redirects++
-	r.proposal, r.forwardTo, r.out = nil, leader, outcome{}
-	// the local worker proposes it, or holds it until the hand-over ends
+	r.proposal = nil
+	r.forwardTo = leader
+	r.out = outcome{}
+	// Give the proposal to the local worker, which proposes it, or holds it until the
+	// hand-over ends.
 	if leader == e.cfg.Self || leader == wire.NoNode {
 		r.forwardTo = wire.NoNode
 		r.fail(r.beginProposal())

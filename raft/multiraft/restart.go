@@ -26,12 +26,13 @@ var ErrNoState = errors.New("the replica waits for the state of a peer")
 var ErrLogUnread = errors.New("the disk failed a read of the log")
 
 // afterFailedRead returns the fault of a replica whose core has stopped because the disk failed a
-// read. That error may be transient, so the replica starts again. But the earlier machine is not
-// closed then, and one that has a Close may hold what its successor needs. A FileMachine expects to
+// read. That error may be transient, so the replica normally starts again with a new machine
+// (ErrReopen). But the earlier machine is not closed then, and one that has a Close method may hold
+// resources that its successor needs (ErrLogUnread). A FileMachine is the exception: it expects to
 // be replaced in this way.
 func afterFailedRead(m StateMachine) error {
 	_, hasClose := m.(io.Closer)
-	if _, expects := m.(FileMachine); hasClose && !expects {
+	if _, isFileMachine := m.(FileMachine); hasClose && !isFileMachine {
 		return ErrLogUnread
 	}
 	return ErrReopen
@@ -54,9 +55,12 @@ func Passing(err error) bool {
 	if errors.Is(err, ErrReopen) || errors.Is(err, ErrNoState) {
 		return true
 	}
-	return errors.As(err, new(*startError)) && !errors.As(err, new(*restoreError)) &&
-		// the last: a newer one has replaced it
-		(Obstacle(err) || errors.Is(err, errLogNotReset) || errors.Is(err, snapshotstream.ErrNotHeld))
+	machineIntact := errors.As(err, new(*startError)) && !errors.As(err, new(*restoreError))
+	if !machineIntact {
+		return false
+	}
+	// ErrNotHeld means that a newer snapshot has replaced the one that was to be loaded.
+	return Obstacle(err) || errors.Is(err, errLogNotReset) || errors.Is(err, snapshotstream.ErrNotHeld)
 }
 
 // Obstacle reports whether err is a failure of the environment that says nothing about the data:
@@ -102,6 +106,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return err
 	}
 
+	// The earlier machine can serve again if its start met only a transient obstacle.
 	var intact *GroupConfig
 	if start, ok := errors.AsType[*startError](fault); ok && Passing(fault) && !errors.Is(fault, ErrReopen) {
 		intact = new(start.cfg)
@@ -112,9 +117,11 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return fmt.Errorf("restart group %d: state machine is missing", id)
 	}
 
-	// reads.next derives from the earlier seed, so no two salts are equal
+	// The new replica needs another seed. reads.next derives from the earlier seed, so no two salts
+	// are equal.
 	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load()))
-	cfg.pace, cfg.commit = r.Pace, func(u wire.LogUpdate) error {
+	cfg.pace = r.Pace
+	cfg.commit = func(u wire.LogUpdate) error {
 		return e.await(ctx, id, func(onDone func(error)) {
 			e.enqueueTask(id, onDone, func(w *worker) {
 				w.commitUpdates(func() { onDone(nil) }, u)
@@ -140,16 +147,18 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 func (g *group) quiesce(onDone func(error)) {
 	e := g.e
 	flushLog := func(w *worker) {
-		// the store takes no update of a damaged log
+		// The store takes no update of a damaged log, so there is nothing to wait for.
 		if state, _ := e.cfg.Log.State(g.id); state.Err != nil {
 			onDone(nil)
 			return
 		}
+		// An empty update is durable once all earlier updates of the group are.
 		w.commitUpdates(func() { onDone(nil) }, wire.LogUpdate{Group: g.id})
 	}
 	queued := e.appliers.submitLast(g, func() {
-		// waits for the concurrent queries in progress; later ones see the fault
-		g.excludeReaders()()
+		// Wait for the concurrent queries in progress. Later ones see the fault.
+		release := g.excludeReaders()
+		release()
 		// The worker evicts g first. Updates that it has collected in this turn are submitted
 		// before it takes the next task.
 		e.enqueueTask(g.id, onDone, flushLog)
@@ -162,7 +171,7 @@ func (g *group) quiesce(onDone func(error)) {
 // replace puts g in the place of old, which is out of service.
 func (w *worker) replace(old, g *group) {
 	w.removeGroup(old)
-	w.e.stats.quarantined.Add(^uint64(0))
+	w.e.stats.quarantined.Add(^uint64(0)) // subtracts one
 	w.e.groups.Store(g.id, g)
 	w.e.awake.Store(g, nil)
 	// Damage that was found while g was restored has been reported to old, which keeps its first

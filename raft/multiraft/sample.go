@@ -52,9 +52,9 @@ func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
 	return wire.Index(g.apply.lastCommand.Load()), ok
 }
 
-// Sample has the state of group id at its first entry without commands after the index after
-// written to w, by another goroutine and while the machine continues. ctx ends the wait for that
-// entry, and an error of w ends the writing. It wakes no group.
+// Sample writes a state of group id to w: the state at the first entry without commands whose index
+// is greater than after. Another goroutine does the writing, while the machine continues. ctx ends
+// the wait for that entry, and an error of w ends the writing. Sample wakes no group.
 func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, w io.Writer) (*Sample, error) {
 	g, err := e.servingGroup(id)
 	if err != nil {
@@ -116,10 +116,12 @@ func (a *applier) sampleAt(g *group, index wire.Index) error {
 		return err
 	})
 	s.index = index
-	switch {
-	case err != nil || frozen == nil:
+	if err != nil || frozen == nil {
 		s.finish(cmp.Or(err, errNotFrozen))
-	case !a.e.appliers.spawn(func() { s.finish(s.write(frozen)) }):
+		return nil
+	}
+	started := a.e.appliers.spawn(func() { s.finish(s.write(frozen)) })
+	if !started {
 		s.finish(errors.Join(errStopped, a.e.closeFrozen(g, frozen)))
 	}
 	return nil
@@ -131,7 +133,7 @@ func (s *Sample) write(frozen Frozen) error {
 	to := &snapshotWriter{to: s.to, g: g, call: new(machineCall)}
 	counted := int64(0)
 	err := g.e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
-		// nothing waits for a sample, so a slow one must not make the replica count as stuck
+		// Nothing waits for a sample, so a slow one must not make the replica count as stuck.
 		c.pause()
 		counted, err = frozen.WriteTo(to)
 		return err

@@ -41,9 +41,10 @@ import (
 //   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep
 //     (isStaleHeartbeatReply).
 //   - The loss of a node: its beacons have failed for an election timeout, or come from a new
-//     process (beacons.setAlive, peerLost). The followers of that node elect a new leader at once.
-//     A leader wakes only if it has no majority left. If the node said goodbye or is known to have
-//     died, its followers do not wait for that (worker.peerLeft, handleDeaths).
+//     process (beacons.setAlive, peerLost). The followers of that node elect a new leader
+//     immediately. A leader wakes only if it has no majority left. If the node said goodbye or is
+//     known to have died, its followers do not wait for the beacons to fail (worker.peerLeft,
+//     handleDeaths).
 //   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or
 //     members change, group.publish has the next beacons name the group (beacons.wakeMembers). The
 //     other nodes then wake it (beacons.handleBeacon, wakeIfReliesOn).
@@ -61,18 +62,18 @@ import (
 // sleepState is what the worker keeps about the sleep of one group.
 type sleepState struct {
 	ticking bool // the group is in worker.ticking
-	// it has slept since its view last changed, so other replicas may still sleep in reliance on
-	// that view
+	// slept says that the group has slept since its view last changed, so other replicas may still
+	// sleep in reliance on that view.
 	slept          bool
 	commitUnstored bool // a command was written to the log since storeCommit last ran
-	// what the core was last set to; an unfit replica is still ticked, so that its leader learns
-	// when it is fit
+	// unfit is what Core.SetUnfit was last told. An unfit replica is still ticked, so that its
+	// leader learns when it is fit again.
 	unfit bool
 
-	requiredTicks int32 // since requiredTracker.index last moved by time
+	requiredTicks int32 // ticks since requiredTracker.index last moved by time
 	awakeFor      int32 // ticks for which it stays awake after a request
-	// ticks since it woke or the state of a member became uncertain; a follower must have answered
-	// within them
+	// observedTicks counts the ticks since the group woke, or since the state of a member became
+	// uncertain. A follower counts as present only if it has answered within them.
 	observedTicks int32
 	members       []wire.NodeID // the other members, as the beacons count them
 }
@@ -96,7 +97,8 @@ func (w *worker) startTicking(g *group) {
 // tickSleep puts an idle leader to sleep. It runs before the core's tick, so that MsgSleep takes
 // the place of a heartbeat.
 func (w *worker) tickSleep(g *group) {
-	r, v := &g.sleep, g.view.Load()
+	sleep := &g.sleep
+	v := g.view.Load()
 	switch {
 	case !g.maySleep():
 	case v.role != raft.Leader:
@@ -109,15 +111,15 @@ func (w *worker) tickSleep(g *group) {
 		}
 	case w.draining || g.localCondition() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
 		g.core.Wake()
-	case r.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
-		r.slept = true
+	case sleep.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
+		sleep.slept = true
 	}
 
 	g.publishWake()
-	r.awakeFor = max(r.awakeFor-1, 0)
-	r.observedTicks++
+	sleep.awakeFor = max(sleep.awakeFor-1, 0)
+	sleep.observedTicks++
 	if g.core.Asleep() {
-		r.observedTicks = 0
+		sleep.observedTicks = 0
 	}
 }
 
@@ -137,10 +139,12 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 	return (g.e.cfg.Promote == nil || g.e.cfg.Promote(g.id, n)) && g.e.beacons.peerState(n).alive
 }
 
-// presence tells the leader's core how to count follower n, which it last heard quiet ticks ago.
-// Present: beacons pass both ways, and the replica there has answered since it was last uncertain.
-// Absent: its node is gone, and the group will be woken when it is back. Anything else is Doubtful
-// and keeps the group awake.
+// presence tells the leader's core how to count follower n, from which it last heard quiet
+// ticks ago:
+//   - Present: beacons pass both ways, and the replica there has answered since its state was last
+//     uncertain.
+//   - Absent: its node is gone, and the group will be woken when the node is back.
+//   - Doubtful: anything else. This keeps the group awake.
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.peerState(n); {
@@ -171,7 +175,7 @@ func (g *group) finishSleep() (stopTicking bool) {
 		return false
 	}
 	g.setAsleep(true)
-	g.required.index = max(g.required.index, g.snaps.applied) // no tick will make it required
+	g.required.index = max(g.required.index, g.snaps.applied) // without ticks, it would never rise
 	g.storeCommit()
 	// Config.Promote can change its answer without notice, so a leader with learners goes
 	// on asking.
@@ -235,16 +239,17 @@ func (p *applyPool) freeQueue(g *group) {
 	}
 }
 
-// attachBeaconState writes into a MsgSleep which process sends it and how many wake-ups that has
-// raised so far. The follower's checkSleep can then tell a MsgSleep that was overtaken by a restart
-// or a wake-up.
+// attachBeaconState writes into a MsgSleep which process sends it, and how many wake-ups that
+// process has raised for the receiver so far. The follower's checkSleep can then recognize a
+// MsgSleep that was overtaken by a restart or a wake-up.
 func (w *worker) attachBeaconState(m *wire.Message) {
-	m.Context, m.Hint = w.e.beacons.bootID, wire.Index(w.e.beacons.peerState(m.To).wakeUpsOut)
+	m.Context = w.e.beacons.bootID
+	m.Hint = wire.Index(w.e.beacons.peerState(m.To).wakeUpsOut)
 }
 
 // checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the
 // beacons to tell it when its leader is gone. If that notification may have come before m, it will
-// not come again, so the group is woken at once.
+// not come again, so the group is woken immediately.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.sleep.slept = true
 	if p := w.e.beacons.peerState(m.From); !p.alive || m.Context != p.bootID || uint64(m.Hint) < p.wakeUpsIn {

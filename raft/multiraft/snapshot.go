@@ -32,7 +32,7 @@ type snapshots struct {
 	machine Snapshotter // nil if the group makes no snapshots; it never changes
 
 	// What is stored, and how far the log has grown beyond it. These decide when a snapshot is due.
-	newest         wire.Index // of the newest stored snapshot, 0 for none
+	newest         wire.Index // the index of the newest stored snapshot, 0 for none
 	bytes          int64      // the size of its state
 	bytesSinceLast int64      // bytes of log since a snapshot last came due by size
 	age            *logAge    // nil until the log has had minSnapshotBytes or a snapshot
@@ -40,32 +40,34 @@ type snapshots struct {
 	// Making a snapshot, which may be a reference (snapshotrefer.go).
 	requests    []snapshotRequest // waiting callers of MakeSnapshot
 	wantedAfter wire.Index        // if not 0, only a snapshot after this index satisfies wanted
-	quietTicks  int32             // since the machine was last given an entry
+	quietTicks  int32             // ticks since the machine was last given an entry
 	backoff     int32             // ticks until the next try after a failure
 	saving      bool              // a state is being frozen or written
-	wanted      bool              // one is to be made as soon as the group is free
-	// one came due while the group was not free; after a quiet election timeout, this
-	// becomes wanted
+	wanted      bool              // a snapshot is to be made as soon as the group is free
+	// missed says that a snapshot came due while the group was not free. After a quiet election
+	// timeout, tick sets wanted instead.
 	missed      bool
 	referable   bool // GroupConfig.Referable
 	isReference bool // the newest snapshot is a reference
 
 	// Compacting the log (compaction.go).
-	compact            bool  // try it in the next turn
+	compact            bool  // try to compact in the next turn
 	followerCatchingUp bool  // a transfer moves, or its follower is still behind after it
 	compactIn          uint8 // ticks until compact is set again, 0 for never
-	// the applied index that the core has been told; it lags behind group.applied
+	// applied is the applied index that the core has been told. It lags behind group.applied.
 	applied wire.Index
 	log     logSizes // how many bytes of log follow an index
 
 	// Transfers to followers (snapshotsend.go) and from the leader (snapshotinstall.go).
-	// the followers that the core has named in this turn, and the postponed ones
+	//
+	// needs lists the followers for which the core has asked for a snapshot in this turn, and the
+	// postponed ones.
 	needs      []raft.SnapshotNeed
 	sends      []*snapshotSend // one per follower at most; each holds back compaction
 	installing *installation   // nil unless an install is in progress
 }
 
-// logAge is what dueByAge goes by.
+// logAge records when a snapshot last came due, so that dueByAge can tell how old the log is.
 type logAge struct {
 	// A snapshot last came due after the entry at index. logSizes.total and the engine's tick are
 	// of that moment.
@@ -77,7 +79,7 @@ type logAge struct {
 
 // snapshotRequest is a caller of MakeSnapshot.
 type snapshotRequest struct {
-	from   wire.Index // one of this index or later will do
+	from   wire.Index // any snapshot at this index or later will do
 	file   bool       // a reference will not do
 	onDone func(wire.Snapshot, error)
 }
@@ -91,7 +93,8 @@ type snapshotRequest struct {
 // grows. It grows by doubling, because replicas learn a state's size at different times and should
 // still agree.
 func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
-	s, size := &g.snaps, int64(e.Size())
+	s := &g.snaps
+	size := int64(e.Size())
 	if s.machine == nil {
 		return false
 	}
@@ -114,7 +117,8 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 		return w.dueByAge(s, e.Index)
 	}
 
-	s.bytesSinceLast, s.age = 0, &logAge{index: e.Index, total: s.log.total, tick: w.e.ticks.Load()}
+	s.bytesSinceLast = 0
+	s.age = &logAge{index: e.Index, total: s.log.total, tick: w.e.ticks.Load()}
 	// If the group is not free, skip this snapshot: a delayed one would match no other replica's.
 	// tick makes up for it once the group is quiet.
 	s.missed = !s.canStart()
@@ -159,13 +163,13 @@ func (w *worker) takeSnapshot(g *group) {
 		return
 	}
 
-	file := !g.mayRefer(&g.view.Load().members) ||
-		slices.ContainsFunc(s.requests, func(a snapshotRequest) bool { return a.file })
+	needsFile := !g.mayRefer(&g.view.Load().members) ||
+		slices.ContainsFunc(s.requests, func(req snapshotRequest) bool { return req.file })
 	s.refresh(w.e, g)
-	// made here, or sent by a peer
-	if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut {
+	// The store may have a recent snapshot already, which was made here or sent by a peer.
+	if have := w.e.newestReadable(g.id, needsFile); have.Index >= g.handedOut {
 		s.wanted = have.Index <= s.wantedAfter
-		s.completeRequests(have, file)
+		s.completeRequests(have, needsFile)
 		return
 	}
 
@@ -174,8 +178,9 @@ func (w *worker) takeSnapshot(g *group) {
 		w.snapshotFailed(g, err)
 		return
 	}
-	s.saving, s.wanted, s.wantedAfter = true, false, 0
-	w.e.appliers.submit(applyJob{g: g, freeze: &freezeRequest{state: state, mayRefer: !file}})
+	s.saving = true
+	s.wanted, s.wantedAfter = false, 0
+	w.e.appliers.submit(applyJob{g: g, freeze: &freezeRequest{state: state, mayRefer: !needsFile}})
 }
 
 // canStart reports whether a snapshot could be made now.
@@ -217,7 +222,9 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 	s.bytes = bytes
 	s.isReference = false
 	if at, source := e.newestReference(g.id); source != nil {
-		s.newest, s.bytes, s.isReference = at.Index, source.Size(), true
+		s.newest = at.Index
+		s.bytes = source.Size()
+		s.isReference = true
 	}
 	if at := uint64(s.newest); g.snapshot.Swap(at) != at {
 		g.changed()
@@ -239,13 +246,13 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	})
 }
 
-// completeRequests answers the callers of MakeSnapshot for which state will do. isFile says that it
-// is known to have a file.
+// completeRequests answers the callers of MakeSnapshot that are satisfied by the snapshot state.
+// isFile says that the snapshot is known to be a file, and not a reference.
 func (s *snapshots) completeRequests(state wire.Snapshot, isFile bool) {
-	s.requests = slices.DeleteFunc(s.requests, func(a snapshotRequest) bool {
-		served := state.Index >= a.from && (isFile || !a.file)
+	s.requests = slices.DeleteFunc(s.requests, func(req snapshotRequest) bool {
+		served := state.Index >= req.from && (isFile || !req.file)
 		if served {
-			a.onDone(state, nil)
+			req.onDone(state, nil)
 		}
 		return served
 	})
@@ -253,8 +260,8 @@ func (s *snapshots) completeRequests(state wire.Snapshot, isFile bool) {
 
 // failRequests fails all callers of MakeSnapshot.
 func (s *snapshots) failRequests(why *wire.Error) {
-	for _, a := range s.requests {
-		a.onDone(wire.Snapshot{}, why)
+	for _, req := range s.requests {
+		req.onDone(wire.Snapshot{}, why)
 	}
 	s.requests = nil
 }
@@ -284,14 +291,16 @@ func (s *snapshots) tick(w *worker, g *group) {
 
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
-	return !s.saving && !s.wanted && !s.missed && !s.compact && int(s.backoff)+int(s.compactIn)+len(s.sends) == 0
+	hasWork := s.saving || s.wanted || s.missed || s.compact
+	waits := s.backoff != 0 || s.compactIn != 0 || len(s.sends) != 0
+	return !hasWork && !waits
 }
 
 // drop fails the waiting callers, the transfers and the install of a replica that stops.
 func (s *snapshots) drop(why *wire.Error) {
 	s.failRequests(why)
-	for _, x := range s.sends {
-		x.cancel(why)
+	for _, send := range s.sends {
+		send.cancel(why)
 	}
 	if t := s.installing; t != nil {
 		s.installing = nil

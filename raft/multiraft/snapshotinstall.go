@@ -10,8 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// installation is the install of a received and stored snapshot into this replica.
-// snapshotstream/DESIGN.md has the steps. Immutable.
+// installation is the install of a received and stored snapshot into this replica. It is immutable.
+// The worker pauses the core (beginInstall), an applier restores the machine (install), and the
+// worker then has the log moved to the snapshot (finishInstall). snapshotstream/DESIGN.md has all
+// the steps.
 type installation struct {
 	state  wire.Snapshot
 	onDone func(error)
@@ -54,6 +56,8 @@ func (g *group) takesNoSnapshots() *wire.Error {
 	return g.errorf(wire.CodeBadRequest, "its state machine takes no snapshots")
 }
 
+// handleSnapshotOffer is the worker's part of OfferSnapshot. It asks the core whether it wants the
+// snapshot, and passes the answer to onDone.
 func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error)) {
 	if w.halted || g.core == nil {
 		onDone(g.outOfService())
@@ -62,21 +66,21 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 
 	wanted := false
 	w.withActiveCore(g, func(core *raft.Core) {
-		if m.Relayed() { // only the catalog is passed on without a leader
+		if m.Relayed() { // only group 0's snapshots may come from a node that does not lead
 			wanted = g.id == wire.MetadataGroup && core.AnnounceCommitted(m) == nil && core.WantsSnapshot(m.Index)
 			return
 		}
 		wanted = w.stepCore(g, &m) && core.WantsSnapshot(m.Index)
 	})
 	if g.snaps.machine == nil {
-		if wanted { // it can never catch up
+		if wanted { // the replica can never catch up
 			g.quarantine(errNoRestore)
 		}
 		onDone(g.takesNoSnapshots())
 		return
 	}
 
-	// on this code the sender keeps its log: see group.stillInstalling
+	// CodeOverloaded makes the sender keep its log: see group.stillInstalling.
 	if g.snaps.installing != nil {
 		onDone(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
@@ -85,7 +89,7 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		onDone(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
-	// a leader of an older release does not say so
+	// A replica that awaits a snapshot is behind. A leader of an older release does not tell it so.
 	g.required.index = max(g.required.index, g.handedOut+1)
 	onDone(nil)
 }
@@ -122,28 +126,28 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, onDone func(e
 }
 
 // beginInstall queues the restore behind the entries already handed to the machine. The core hands
-// out no more until it ends (I18).
-func (w *worker) beginInstall(g *group, t *installation) {
+// out no more until the install ends (invariant I18 of package raft).
+func (w *worker) beginInstall(g *group, inst *installation) {
 	if w.halted || g.core == nil {
-		t.onDone(g.outOfService())
+		inst.onDone(g.outOfService())
 		return
 	}
 	err := error(g.errorf(wire.CodeQuarantined, "the core failed"))
-	w.withActiveCore(g, func(core *raft.Core) { err = core.BeginInstall(t.state) })
+	w.withActiveCore(g, func(core *raft.Core) { err = core.BeginInstall(inst.state) })
 	switch {
 	case errors.Is(err, raft.ErrSnapshotOld):
-		t.onDone(nil)
+		inst.onDone(nil)
 	case err != nil:
-		t.onDone(&wire.Error{Code: wire.CodeNotApplied, Group: g.id, Cause: err})
+		inst.onDone(&wire.Error{Code: wire.CodeNotApplied, Group: g.id, Cause: err})
 	default:
-		g.snaps.installing = t
-		w.e.appliers.submit(applyJob{g: g, install: t})
+		g.snaps.installing = inst
+		w.e.appliers.submit(applyJob{g: g, install: inst})
 	}
 }
 
-// install is the applier's part. It restores the data before it advances the applied index, so a
-// watcher is never ahead of the data.
-func (a *applier) install(g *group, t *installation) error {
+// install is the applier's part of an installation. It restores the data before it advances the
+// applied index, so a watcher is never ahead of the data.
+func (a *applier) install(g *group, inst *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
 	g.apply.awaitFreeze()
 	if fault := g.fault.Load(); fault != nil { // the freeze may have broken the machine
@@ -152,13 +156,13 @@ func (a *applier) install(g *group, t *installation) error {
 
 	release := g.excludeReaders()
 	defer release()
-	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
+	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: inst.state.Index, Term: inst.state.Term})
 	if err == nil {
 		var duty *throttle.Duty
 		if a.e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
 			duty = throttle.NewDuty(a.e.Yielding)
 		}
-		err = a.e.load(g.snaps.machine, g.id, &t.state, func(bytes int) error {
+		err = a.e.load(g.snaps.machine, g.id, &inst.state, func(bytes int) error {
 			duty.Record(a.e.ctx, bytes)
 			return a.e.stopReason(g)
 		})
@@ -170,26 +174,26 @@ func (a *applier) install(g *group, t *installation) error {
 	}
 	if err == nil {
 		crashpoint.Here(crashpoint.InstallRestored)
-		g.commit.Store(max(g.commit.Load(), uint64(t.state.Index)))
-		g.applied.Store(uint64(t.state.Index))
-		g.apply.lastCommand.Store(uint64(t.state.Index))
-		g.durableApplied.Store(uint64(t.state.Index))
+		g.commit.Store(max(g.commit.Load(), uint64(inst.state.Index)))
+		g.applied.Store(uint64(inst.state.Index))
+		g.apply.lastCommand.Store(uint64(inst.state.Index))
+		g.durableApplied.Store(uint64(inst.state.Index))
 	}
-	g.w.inbox.enqueueTask(func(w *worker) { w.finishInstall(g, t, err) })
+	g.w.inbox.enqueueTask(func(w *worker) { w.finishInstall(g, inst, err) })
 	return nil
 }
 
 // finishInstall is the worker's part after the restore. If err is not nil, the machine is
 // unchanged.
-func (w *worker) finishInstall(g *group, t *installation, err error) {
-	if g.snaps.installing != t || g.core == nil {
+func (w *worker) finishInstall(g *group, inst *installation, err error) {
+	if g.snaps.installing != inst || g.core == nil {
 		return // the replica stopped meanwhile, and drop has answered
 	}
 	g.snaps.installing = nil
 	if err != nil {
 		w.withActiveCore(g, func(core *raft.Core) { core.AbandonInstall() })
 		w.e.emit(SnapshotFailed{Group: g.id, Err: err})
-		t.onDone(&wire.Error{
+		inst.onDone(&wire.Error{
 			Code:   wire.CodeStorage,
 			Group:  g.id,
 			Cause:  err,
@@ -202,17 +206,17 @@ func (w *worker) finishInstall(g *group, t *installation, err error) {
 	w.withActiveCore(g, func(core *raft.Core) {
 		core.Installed()
 		if core.Err() == nil {
-			w.advanceToSnapshot(g, &t.state)
+			w.advanceToSnapshot(g, &inst.state)
 			err = nil
 		}
 	})
-	t.onDone(err)
+	inst.onDone(err)
 }
 
 // advanceToSnapshot advances the worker's state of g to the installed snapshot s.
 func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	g.handedOut, g.appliedTerm = s.Index, s.Term
-	// what the log had beyond s was never committed
+	// Whatever the log had beyond s was never committed, so it need not be replayed.
 	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index)))
 	g.pending.advanceToSnapshot(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
@@ -246,9 +250,9 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 // advanceToSnapshot fails the proposals that an installed snapshot overtakes. Up to its index the
 // outcome is unknown, because the snapshot does not say which entries it includes. Later proposals
 // of an earlier term can never commit.
-func (b *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.Term) {
-	for b.len() > 0 {
-		p := b.entries[b.head]
+func (q *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.Term) {
+	for q.len() > 0 {
+		p := q.entries[q.head]
 		if p.index > index && p.term >= term {
 			return
 		}
@@ -256,6 +260,6 @@ func (b *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.T
 		if p.index > index {
 			why = g.errorf(wire.CodeNotApplied, "another leader's entry took its place")
 		}
-		b.failFirst(why)
+		q.failFirst(why)
 	}
 }

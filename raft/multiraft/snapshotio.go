@@ -16,9 +16,9 @@ import (
 // without an error, so the engine checks all that it can see of them.
 
 // RestoreNote is a node's durable record of the last Restore of a machine on disk. Such a machine
-// stores only the index, and a crash can come between its Restore and the move of the log. If the
-// snapshot is then lost, nothing else shows that the log's entries up to that index may be others
-// than those in the state.
+// stores only the index, without the term, and a crash can come between its Restore and the move of
+// the log. If the snapshot is then lost, only this note shows that the log's entries up to that
+// index may differ from those in the state.
 type RestoreNote struct {
 	Index wire.Index
 	Term  wire.Term
@@ -53,8 +53,8 @@ func (e *restoreError) Unwrap() error { return e.cause }
 // Other errors leave it unchanged: those of the store and of onChunk, wire.ErrNoSpace, and a stop
 // of the engine.
 func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk func(bytes int) error) error {
-	var broken error
-	undefined := false // even if a damaged snapshot was the cause
+	var broken error   // a *restoreError, if the machine is to blame
+	undefined := false // the machine's state is undefined, even if a damaged snapshot was the cause
 	err := e.cfg.Snapshots.Load(id, s.Index, func(r io.Reader) error {
 		from := &restoreReader{from: r, e: e, onChunk: onChunk}
 		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
@@ -64,6 +64,8 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 		from.close()
 		undefined = guard.Aborted(err)
 		if err == nil {
+			// A Restore that succeeds without the whole state has left a partial one. Record that,
+			// so that a later start does not trust it.
 			err = from.checkEnd()
 			if err != nil {
 				undefined = true
@@ -74,14 +76,16 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 				}))
 			}
 		}
-		if undefined || err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace) {
+		machineFailed := err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace)
+		if undefined || machineFailed {
 			broken = &restoreError{cause: err}
 		} else if from.err != nil && !errors.Is(err, from.err) {
-			// the store must learn of damage, whatever the machine makes of it
+			// The store must learn of damage, whatever error the machine has returned.
 			err = fmt.Errorf("%w: %w", err, from.err)
 		}
 		return err
 	})
+	// If the snapshot proves damaged, an ordinary error of Restore was a correct refusal.
 	if broken != nil && (undefined || !errors.Is(err, snapshotstream.ErrCorrupt)) {
 		return broken
 	}
@@ -108,52 +112,53 @@ type restoreReader struct {
 }
 
 // Read implements io.Reader.
-func (w *restoreReader) Read(p []byte) (n int, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (r *restoreReader) Read(p []byte) (n int, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	switch {
-	case w.closed:
+	case r.closed:
 		return 0, errReturned
-	case w.eof:
+	case r.eof:
 		return 0, io.EOF
-	case w.err != nil:
-		return 0, w.err
+	case r.err != nil:
+		return 0, r.err
 	}
 
-	w.call.pause()
-	defer w.call.resume()
-	err = cmp.Or(w.e.stopReason(nil), w.onChunk(w.last))
+	r.call.pause()
+	defer r.call.resume()
+	err = cmp.Or(r.e.stopReason(nil), r.onChunk(r.last))
 	if err == nil {
-		n, err = w.from.Read(p)
+		n, err = r.from.Read(p)
 	}
 
-	w.last, w.bytes = n, w.bytes+int64(n)
-	w.eof = err == io.EOF
-	if !w.eof {
-		w.err = err
+	r.last = n
+	r.bytes += int64(n)
+	r.eof = err == io.EOF
+	if !r.eof {
+		r.err = err
 	}
 	return n, err
 }
 
 // close ends the machine's access. From then on the fields need no lock.
-func (w *restoreReader) close() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.closed = true
+func (r *restoreReader) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
 }
 
-// checkEnd returns an error unless a Restore that has returned nil has had the whole state,
-// verified.
-func (w *restoreReader) checkEnd() error {
-	if w.eof {
+// checkEnd is called after Restore has returned nil. It returns an error unless the machine has
+// read the whole state, and the store has verified it.
+func (r *restoreReader) checkEnd() error {
+	if r.eof {
 		return nil
 	}
-	if w.err != nil {
+	if r.err != nil {
 		return fmt.Errorf("the state machine's Restore returned nil although a read had failed after %d bytes: it must return that error: %w",
-			w.bytes, w.err)
+			r.bytes, r.err)
 	}
-	if err := CheckConsumed(w.from); err != nil {
-		return fmt.Errorf("after %d bytes of the snapshot: %w", w.bytes, err)
+	if err := CheckConsumed(r.from); err != nil {
+		return fmt.Errorf("after %d bytes of the snapshot: %w", r.bytes, err)
 	}
 	return nil
 }
@@ -205,8 +210,9 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 // bufioBytes is the size of the chunks in which a bufio.Writer passes small writes on.
 const bufioBytes = 4096
 
-// finish ends the machine's access, and returns the outcome of a WriteTo that has returned counted
-// and err.
+// finish ends the machine's access to the writer. counted and err are what WriteTo has returned.
+// The result is the outcome of the write: it is an error too if WriteTo has ignored a failed write,
+// or seems not to have flushed a bufio.Writer.
 func (w *snapshotWriter) finish(counted int64, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -32,8 +32,9 @@ type referenceStore interface {
 
 // mayRefer reports whether a snapshot of g may be a reference while it has these members.
 func (g *group) mayRefer(members *wire.Membership) bool {
-	_, keeps := g.e.cfg.Snapshots.(referenceStore)
-	return keeps && g.snaps.referable && len(members.Voters) > 1 && g.e.cfg.MayRefer != nil && g.e.cfg.MayRefer(g.id)
+	_, keepsReferences := g.e.cfg.Snapshots.(referenceStore)
+	possible := keepsReferences && g.snaps.referable && len(members.Voters) > 1
+	return possible && g.e.cfg.MayRefer != nil && g.e.cfg.MayRefer(g.id)
 }
 
 // newestReference returns the newest snapshot of group id if that is a reference. Otherwise the
@@ -58,8 +59,8 @@ func (e *Engine) newestReadable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	return file
 }
 
-// isSmallState reports whether a state of size bytes is always copied. That costs little beside the
-// log that led to it, and lets the replica repair itself.
+// isSmallState reports whether a state of size bytes is so small that it is always copied. The copy
+// costs little compared with the log that led to it, and lets the replica repair itself.
 func (e *Engine) isSmallState(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
 
 // WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take
@@ -69,11 +70,11 @@ func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
 	return g != nil && !e.isSmallState(size) && g.mayRefer(&g.view.Load().members)
 }
 
-// saveReference has a reference to frozen stored if the state is large, and reports whether it
-// will be.
+// saveReference queues a job that stores a reference to frozen, if the state is large. It reports
+// whether it has queued one.
 //
-// The only work for the disk is to remove older files, so the remover does it, and no copy of
-// another group is waited for.
+// The only work for the disk is to remove older files. So the job goes to the remover, where it
+// does not wait for the copy of another group's state.
 func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) bool {
 	r, ok := frozen.(referable)
 	if !ok {
@@ -97,7 +98,7 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 
 	e.remover.put(saverJob{
 		do: func() {
-			// a removed replica must not get a snapshot after its others were dropped
+			// A removed replica must not get a snapshot after its others were dropped.
 			err := e.stopReason(g)
 			if err == nil {
 				e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
@@ -109,8 +110,9 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 	return true
 }
 
-// lacksOwnCopy reports whether g must have a file to rebuild its machine from, and has none because
-// references took their place.
+// lacksOwnCopy reports whether g needs a snapshot file from which to rebuild its machine, and has
+// none because references took the place of files. That happens when g may not use references any
+// more, for example because members has only one voter.
 func (g *group) lacksOwnCopy(members *wire.Membership) bool {
 	if !g.snaps.referable || g.mayRefer(members) {
 		return false

@@ -31,33 +31,33 @@ type saverJob struct{ do, refuse func() }
 
 func newSaver() *saver { return &saver{wake: make(chan struct{}, 1)} }
 
-// put queues x, or refuses it after close.
-func (s *saver) put(x saverJob) {
+// put queues job, or refuses it after close.
+func (s *saver) put(job saverJob) {
 	s.mu.Lock()
 	open := !s.mu.closed
 	if open {
-		s.mu.queue = append(s.mu.queue, x)
+		s.mu.queue = append(s.mu.queue, job)
 	}
 	s.mu.Unlock()
 	if !open {
-		x.refuse()
+		job.refuse()
 		return
 	}
 	syncutil.Notify(s.wake)
 }
 
-// run does the next job; false when there is none.
+// run does the next job. It returns false if there is none.
 func (s *saver) run() bool {
 	s.mu.Lock()
 	if len(s.mu.queue) == 0 {
 		s.mu.Unlock()
 		return false
 	}
-	x := s.mu.queue[0]
+	job := s.mu.queue[0]
 	s.mu.queue[0] = saverJob{}
 	s.mu.queue = s.mu.queue[1:]
 	s.mu.Unlock()
-	x.do()
+	job.do()
 	return true
 }
 
@@ -87,8 +87,8 @@ func (s *saver) close() {
 	left := s.mu.queue
 	s.mu.queue, s.mu.closed = nil, true
 	s.mu.Unlock()
-	for _, x := range left {
-		x.refuse()
+	for _, job := range left {
+		job.refuse()
 	}
 }
 
@@ -97,19 +97,21 @@ type freezeRequest struct {
 	state    wire.Snapshot
 	mayRefer bool
 
-	lastCommand uint64 // group.run.lastCommand when the applier reached the request
+	lastCommand uint64 // applyState.lastCommand when the applier reached the request
 }
 
 // concurrentFreezer is a Snapshotter that can make a frozen state durable while it applies further
 // commands, as a keyspace does.
 type concurrentFreezer interface {
 	// FreezeBeside is Freeze, but may call resume once before it returns, when the state is fixed.
-	// The group then goes on. It passes a counter like that of a Progressor, which only its work on
-	// the disk raises.
+	// The group then goes on. resume is passed a counter like that of a Progressor, which only the
+	// freeze's own work on the disk raises.
 	FreezeBeside(resume func(progress *atomic.Uint64)) (Frozen, error)
 }
 
-// freeze has the machine freeze its state, which is then written while the machine continues.
+// freeze has the machine freeze its state, which is then written while the machine continues. A
+// concurrentFreezer is called in another goroutine, and the applier waits only until it calls
+// resume or returns.
 func (a *applier) freeze(g *group, req *freezeRequest) error {
 	e := a.e
 	req.lastCommand = g.apply.lastCommand.Load()
@@ -120,7 +122,7 @@ func (a *applier) freeze(g *group, req *freezeRequest) error {
 		})
 	}
 
-	resumed := make(chan error, 2) // for resume and the end; the applier takes the first
+	resumed := make(chan error, 2) // one for resume, one for the end; the applier takes the first
 	ended := make(chan struct{})
 	g.apply.frozen = ended
 	e.running.Go(func() {
@@ -187,7 +189,8 @@ func (e *Engine) endSave(g *group, state wire.Snapshot, frozen Frozen, err error
 // write copies a frozen state to a file of the store.
 func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
 	return e.cfg.Snapshots.Save(g.id, state, func(w io.Writer) error {
-		to, counted := &snapshotWriter{to: w, g: g}, int64(0)
+		to := &snapshotWriter{to: w, g: g}
+		var counted int64
 		err := e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
 			to.call = c
 			counted, err = frozen.WriteTo(to)
@@ -196,7 +199,7 @@ func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
 		if err := to.finish(counted, err); err != nil {
 			return err
 		}
-		// a removed replica must not get a snapshot after its others were dropped
+		// A removed replica must not get a snapshot after its others were dropped.
 		return e.stopReason(g)
 	})
 }
@@ -248,12 +251,13 @@ func (e *Engine) saverOf(g *group) *saver {
 	return e.saver
 }
 
-// addSaverIfBlocked starts another goroutine for the snapshots that wait, if all present ones are
-// in a machine's code. While one is in the store, the disk or its pace is the limit, and another
-// one would not help.
+// addSaverIfBlocked starts another goroutine for the snapshots that wait, if all present savers are
+// in a machine's code. inMachines is how many are. While a saver is in the store, the disk or its
+// pace is the limit, and another one would not help.
 func (e *Engine) addSaverIfBlocked(inMachines int) {
 	s := e.saver
-	if n := 1 + int(s.helpers.Load()); inMachines < n || n >= e.cfg.MaxApplyWorkers || !s.waiting() {
+	savers := 1 + int(s.helpers.Load())
+	if inMachines < savers || savers >= e.cfg.MaxApplyWorkers || !s.waiting() {
 		return
 	}
 	s.helpers.Add(1)

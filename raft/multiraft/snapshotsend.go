@@ -28,9 +28,9 @@ type snapshotSend struct {
 	urgentFrom int64
 }
 
-// startTransfers starts transfers to the followers that the core named in this turn. If all
-// SnapshotSends slots are taken, the follower is skipped, and the core names it again within an
-// election timeout.
+// startTransfers starts transfers to the followers for which the core has asked for a snapshot in
+// this turn. If all SnapshotSends slots are taken, a follower is skipped, and the core asks again
+// within an election timeout.
 func (w *worker) startTransfers(g *group) {
 	needs := g.snaps.needs
 	g.snaps.needs = needs[:0]
@@ -40,15 +40,15 @@ func (w *worker) startTransfers(g *group) {
 
 	term := g.core.Status().Term
 	for i, need := range needs {
-		// A postponed need may have outlasted its term, or have been named again.
-		if need.Term != term ||
-			slices.ContainsFunc(needs[i+1:], func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
+		// A postponed need may have outlasted its term, or the core may have repeated it.
+		sameFollower := func(n raft.SnapshotNeed) bool { return n.Node == need.Node }
+		if need.Term != term || slices.ContainsFunc(needs[i+1:], sameFollower) {
 			continue
 		}
 
 		g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
 		state := w.e.newestReadable(g.id, false)
-		// the newest was damaged, or a reference that has lapsed
+		// No snapshot is recent enough: the newest was damaged, or is a reference that has lapsed.
 		if state.Index == 0 || state.Index < need.Index {
 			if !g.snaps.saving {
 				w.takeSnapshot(g)
@@ -57,10 +57,11 @@ func (w *worker) startTransfers(g *group) {
 			continue
 		}
 
-		for _, x := range g.snaps.sends {
-			// failed or silent; it holds back compaction until it is replaced
-			if x.to == need.Node {
-				x.cancel(errStalled)
+		for _, transfer := range g.snaps.sends {
+			// An earlier transfer to this follower has failed or is silent. Cancel it, but keep it
+			// listed, so that it holds back compaction until it is replaced.
+			if transfer.to == need.Node {
+				transfer.cancel(errStalled)
 			}
 		}
 
@@ -71,8 +72,9 @@ func (w *worker) startTransfers(g *group) {
 	}
 }
 
-// postpone keeps need until the snapshot that is being made is there. If the core had to name the
-// follower again, the file of a busy machine could be replaced each time before it does.
+// postpone keeps need until the snapshot that is being made is there. Waiting for the core to ask
+// again could take for ever: a busy machine might replace its file each time before that, which
+// makes the reference lapse.
 func (s *snapshots) postpone(need raft.SnapshotNeed) {
 	if s.saving && s.referable {
 		s.needs = append(s.needs, need)
@@ -95,34 +97,35 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 
 	releaseSlot = false
 	ctx, cancel := context.WithCancelCause(w.e.ctx)
-	x := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
+	transfer := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
 	s := &g.snaps
-	x.urgentFrom = w.urgentFrom(s, x.to, state.Index)
-	s.sends = append(slices.DeleteFunc(s.sends, func(x *snapshotSend) bool { return x.to == need.Node }), x)
+	transfer.urgentFrom = w.urgentFrom(s, transfer.to, state.Index)
+	s.sends = slices.DeleteFunc(s.sends, func(old *snapshotSend) bool { return old.to == need.Node })
+	s.sends = append(s.sends, transfer)
 	report := func(r raft.SnapshotReport) {
-		g.w.inbox.enqueueTask(func(w *worker) { w.report(g, x, r) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.report(g, transfer, r) })
 	}
-	w.e.emit(SnapshotSending{Group: g.id, Peer: x.to, Index: state.Index})
+	w.e.emit(SnapshotSending{Group: g.id, Peer: transfer.to, Index: state.Index})
 	w.e.cfg.Courier.Send(ctx, m, need.Index, func() { report(raft.SnapshotProgress) }, func(err error) {
 		w.e.endSend()
-		g.w.inbox.enqueueTask(func(w *worker) { w.finishSend(g, x, state.Index, err) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.finishSend(g, transfer, state.Index, err) })
 	})
 }
 
-// report tells the core about x's progress. If x was dropped, it does not: the core would credit
-// the transfer that replaced x.
-func (w *worker) report(g *group, x *snapshotSend, r raft.SnapshotReport) {
-	if slices.Contains(g.snaps.sends, x) {
+// report tells the core about a transfer's progress. It ignores a transfer that was dropped,
+// because the core would credit the one that replaced it.
+func (w *worker) report(g *group, transfer *snapshotSend, r raft.SnapshotReport) {
+	if slices.Contains(g.snaps.sends, transfer) {
 		g.snaps.followerCatchingUp = r != raft.SnapshotFailed
-		w.withActiveCore(g, func(core *raft.Core) { core.ReportSnapshot(x.to, x.term, r) })
+		w.withActiveCore(g, func(core *raft.Core) { core.ReportSnapshot(transfer.to, transfer.term, r) })
 	}
 }
 
 // finishSend handles the end of a transfer. The follower counts as caught up only when it
 // acknowledges that its log has moved.
-func (w *worker) finishSend(g *group, x *snapshotSend, index wire.Index, err error) {
-	x.cancel(nil)
-	w.e.emit(SnapshotSent{Group: g.id, Peer: x.to, Index: index, Err: err})
+func (w *worker) finishSend(g *group, transfer *snapshotSend, index wire.Index, err error) {
+	transfer.cancel(nil)
+	w.e.emit(SnapshotSent{Group: g.id, Peer: transfer.to, Index: index, Err: err})
 	if w.halted || g.core == nil {
 		return
 	}
@@ -137,7 +140,7 @@ func (w *worker) finishSend(g *group, x *snapshotSend, index wire.Index, err err
 		report = raft.SnapshotFailed
 	}
 
-	w.report(g, x, report)
+	w.report(g, transfer, report)
 	if isSnapshotUnusable(err) {
 		w.withActiveCore(g, func(core *raft.Core) { w.requestNewerSnapshot(g, core) })
 	}
@@ -155,11 +158,11 @@ func (g *group) stillInstalling(err error) bool {
 // compaction that they held back.
 func (s *snapshots) cancelUnawaited(core *raft.Core) {
 	n := len(s.sends)
-	s.sends = slices.DeleteFunc(s.sends, func(x *snapshotSend) bool {
-		if core.AwaitsSnapshot(x.to, x.term) {
+	s.sends = slices.DeleteFunc(s.sends, func(transfer *snapshotSend) bool {
+		if core.AwaitsSnapshot(transfer.to, transfer.term) {
 			return false
 		}
-		x.cancel(errNotAwaited)
+		transfer.cancel(errNotAwaited)
 		return true
 	})
 	s.compact = s.compact || len(s.sends) < n
@@ -170,7 +173,7 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	g.snaps.refresh(w.e, g)
 	g.snaps.wantedAfter = g.snaps.newest
-	// with uncommitted entries, one more would not help
+	// If there are uncommitted entries, one more would not help.
 	if st := core.Status(); g.snaps.wantedAfter >= g.handedOut && st.Last == st.Commit {
 		_, _, _ = core.ProposeEmpty() // a deposed leader needs no snapshot
 	}
@@ -190,7 +193,8 @@ func isSnapshotUnusable(err error) bool {
 // slot free, unless there is only one. Otherwise it would compete with the learners of hundreds of
 // moving groups.
 func (e *Engine) beginSend(urgent bool) bool {
-	slots, now := int64(e.cfg.SnapshotSends), e.ticks.Load()
+	slots := int64(e.cfg.SnapshotSends)
+	now := e.ticks.Load()
 	if !urgent && now < e.urgentUntil.Load() {
 		slots = max(slots-1, 1)
 	}

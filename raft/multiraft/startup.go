@@ -22,7 +22,7 @@ type restored struct {
 	state   wire.GroupState
 	applied wire.Index
 	term    wire.Term // of the entry at applied, 0 if only the log knows it
-	partial bool      // the machine has kept what a Restore left that had not read the whole state
+	partial bool      // the machine has kept the result of a Restore that read only a part
 	damaged error     // what was wrong with the last snapshot that was found damaged
 }
 
@@ -70,8 +70,9 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 
 		// A machine on disk replays the log if that reaches back far enough, which is cheaper than
 		// a restore.
-		usable := !r.partial && r.applied+1 >= r.state.First
-		if r.applied == 0 || !usable || logLacks && r.applied < s.Index {
+		canReplay := !r.partial && r.applied+1 >= r.state.First
+		installCutOff := logLacks && r.applied < s.Index
+		if r.applied == 0 || !canReplay || installCutOff {
 			switch err := e.loadAtStart(cfg, r, &s, logLacks); {
 			case errors.As(err, new(*restoreError)):
 				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
@@ -79,11 +80,11 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
 				r.damaged = fmt.Errorf("snapshot at %d: %w", s.Index, err)
 				if e.newestReadable(cfg.ID, true).Index == s.Index {
-					// the store could not set it aside, so this loop would never end
+					// The store could not set the snapshot aside, so this loop would never end.
 					return r.damaged
 				}
 				continue
-			case errors.Is(err, wire.ErrNoSpace) && usable:
+			case errors.Is(err, wire.ErrNoSpace) && canReplay:
 				e.emit(SnapshotFailed{Group: cfg.ID, Err: err})
 				return nil // start from the old state; the log or a leader supplies the rest
 			case err != nil:
@@ -111,7 +112,7 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lo
 	if pace == nil {
 		pace = func(int) error { return nil }
 	}
-	if logLacks && !r.partial { // the note of a partial state must stay until that is replaced
+	if logLacks && !r.partial { // the note of a partial state must stay until the state is replaced
 		if err := e.recordRestore(machine, cfg.ID, record); err != nil {
 			return err
 		}
@@ -134,9 +135,9 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lo
 func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 	var why string
 	kind := raft.ErrInconsistent
-	_, restores := cfg.Machine.(Snapshotter)
+	_, canRestore := cfg.Machine.(Snapshotter)
 	switch term, err := e.cfg.Log.Term(cfg.ID, r.applied); {
-	case r.applied+1 < r.state.First && !restores:
+	case r.applied+1 < r.state.First && !canRestore:
 		return errNoRestore
 	case r.applied+1 < r.state.First:
 		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no local snapshot covers the gap",
@@ -176,7 +177,8 @@ func (e *Engine) logLacks(id wire.GroupID, state *wire.GroupState, s *wire.Snaps
 func (e *Engine) resetLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
 	commit := cfg.commit
-	// only the log writer may commit, and the caller may be a worker, which must not wait
+	// In a started engine only the log writer may commit. The caller may be a worker, which must
+	// not wait for it.
 	if commit == nil && e.started.Load() {
 		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errLogNotReset)
 	} else if commit == nil {

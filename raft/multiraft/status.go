@@ -39,9 +39,9 @@ type GroupStatus struct {
 	Refusing []wire.NodeID
 	// Unfit are the followers that decline the leadership, if the group is led here; immutable.
 	Unfit []wire.NodeID
-	// Behind are the members that await a snapshot, or lack what the leader applied some election
-	// timeouts or 64 MiB of log ago. A replica knows that of itself, and a leader of its followers'
-	// logs; immutable.
+	// Behind are the members that await a snapshot, or lack an entry that the leader applied some
+	// election timeouts or 64 MiB of log ago. Every replica knows whether it is behind itself, and
+	// a leader also knows which followers' logs are. The slice is immutable.
 	Behind []wire.NodeID
 	// WaitingBytes is the size of the commands and requests that wait here.
 	WaitingBytes int64
@@ -106,7 +106,7 @@ func (e *Engine) GroupStatus(id wire.GroupID) (GroupStatus, bool) {
 
 func (g *group) status() GroupStatus {
 	v, since := g.view.Load(), g.leaderSince.Load()
-	applied := wire.Index(g.applied.Load()) // before commit, which is never behind it
+	applied := wire.Index(g.applied.Load()) // read before commit, so that Commit >= Applied
 	s := GroupStatus{
 		ID:           g.id,
 		Role:         v.role,
@@ -126,7 +126,8 @@ func (g *group) status() GroupStatus {
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
 		heard := g.lastHeartbeatTick.Load()
-		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= uint32(outvotedElections*g.e.cfg.electionTicks())
+		recently := uint32(outvotedElections * g.e.cfg.electionTicks())
+		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= recently
 	}
 
 	peers := g.unhealthyPeers()
@@ -144,7 +145,8 @@ func (g *group) status() GroupStatus {
 // watchProgress counts the ticks for which a leader has had unapplied entries and its machine has
 // done nothing.
 func (g *group) watchProgress() {
-	applied, waits := g.applied.Load(), false
+	applied := g.applied.Load()
+	waits := false
 	done := applied + g.progressed()
 	if g.view.Load().role == raft.Leader && done == g.lastProgress {
 		_, last := g.e.cfg.Log.Bounds(g.id)
@@ -161,15 +163,15 @@ func (g *group) watchProgress() {
 // whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, no
 // entry takes two election timeouts.
 func (g *group) whyStuck() error {
-	still := g.noProgressTicks.Load()
+	idleTicks := g.noProgressTicks.Load()
 	switch {
 	case g.logFull():
 		return g.errorf(wire.CodeStorage, "the log has no space")
 	case g.noSpace.Load():
 		return g.errorf(wire.CodeStorage, "the state machine has no space")
-	case int(still) > 2*g.e.cfg.electionTicks():
+	case int(idleTicks) > 2*g.e.cfg.electionTicks():
 		return g.errorf(wire.CodeTimeout, "nothing applied for %v though entries wait",
-			time.Duration(still)*g.e.cfg.Heartbeat)
+			time.Duration(idleTicks)*g.e.cfg.Heartbeat)
 	}
 	return nil
 }

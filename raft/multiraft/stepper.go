@@ -19,9 +19,9 @@ type Stepper struct {
 	e        *Engine
 	forward  Forwarder
 	applier  applier
-	again    []bool // by worker: wants another turn at once
+	again    []bool // by worker: it wants another turn immediately
 	writing  bool
-	forwards []*Call // that wait for other nodes, in the order they were made
+	forwards []*Call // the calls that wait for other nodes, in the order they were made
 }
 
 // Work is a set of steps.
@@ -57,8 +57,8 @@ func (s *Stepper) Engine() *Engine { return s.e }
 // Tick lets one tick pass; the next turn acts on it.
 func (s *Stepper) Tick() { s.e.tick() }
 
-// Due returns which steps have something to do now. CommitDue is BeginCommit; while a commit is in
-// progress it is not due.
+// Due returns which steps have something to do now. CommitDue stands for BeginCommit, and is not
+// due while a commit is in progress.
 func (s *Stepper) Due() (due Work) {
 	for n, w := range s.e.workers {
 		if s.again[n] || len(w.inbox.wake) > 0 {
@@ -250,7 +250,9 @@ func (c *Call) finish(r Result, err error) {
 // forward is Engine.forward through the Forwarder.
 func (c *Call) forward() {
 	c.r.data = bytes.Clone(c.r.data) // a redirect needs it after the caller has reused its buffer
-	e, req, redirects := c.s.e, c.r.forwardRequest(), c.r.redirects
+	e := c.s.e
+	req := c.r.forwardRequest()
+	redirects := c.r.redirects
 	encoded, err := e.beginForward(&req)
 	if err != nil {
 		c.finish(Result{}, e.countFailure(err))
@@ -258,6 +260,7 @@ func (c *Call) forward() {
 	}
 
 	c.s.forwards = append(c.s.forwards, c)
+	// The reply and a cancellation both end the forward. Only the first of them gets true.
 	endForward := func() (first bool) {
 		at := slices.Index(c.s.forwards, c)
 		if at >= 0 {
@@ -277,7 +280,7 @@ func (c *Call) forward() {
 			c.finish(result, err)
 		}
 	})
-	if c.r.redirects != redirects { // the reply came at once, and the next forward has begun
+	if c.r.redirects != redirects { // the reply came immediately, and the next forward has begun
 		return
 	}
 

@@ -45,8 +45,8 @@ func (e *Engine) tick() {
 	e.ticks.Add(1)
 	e.foreground.tick()
 	e.beacons.tick()
-	// Go first runs the goroutine that was woken last. So group 0's heartbeats usually reach QUIC
-	// in time for the beacons' datagrams.
+	// Wake the worker of group 0 last, because Go first runs the goroutine that was woken last. Its
+	// heartbeats then usually reach QUIC in time to share the beacons' datagrams.
 	last := e.workerOf(wire.MetadataGroup)
 	for _, w := range e.workers {
 		if w != last {
@@ -59,7 +59,8 @@ func (e *Engine) tick() {
 	}
 }
 
-// expectElection moves the ticks off those of the other nodes. Any goroutine may call it.
+// expectElection moves this node's ticks to a random phase, away from those of the other nodes. Any
+// goroutine may call it.
 func (e *Engine) expectElection() { syncutil.Notify(e.electing) }
 
 // expectElectionIfLeaderless expects an election if g is awake and has no leader, or misses its

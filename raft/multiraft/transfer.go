@@ -45,6 +45,7 @@ func (r *request) beginTransfer() error {
 	return nil
 }
 
+// beginTransfer has the core start the hand-over. t then waits in g.transfer for a new leader.
 func (w *worker) beginTransfer(g *group, t *transferWait) {
 	if !t.accept() {
 		return
@@ -58,7 +59,7 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		return
 	}
 
-	// proposals would wait for it
+	// Refuse a voter that is behind, because proposals would wait until it has caught up.
 	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.membersBehind(), t.to) {
 		t.respond(outcome{
 			err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to),
@@ -72,7 +73,8 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 			g.transfer = g.transfer[:len(g.transfer)-1]
 			t.respond(outcome{err: g.toWireError(err)})
 		} else if g.view.Load().leader == t.to {
-			// this node has taken over while the request waited, so no change will settle it
+			// This node has taken over while the request waited, so no later change of leader will
+			// answer it.
 			g.completeTransfers(t.to)
 		}
 	})
@@ -89,7 +91,9 @@ func (g *group) completeTransfers(leader wire.NodeID) {
 			kept = append(kept, t)
 		default:
 			t.respond(outcome{err: &wire.Error{
-				Code: wire.CodeNotApplied, Group: g.id, Leader: leader,
+				Code:   wire.CodeNotApplied,
+				Group:  g.id,
+				Leader: leader,
 				Detail: "another node won the election",
 			}})
 		}
@@ -127,7 +131,7 @@ func (w *worker) handOver() (led int) {
 		led++
 		w.withActiveCore(g, func(core *raft.Core) {
 			if to := successor(core); to != wire.NoNode {
-				// a refusal is no harm: a transfer may be in progress already
+				// A refusal does no harm: a transfer may be in progress already.
 				_ = core.TransferTo(to)
 			}
 		})

@@ -8,9 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// turn is one pass over the groups that have work, and reports whether another should follow at
-// once. No phase waits for the network, the disk or a machine. The order of the phases matters;
-// DESIGN.md explains it.
+// turn is one pass over the groups that have work, and reports whether another should follow
+// immediately. The phases up to startReadRounds feed the cores. collect takes their output, and the
+// later phases act on it. No phase waits for the network, the disk or a machine. The order of the
+// phases matters; DESIGN.md explains it.
 func (w *worker) turn() (again bool) {
 	started := w.e.cfg.Now()
 	w.drainInbox()
@@ -35,6 +36,7 @@ func (w *worker) turn() (again bool) {
 // drainInbox empties the inbox. Proposals stay in it while the disk is behind: they will be packed
 // together. If the disk hangs they come out, so that their callers can go to the next leader.
 func (w *worker) drainInbox() {
+	// awaited is how many log batches must come back before the worker is below its limit again.
 	awaited := w.outstanding - maxOutstandingBatches + 1
 	if w.e.halted.Load() || w.e.full.Load() || w.stalled { // no batch comes back
 		awaited = 0
@@ -113,21 +115,21 @@ func (w *worker) step() {
 		assert.That(w.outstanding >= 0, "a worker got back more log batches than it gave")
 	}
 
-	for _, d := range w.inboxItems.durable {
-		if d.done != nil {
-			d.done()
+	for _, notice := range w.inboxItems.durable {
+		if notice.done != nil {
+			notice.done()
 			continue
 		}
-		w.withActiveCore(d.g, func(core *raft.Core) { core.Persisted(d.token) })
+		w.withActiveCore(notice.g, func(core *raft.Core) { core.Persisted(notice.token) })
 	}
 
-	for _, a := range w.inboxItems.applied {
-		w.withActiveCore(a.g, func(core *raft.Core) { core.Applied(a.index) })
-		// else a snapshot that was installed behind it was reported first
-		if a.index > a.g.snaps.applied {
-			a.g.appliedTerm, a.g.snaps.applied = a.term, a.index
+	for _, applied := range w.inboxItems.applied {
+		w.withActiveCore(applied.g, func(core *raft.Core) { core.Applied(applied.index) })
+		// The notice is out of date if a snapshot that was installed later was reported first.
+		if applied.index > applied.g.snaps.applied {
+			applied.g.appliedTerm, applied.g.snaps.applied = applied.term, applied.index
 		}
-		w.e.checkReady(a.g)
+		w.e.checkReady(applied.g)
 	}
 
 	for i := range w.inboxItems.messages {
@@ -153,46 +155,51 @@ func (w *worker) withActiveCore(g *group, do func(*raft.Core)) {
 	}
 }
 
-func (w *worker) stepMessage(l *inboundMessage) {
-	g := l.g
-	if g.core == nil || g.isStaleHeartbeatReply(&l.m) {
+// stepMessage gives one message to its group's core, unless the loop deals with it alone.
+// Afterwards it reads what the sender's loop has added to the message (annotateMessage).
+func (w *worker) stepMessage(in *inboundMessage) {
+	g := in.g
+	if g.core == nil || g.isStaleHeartbeatReply(&in.m) {
 		return
 	}
 	defer w.quarantineOnPanic(g)
-	if l.m.Type == wire.MsgGroupRefused {
-		w.refusedBy(g, &l.m)
+	if in.m.Type == wire.MsgGroupRefused {
+		w.refusedBy(g, &in.m)
 		return
 	}
 
-	if _, refuses := g.refused[l.m.From]; refuses {
-		delete(g.refused, l.m.From)
+	if _, refuses := g.refused[in.m.From]; refuses {
+		delete(g.refused, in.m.From)
 		g.publishRefusing()
 	}
-	if w.isVoteFromNonMember(g, &l.m) {
-		w.out.add(refusal(&l.m, wire.RefuseRemoved))
+	if w.isVoteFromNonMember(g, &in.m) {
+		w.out.add(refusal(&in.m, wire.RefuseRemoved))
 		return
 	}
-	if len(l.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.mayUseReserve(g.id)) {
+	// Drop entries while too much waits for the disk, unless the disk is full and the group may use
+	// its reserve.
+	if len(in.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.mayUseReserve(g.id)) {
 		w.e.stats.dropped.Add(1) // the leader probes until the disk has caught up
 		return
 	}
 
 	w.activate(g)
-	if l.m.Type == wire.MsgTimeoutNow { // a replica that has slept was not told lately
+	// Tell the core whether it is fit to take over. Ticks do that, but a sleeping replica has none.
+	if in.m.Type == wire.MsgTimeoutNow {
 		g.core.SetUnfit(w.unfit(g))
 	}
-	if !w.stepCore(g, &l.m) {
+	if !w.stepCore(g, &in.m) {
 		return
 	}
 
 	switch {
-	case carriesRequiredIndex(&l.m):
-		g.receiveRequiredIndex(&l.m)
-	case l.m.Type == wire.MsgReadIndex:
+	case carriesRequiredIndex(&in.m):
+		g.receiveRequiredIndex(&in.m)
+	case in.m.Type == wire.MsgReadIndex:
 		w.e.foreground.recordRequest(g)
 		g.keepAwake()
-	case l.m.Type == wire.MsgSleep && g.core.Asleep():
-		w.checkSleep(g, &l.m)
+	case in.m.Type == wire.MsgSleep && g.core.Asleep():
+		w.checkSleep(g, &in.m)
 	}
 	g.publishWake()
 }
@@ -229,7 +236,7 @@ func (w *worker) proposeGroup(g *group) {
 	g.incoming = slices.DeleteFunc(g.incoming, func(p *proposal) bool {
 		accepted := p.accept()
 		if !accepted {
-			g.release(p.cost) // dropped: its caller has cancelled with CodeTimeout (caller.cancel)
+			g.release(p.cost) // its caller has cancelled with CodeTimeout (caller.cancel)
 		}
 		return !accepted
 	})
@@ -302,6 +309,8 @@ func (w *worker) collect() {
 // empty entry and its epoch bump then share one batch.
 const readiesPerTurn = 2
 
+// collectGroup takes the Ready of g's core, and sorts its parts into the lists that the later
+// phases of the turn work on.
 func (w *worker) collectGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.publishWake()
@@ -320,7 +329,7 @@ func (w *worker) collectGroup(g *group) {
 		w.publishLeadership(g, rd)
 		for i := range rd.Messages {
 			w.annotateMessage(g, &rd.Messages[i])
-			// Spare: a redundant heartbeat
+			// Core.Spare reports whether the message is a redundant heartbeat.
 			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
 		if rd.Token != 0 {
@@ -386,14 +395,15 @@ func (w *worker) apply() {
 }
 
 func (w *worker) handleReadIndexes() {
-	for _, a := range w.readResults {
-		a.g.reads.handleReadIndex(a.g, a.read)
+	for _, result := range w.readResults {
+		result.g.reads.handleReadIndex(result.g, result.read)
 	}
 	clear(w.readResults)
 	w.readResults = w.readResults[:0]
 }
 
-// finish ends the turn. A group whose core has more to say is withActiveCoreed again at once.
+// finish ends the turn. A group whose core has another Ready stays active, and the next turn then
+// follows immediately.
 func (w *worker) finish() (again bool) {
 	w.e.stats.visits.Add(uint64(len(w.active)))
 	w.active = slices.DeleteFunc(w.active, func(g *group) bool {

@@ -18,19 +18,20 @@ type workTracker struct {
 	listed map[wire.GroupID]struct{}
 }
 
-// countWork counts requests that were served here, with the given number of bytes in all.
+// countWork counts requests that were served here, with the given number of bytes in all. Placement
+// uses the counts to even out the load. The first count since TakeWork also lists the group.
 func (g *group) countWork(requests, bytes int) {
 	work := uint32(requests + bytes/bytesPerWork)
 	if g.id == wire.MetadataGroup || g.work.Add(work) != work {
 		return
 	}
-	b := &g.e.workCounts
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.listed == nil {
-		b.listed = map[wire.GroupID]struct{}{}
+	tracker := &g.e.workCounts
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	if tracker.listed == nil {
+		tracker.listed = map[wire.GroupID]struct{}{}
 	}
-	b.listed[g.id] = struct{}{}
+	tracker.listed[g.id] = struct{}{}
 }
 
 // TakeWork returns the requests that each data group has had here since the last call. A command

@@ -13,7 +13,7 @@ import (
 // worker is the goroutine that runs the cores of a fixed share of the node's groups.
 //
 // A goroutine and a timer per group would not scale to thousands of groups, and each would send and
-// sync by itself. A worker instead collects the work of all its groups in its inbox and deals with
+// sync on its own. A worker instead collects the work of all its groups in its inbox and deals with
 // it in one pass, a turn (turn.go). A turn makes one Send per peer and lane, and one batch for the
 // log writer.
 //
@@ -31,11 +31,11 @@ import (
 //   - Once halted is set, the worker takes no more output from its cores, so the node votes and
 //     acknowledges no more.
 type worker struct {
-	// Any goroutine may use these. All other fields belong to the worker's own.
+	// Any goroutine may use these. All other fields belong to the worker's goroutine.
 	e      *Engine
 	number int // its index in Engine.workers
 	inbox  *inbox
-	// Engine.ticks at the last tick processed, which shows that the worker does not hang
+	// ticked is Engine.ticks at the last tick processed. It shows that the worker does not hang.
 	ticked  atomic.Int64
 	drained chan struct{} // closed once when a draining worker has nothing left
 
@@ -43,7 +43,7 @@ type worker struct {
 	groups         []*group  // all of them
 	ticking        []*group  // those that get ticks: all but the sleeping ones
 	active         []*group  // those to be visited in this turn, each once
-	expiredTenures []*tenure // leaderships that are over, and whose proposals may still be answered
+	expiredTenures []*tenure // past leaderships whose proposals may still be answered
 
 	// What one phase of a turn leaves for a later one. The memory is reused from turn to turn.
 	inboxItems  inboxItems        // taken out of the inbox
@@ -53,16 +53,17 @@ type worker struct {
 	batch       logBatch          // for persist
 	toApply     []applyJob        // for apply
 	readResults []readIndexResult // for handleReadIndexes
-	// the most groups that were ticking since freeBuffers last freed this memory
+	// peakTicking is the most groups that were ticking since freeBuffers last freed this memory.
 	peakTicking int
 
 	// How far the disk is behind this worker.
 	outstanding int // log batches on their way to the disk
 	stallTicks  int // ticks for which some have been outstanding and none has become durable
-	// stallTicks has reached an election timeout, and the leaderships were offered to others
+	// stalled says that stallTicks has reached an election timeout, and that the leaderships were
+	// offered to other nodes.
 	stalled bool
 	sawFull bool // Engine.full as of the last tick
-	halted  bool // the log has failed for good
+	halted  bool // the log has failed permanently
 
 	overload overload // whether turns take so long that ticks are withheld
 	draining bool     // Close has asked it to hand its leaderships over and finish the requests
@@ -76,8 +77,11 @@ type readIndexResult struct {
 
 func newWorker(e *Engine, number int) *worker {
 	return &worker{
-		e: e, number: number, inbox: newInbox(e.cfg.NodeBytes / e.cfg.Workers),
-		out: outbox{peers: map[wire.NodeID]*peerBuffer{}}, drained: make(chan struct{}),
+		e:       e,
+		number:  number,
+		inbox:   newInbox(e.cfg.NodeBytes / e.cfg.Workers),
+		out:     outbox{peers: map[wire.NodeID]*peerBuffer{}},
+		drained: make(chan struct{}),
 	}
 }
 
@@ -104,9 +108,11 @@ func (w *worker) loop(done <-chan struct{}) {
 }
 
 // yieldToCallers lets callers that are ready to run add their requests to the next turn. Go runs
-// the worker as soon as the first of them has woken it, so each would get a turn, datagrams and a
-// sync of its own. Callers that were just answered are expected back. A burst over many quiet
-// groups comes unannounced, so the worker yields once for whatever may begin one.
+// the worker as soon as the first of them has woken it, so each would otherwise get a turn,
+// datagrams and a sync of its own.
+//
+// Callers that were just answered are expected back. A burst over many quiet groups comes
+// unannounced, so the worker also yields once for any request that may begin one.
 func (w *worker) yieldToCallers() {
 	w.inbox.callers.Gather(w.inbox.requests)
 	if w.inbox.mayStartBurst() {

@@ -8,32 +8,36 @@ import (
 	"flotilla/raft/wire"
 )
 
-// foregroundLoad is what background work needs to know of the node's more urgent work.
+// foregroundLoad measures the node's work for clients, so that background work such as a snapshot
+// transfer can yield to it. Engine.Busy and Engine.Yielding read it.
 type foregroundLoad struct {
-	// a data group has had a command or a linearizable read during this tick
+	// seen says that a data group has had a command or a linearizable read during this tick.
 	seen        atomic.Bool
-	history     atomic.Uint32 // seen for the last 16 ticks, a bit each; written by the ticker
+	history     atomic.Uint32 // seen of the last 16 ticks, a bit each; written by the ticker
 	urgentUntil atomic.Int64  // the tick until which a transfer from or to this node is urgent
-	// nanoseconds that a commit takes on this disk when nothing is in its way; written by the
-	// log writer
+	// usualCommit is the nanoseconds that a commit takes on this disk when nothing is in its way.
+	// The log writer writes it.
 	usualCommit atomic.Int64
 }
 
 // recordRequest records a client's request to g.
-func (d *foregroundLoad) recordRequest(g *group) {
-	if g.id != wire.MetadataGroup && !d.seen.Load() {
-		d.seen.Store(true)
+func (load *foregroundLoad) recordRequest(g *group) {
+	if g.id != wire.MetadataGroup && !load.seen.Load() {
+		load.seen.Store(true)
 	}
 }
 
-func (d *foregroundLoad) tick() {
-	d.history.Store(uint32(uint16(d.history.Load()<<1) | uint16(oneIf(d.seen.Swap(false)))))
+// tick shifts seen into history, and clears it.
+func (load *foregroundLoad) tick() {
+	older := uint16(load.history.Load() << 1)
+	latest := uint16(oneIf(load.seen.Swap(false)))
+	load.history.Store(uint32(older | latest))
 }
 
-// committed learns from a commit's time. The estimate falls fast and rises slowly, so it stays near
-// the quicker commits.
-func (d *foregroundLoad) committed(took time.Duration) {
-	usual := time.Duration(d.usualCommit.Load())
+// committed updates usualCommit with the time that one commit took. The estimate falls fast and
+// rises slowly, so it stays near the quicker commits.
+func (load *foregroundLoad) committed(took time.Duration) {
+	usual := time.Duration(load.usualCommit.Load())
 	switch {
 	case usual == 0:
 		usual = took
@@ -42,22 +46,26 @@ func (d *foregroundLoad) committed(took time.Duration) {
 	default:
 		usual += min(took-usual, usual) / 32
 	}
-	d.usualCommit.Store(int64(max(usual, minLateCommit/lateFactor)))
+	load.usualCommit.Store(int64(max(usual, minLateCommit/lateFactor)))
 }
 
 // Busy reports whether the current log commit is late for this disk. Background disk work should
 // slow down then.
 func (e *Engine) Busy() bool {
 	since := e.log.since.Load()
-	return since != 0 &&
-		e.cfg.Now().UnixNano()-since > max(int64(minLateCommit), lateFactor*e.foreground.usualCommit.Load())
+	if since == 0 {
+		return false
+	}
+	elapsed := e.cfg.Now().UnixNano() - since
+	return elapsed > max(int64(minLateCommit), lateFactor*e.foreground.usualCommit.Load())
 }
 
 // Yielding reports whether transfers of snapshots should yield to clients. They should while
 // requests keep coming, unless a transfer from or to this node is urgent: it would be wasted if the
 // leader's log moved past the snapshot.
 func (e *Engine) Yielding() bool {
-	return bits.OnesCount32(e.foreground.history.Load()) > 1 && e.ticks.Load() >= e.foreground.urgentUntil.Load()
+	busyTicks := bits.OnesCount32(e.foreground.history.Load())
+	return busyTicks > 1 && e.ticks.Load() >= e.foreground.urgentUntil.Load()
 }
 
 // markUrgent records that a transfer is urgent. Each heartbeat to its receiver repeats that.
@@ -65,21 +73,23 @@ func (e *Engine) markUrgent() {
 	e.foreground.urgentUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks()))
 }
 
-// urgentFrom returns the total of the log from which a transfer of the snapshot at index to a node
-// is urgent. A transfer that takes the place of another has no more time than that one had.
+// urgentFrom returns the value of logSizes.total beyond which a transfer of the snapshot at index
+// to node to is urgent. That is when the log has used a share of the room that is kept for
+// followers. A transfer that takes the place of another has no more time than that one had.
 func (w *worker) urgentFrom(s *snapshots, to wire.NodeID, index wire.Index) int64 {
-	for _, x := range s.sends {
-		if x.to == to {
-			return x.urgentFrom
+	for _, transfer := range s.sends {
+		if transfer.to == to {
+			return transfer.urgentFrom
 		}
 	}
-	return s.log.total + max(w.keptForFollowers(s)-s.log.after(index), 0)/urgentShare
+	headroom := max(w.keptForFollowers(s)-s.log.after(index), 0)
+	return s.log.total + headroom/urgentShare
 }
 
 // isUrgent reports whether the log has grown so much that a transfer to that node is urgent.
 func (s *snapshots) isUrgent(to wire.NodeID) bool {
-	for _, x := range s.sends {
-		if x.to == to && s.log.total > x.urgentFrom {
+	for _, transfer := range s.sends {
+		if transfer.to == to && s.log.total > transfer.urgentFrom {
 			return true
 		}
 	}

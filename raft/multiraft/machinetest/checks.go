@@ -150,7 +150,7 @@ func checkFrozenStays(t *checkRun) {
 	for round := range 5 {
 		t.apply(m, t.next(historyCommands/5))
 		want := t.stateOf(m)
-		unused := t.freeze(m) // another one at the same time, which nobody writes
+		unused := t.freeze(m) // a second frozen state at the same time, which nobody writes
 		frozen := t.freeze(m)
 		t.apply(m, t.next(followUpCommands)) // before its first byte is written
 		var got bytes.Buffer
@@ -248,7 +248,8 @@ func checkRestoreIsAtomic(t *checkRun) {
 		}
 		t.wantState(m, before, "after a state that %s was refused", what)
 	}
-	// json.Encoder ends a whole value with a newline
+	// Cut the state off at many offsets. A final newline does not count, because json.Encoder adds
+	// one after a value that is already whole.
 	for _, n := range sampleOffsets(len(bytes.TrimSuffix(state, []byte("\n")))) {
 		refused(fmt.Sprintf("is cut off at %d", n), bytes.NewReader(state[:n]))
 	}

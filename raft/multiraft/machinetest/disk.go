@@ -42,27 +42,27 @@ func checkReopen(t *checkRun) {
 // log can be replayed. Nothing before a Freeze or a Restore may be lost.
 func checkCrashes(t *checkRun) {
 	m, reference := t.machine(nil), t.machine(nil)
-	was := map[wire.Index][]byte{0: t.stateOf(reference)} // what the state is after each batch
+	stateAt := map[wire.Index][]byte{0: t.stateOf(reference)} // what the state is after each batch
 	var log []multiraft.Command
 	for round := range 12 {
 		cmds := t.next(25)
 		log = append(log, cmds...)
 		t.apply(m, cmds)
 		t.apply(reference, cmds)
-		was[t.last] = t.stateOf(reference)
+		stateAt[t.last] = t.stateOf(reference)
 		minIndex := wire.Index(0)
 		switch round % 4 {
-		case 1: // durable from here on
+		case 1: // stateOf calls Freeze, so the state is durable from here on
 			t.stateOf(m)
 			minIndex = t.last
-		case 3: // by a state instead of the log
-			m = t.restored(was[t.last])
+		case 3: // a Restore makes the state durable too
+			m = t.restored(stateAt[t.last])
 			minIndex = t.last
 		}
 
 		found, at := t.Crash(t.TB, m)
-		state, ever := was[at]
-		if !ever || at < minIndex {
+		state, existed := stateAt[at]
+		if !existed || at < minIndex {
 			t.Fatalf("crashed at %d, durable up to %d: it says that it has applied %d", t.last, minIndex, at)
 		}
 
@@ -71,6 +71,6 @@ func checkCrashes(t *checkRun) {
 			return c.Index <= at
 		})
 		t.apply(found, lost)
-		t.wantState(found, was[t.last], "crashed at %d, found at %d and brought up to date", t.last, at)
+		t.wantState(found, stateAt[t.last], "crashed at %d, found at %d and brought up to date", t.last, at)
 	}
 }

@@ -1,7 +1,11 @@
-// Package epoch is the cluster's fence token: its type, the two numbers a node keeps of it, and the
-// rules by which frames are admitted. It guarantees that a node's applied epoch only rises, that
-// its observed epoch is never below it, and that a frame older than the applied epoch is never
-// admitted.
+// Package epoch is the cluster's fence token, by which nodes refuse outdated messages. The epoch
+// counts the leaderships of group 0, the metadata group. A node keeps two numbers of it:
+//   - the applied epoch is the last one that it has applied from group 0's log;
+//   - the observed epoch is the highest one that it has applied or heard of from a peer.
+//
+// Each frame, which is what one node sends to another, is stamped with both. The package guarantees
+// that a node's applied epoch only rises, that its observed epoch is never below it, and that a
+// frame older than the applied epoch is never admitted.
 //
 // A Holder belongs to one node object, never to the process. It does no I/O: the catalog makes the
 // applied epoch durable, in the transaction that moves group 0's applied index.
@@ -91,8 +95,8 @@ func (h *Holder) Observed() Epoch { return Epoch(h.observed.Load()) }
 
 // Stamp returns what to put on a frame. Call it when the frame is written, not when it is queued.
 func (h *Holder) Stamp() Stamp {
-	// Applied first, as Apply raises observed first: a rise between the two loads then only makes
-	// Observed larger, and Applied <= Observed holds in every stamp.
+	// Load applied first, because Apply raises observed first. A rise between the two loads then
+	// only makes Observed larger, so Applied <= Observed holds in every stamp.
 	applied := h.Applied()
 	return Stamp{Observed: h.Observed(), Applied: applied}
 }
@@ -122,9 +126,9 @@ func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	return syncutil.StoreMax(&h.observed, uint64(applied+min(e-applied, maxLead))), nil
 }
 
-// Admit checks a frame's stamp: nil, *StaleError, or ErrImplausible. An admitted stamp is observed.
-// One that claims to have applied more than it has observed contradicts itself: no honest node
-// writes it.
+// Admit checks a frame's stamp, and returns nil, a *StaleError or ErrImplausible. The epoch of an
+// admitted stamp is observed. A stamp that claims to have applied more than it has observed is
+// implausible, because no honest node writes it.
 func (h *Holder) Admit(s Stamp) error {
 	if s.Applied > s.Observed {
 		return fmt.Errorf("admit stamp of epoch %d with applied %d: %w", s.Observed, s.Applied, ErrImplausible)

@@ -13,6 +13,8 @@ import (
 //
 //	applied <= handedOut <= min(commit, durable)
 type applyTracker struct {
+	// handedOut is the last index that the host was given in Ready.Committed. applied is the last
+	// index that it has reported through Core.Applied.
 	handedOut, applied wire.Index
 	// batches are the batches handed out and not yet applied; bytes is their total size.
 	// Config.MaxCommittedBytes bounds it, so a slow state machine cannot fill the memory.
@@ -21,10 +23,11 @@ type applyTracker struct {
 	// lastAtStart is the last index at start. Membership changes up to there are discovered only as
 	// entries are handed out.
 	lastAtStart wire.Index
-	// changes are the indexes of known changes that have not taken effect, rising.
+	// changes are the indexes of the known membership changes that have not taken effect, rising.
 	changes []wire.Index
 }
 
+// applyBatch is the entries of one Ready.Committed: the last index, and their total size.
 type applyBatch struct {
 	last  wire.Index
 	bytes int
@@ -64,18 +67,19 @@ func (c *Core) takeCommitted(rd *Ready) {
 	bytes := 0
 	for c.hasCommitted() {
 		lo, hi := a.handedOut+1, min(c.commit, c.log.durable)+1
-		n := len(rd.Committed)
+		before := len(rd.Committed)
 		part, err := c.log.slice(rd.Committed, lo, hi, c.cfg.MaxCommittedBytes-a.bytes)
 		if err != nil {
 			c.fail(fmt.Errorf("entries to apply from %d: %w", lo, err))
 			return
 		}
+		// slice has appended entries from the disk already. Those from memory are yet to be copied.
 		if lo <= c.log.tailOffset {
 			rd.Committed = part
 		} else {
 			rd.Committed = append(rd.Committed, part...)
 		}
-		bytes += c.markHandedOut(rd.Committed[n:])
+		bytes += c.markHandedOut(rd.Committed[before:])
 	}
 
 	if bytes > 0 {

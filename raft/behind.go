@@ -7,8 +7,8 @@ import (
 )
 
 // The core counts entries, which say little about how far behind a follower is: a hundred may be a
-// millisecond or a gigabyte. The host knows times and sizes, so it judges with what is here. Safety
-// depends on none of this.
+// millisecond or a gigabyte. The host, which is the program that drives the core, knows times and
+// sizes. So the host judges that, with the methods in this file. Safety depends on none of this.
 
 // Matches yields each follower of a leader with the index up to which it is known to hold the log.
 // Unlike Status, it makes no copy.

@@ -6,6 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
+// campaignReason says why a node campaigns. An election normally has two rounds. A PreCandidate
+// asks whether it would get the votes, without raising its term (thesis section 9.6). Only if a
+// majority would grant them does it become a Candidate and ask for real votes.
 type campaignReason uint8
 
 const (
@@ -41,8 +44,8 @@ func (c *Core) Campaign() {
 }
 
 // LeaderGone tells the core that peer has shut down on purpose. If peer was the leader, this node
-// grants votes again at once and shortens its election timeout. The timeout stays random, because
-// voters that campaign together split the vote.
+// grants votes again immediately and shortens its election timeout. The timeout stays random,
+// because voters that campaign together split the vote.
 func (c *Core) LeaderGone(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
@@ -51,7 +54,7 @@ func (c *Core) LeaderGone(peer wire.NodeID) {
 	c.electionTimeout = 1 + c.electionTimeout - c.cfg.ElectionTicks
 }
 
-// campaign holds an election.
+// campaign starts an election: with a pre-vote, unless the leader has ordered it.
 func (c *Core) campaign(why campaignReason) {
 	assert.That(c.role != Leader && c.electable(), "I13: campaign of a leader or of who may not")
 	if why == byTransfer {
@@ -79,7 +82,8 @@ func (c *Core) becomeCandidate(why campaignReason) {
 	c.votes.ownVoteToken = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
-		m.Context, c.transferElection = transferContext, true
+		m.Context = transferContext
+		c.transferElection = true
 	}
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
@@ -108,9 +112,11 @@ func (c *Core) countVote(m wire.Message) error {
 	return nil
 }
 
+// decideElection acts on the votes so far. A pre-candidate that has won becomes a candidate, a
+// candidate that has won becomes the leader, and a loser becomes a follower.
 func (c *Core) decideElection() {
 	if c.votes.ownVoteToken != 0 {
-		return // our own vote is not on disk; nobody honest can have answered
+		return // our own vote is not on disk, so no request has left and no answer can be real
 	}
 	if c.rescue != nil {
 		c.decideRescue()
@@ -120,7 +126,7 @@ func (c *Core) decideElection() {
 	switch c.votes.tally.Verdict(c.membership.Voters, c.membership.Outgoing) {
 	case quorum.Won:
 		switch {
-		case !c.electable(): // it was learned meanwhile that this node must not campaign
+		case !c.electable(): // we have learned meanwhile that we must not campaign
 			c.setRole(Follower, wire.NoNode)
 		case c.role == PreCandidate:
 			c.becomeCandidate(byTimeout)

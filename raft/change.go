@@ -27,7 +27,7 @@ import (
 
 // ProposeChange appends set to the leader's log and returns the entry's index and term. The set
 // takes effect on each node in ApplyChange. If it moves more than one voter, it enters a joint
-// configuration, which the leader then leaves by itself.
+// configuration, which the leader then leaves automatically.
 //
 // Refusals are those of Propose, and: CodeBadRequest for an illegal set, with a sentinel of package
 // membership as cause; CodeConflict if the set was meant for another membership; CodeOverloaded if
@@ -100,12 +100,14 @@ func (c *Core) whyChangeMustWait() string {
 
 // checkAvailability refuses a legal change that could stop the group.
 func (c *Core) checkAvailability(next *wire.Membership) error {
-	withLog, stays := 0, false // future voters that hold the log; are we one of them?
+	stays := false // whether this node is among the future voters
+	withLog := 0   // future voters that hold the log
 	for _, n := range next.Voters {
 		f := c.lead.follower(n)
 		switch {
 		case n == c.self:
-			stays, withLog = true, withLog+1
+			stays = true
+			withLog++
 		case f == nil:
 			continue
 		case f.Kind() == learner && !c.caughtUp(f):
@@ -127,8 +129,8 @@ func (c *Core) checkAvailability(next *wire.Membership) error {
 	return nil
 }
 
-// shouldLeaveJoint reports whether the joint configuration in effect is to be left now. That waits
-// for a transfer of leadership to end: the next leader leaves it as well.
+// shouldLeaveJoint reports whether the joint configuration in effect is to be left now. It is not
+// during a transfer of leadership, because the next leader can leave it as well.
 func (c *Core) shouldLeaveJoint() bool {
 	return c.role == Leader && c.membership.Joint() && c.lead.transfer.to == wire.NoNode && c.whyChangeMustWait() == ""
 }

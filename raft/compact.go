@@ -20,8 +20,8 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 	if c.err != nil {
 		return wire.Snapshot{}, c.err
 	}
-	known := len(c.apply.changes) == 0 || c.apply.changes[0] > i
-	if i == 0 || i > c.apply.handedOut || i < c.membership.Index || !known {
+	changesApplied := len(c.apply.changes) == 0 || c.apply.changes[0] > i
+	if i == 0 || i > c.apply.handedOut || i < c.membership.Index || !changesApplied {
 		return wire.Snapshot{}, fmt.Errorf("snapshot of group %d at %d: %w", c.group, i, ErrNotThere)
 	}
 	term, err := c.log.term(i)
@@ -43,20 +43,21 @@ func (c *Core) Compact(i, floor wire.Index) wire.Index {
 		return compacted
 	}
 
-	keep := i
+	upTo := i
 	for k := range c.lead.followers {
 		if f := &c.lead.followers[k]; f.State() != progress.Snapshot && !c.isInactive(f) {
-			keep = min(keep, f.Match())
+			upTo = min(upTo, f.Match())
 		}
 	}
 
-	keep = max(keep, min(i, floor))
-	if keep <= compacted {
+	upTo = max(upTo, min(i, floor))
+	if upTo <= compacted {
 		return compacted
 	}
 
-	c.persist.compact = max(c.persist.compact, keep)
-	// its entries are discarded, and so far it may be stored only in a snapshot
+	c.persist.compact = max(c.persist.compact, upTo)
+	// Store the membership too. The entries that made it are discarded, and so far it may be stored
+	// only in a snapshot.
 	c.persist.membership = true
 	return c.persist.compact
 }

@@ -33,22 +33,26 @@ type Core struct {
 	electionTimeout int    // drawn again at each change of role
 	asleep          bool   // time does not pass (sleep.go)
 	unfit           bool   // it avoids the leadership (unfit.go)
-	// no leader is known because the last one has ordered an election (transfer.go)
+	// transferElection says that no leader is known because the last one has ordered an election
+	// (transfer.go).
 	transferElection bool
-	// ticks for which the election after the loss of a leader is still expedited (succession.go)
+	// expediteTicks counts down the ticks for which the election after the loss of a leader is
+	// still expedited (succession.go).
 	expediteTicks uint8
 
 	// State that is learned from peers and from the log.
 	role Role
-	// a leader has shown that it knows what made this replica a member (rebuilt.go)
+	// leaderKnowsSince says that a leader has shown that it knows of the change which made this
+	// replica a member (rebuilt.go).
 	leaderKnowsSince bool
 	leader           wire.NodeID
-	// this replica's incarnation in the group, as the last leader counts it
-	// (progress.Follower.Life)
+	// incarnation is this replica's incarnation in the group, as the last leader counts it
+	// (progress.Follower.Life).
 	incarnation uint64
 	membership  wire.Membership
 	commit      wire.Index
-	// our log equals that of the present term's leader up to here, as far as we know
+	// verified is the index up to which our log is known to equal that of the present
+	// term's leader.
 	verified wire.Index
 
 	persist persistence
@@ -57,9 +61,9 @@ type Core struct {
 	lead    leadership
 	install install
 	reads   reads
-	rescue  *rescue // nil unless this replica campaigns or leads in one (rescue.go)
+	rescue  *rescue // nil unless this replica campaigns or leads in a rescue (rescue.go)
 
-	out           []wire.Message // may leave at once
+	out           []wire.Message // messages that may leave immediately
 	prevSoftState softState      // what the last Ready said
 }
 
@@ -70,6 +74,7 @@ type softState struct {
 	leader wire.NodeID
 }
 
+// election is the state of a pre-candidate or candidate.
 type election struct {
 	tally quorum.Tally
 	// ownVoteToken is the token that makes a candidate's own vote durable, 0 when that has
@@ -90,8 +95,13 @@ func New(cfg Config) (*Core, error) {
 	}
 
 	c := &Core{
-		cfg: cfg.settings(), group: cfg.Group, self: cfg.Self, log: log,
-		term: cfg.HardState.Term, vote: cfg.HardState.Vote, membership: cfg.Membership,
+		cfg:        cfg.settings(),
+		group:      cfg.Group,
+		self:       cfg.Self,
+		log:        log,
+		term:       cfg.HardState.Term,
+		vote:       cfg.HardState.Vote,
+		membership: cfg.Membership,
 	}
 	c.rng.Seed(cfg.Seed, uint64(cfg.Group)*0x9e3779b97f4a7c15+uint64(cfg.Self))
 	if err := c.restore(cfg.HardState.Commit); err != nil {
@@ -100,13 +110,13 @@ func New(cfg Config) (*Core, error) {
 	return c, nil
 }
 
-// restore checks what came from disk and starts from it. known is the stored commit index.
-func (c *Core) restore(known wire.Index) error {
+// restore checks what came from disk and starts from it.
+func (c *Core) restore(storedCommit wire.Index) error {
 	first, last := c.cfg.Log.Bounds()
 	switch {
-	case known > last, c.cfg.Applied > last, c.membership.Index > last:
+	case storedCommit > last, c.cfg.Applied > last, c.membership.Index > last:
 		return fmt.Errorf("%w: last index %d is below commit %d, applied %d or membership %d: log entries are missing",
-			ErrInconsistent, last, known, c.cfg.Applied, c.membership.Index)
+			ErrInconsistent, last, storedCommit, c.cfg.Applied, c.membership.Index)
 	case c.cfg.Applied+1 < first:
 		return fmt.Errorf("%w: log begins at %d, state machine ends at %d", ErrInconsistent, first, c.cfg.Applied)
 	case c.log.lastTerm() > c.term:
@@ -114,7 +124,7 @@ func (c *Core) restore(known wire.Index) error {
 	}
 
 	// Applied and compacted entries were committed, even if the stored commit index is lower.
-	c.commit = max(known, c.cfg.Applied, c.membership.Index, first-1)
+	c.commit = max(storedCommit, c.cfg.Applied, c.membership.Index, first-1)
 	c.verified = c.commit
 	c.apply = applyTracker{handedOut: c.cfg.Applied, applied: c.cfg.Applied, lastAtStart: last}
 	c.reads.nonce = c.rng.Uint64()
@@ -134,7 +144,7 @@ func (c *Core) restore(known wire.Index) error {
 // core does nothing, and the group must be quarantined on this node.
 func (c *Core) Err() error { return c.err }
 
-// fail stops the core for good.
+// fail stops the core permanently.
 func (c *Core) fail(err error) {
 	if c.err != nil || err == nil {
 		return
@@ -199,7 +209,8 @@ func (c *Core) setRole(r Role, leader wire.NodeID) {
 	if leader != wire.NoNode {
 		c.expediteTicks = 0
 	}
-	c.verified, c.reads.leaderCommit = c.commit, 0
+	c.verified = c.commit
+	c.reads.leaderCommit = 0
 	c.asleep, c.transferElection = false, false
 	c.refuseReads(nil)
 	c.lead.end()
@@ -215,15 +226,15 @@ func (c *Core) soleVoter() bool {
 	return len(voters) == 1 && voters[0] == c.self
 }
 
-// send queues m for its To, in the present term, to leave at once or as soon as the term is on
-// disk (I2).
+// send queues m for its To, in the present term. It leaves immediately, or as soon as the term is
+// on disk (I2).
 func (c *Core) send(m wire.Message) {
 	m.Term = c.term
 	c.sendAfter(m, c.persist.hardStateToken())
 }
 
-// sendAfter queues m, to leave once need is durable; need 0 is at once. From and Group are
-// filled in.
+// sendAfter queues m, to leave once the write with token need is durable. With need 0 it leaves
+// immediately. From and Group are filled in.
 func (c *Core) sendAfter(m wire.Message, need Token) {
 	assert.That(m.To != c.self && m.To != wire.NoNode, "I17: message to nobody or to itself")
 	m.Group, m.From = c.group, c.self
@@ -244,6 +255,7 @@ func appendMessage(list []wire.Message, m wire.Message) []wire.Message {
 	return append(list, m)
 }
 
+// extendsAck reports whether a and b are acknowledgements that can be merged into one.
 func extendsAck(a, b *wire.Message) bool {
 	return a.IsAck() && b.IsAck() && a.To == b.To && a.Term == b.Term && a.Context == b.Context
 }

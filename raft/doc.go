@@ -12,14 +12,15 @@
 //
 // # Driving a core
 //
-// Call a Core from one goroutine at a time and then, while HasReady, take a Ready:
+// The program that drives a core is called its host; raft/multiraft is one. The host calls a Core
+// from one goroutine at a time and then, while HasReady, takes a Ready:
 //
 //	c, err := raft.New(cfg)               // from what the disk holds
 //	...
 //	c.Step(m); c.Tick(); c.Propose(data)  // whatever happened
 //	for c.HasReady() {
 //		c.Ready(&rd)
-//		send(rd.Messages)                 // at once, a leader's appends among them
+//		send(rd.Messages)                 // immediately, a leader's appends among them
 //		if rd.Token != 0 {
 //			writer.write(rd.Update, rd.Token) // any time later: c.Persisted(token)
 //		}
@@ -47,7 +48,7 @@
 //	follower.go     appends, heartbeats, votes given
 //	candidate.go    elections
 //	succession.go   the election by rank after a leader's death or silence
-//	rescue.go       a leader for a group whose majority is lost for good
+//	rescue.go       a leader for a group whose majority is permanently lost
 //	leader.go       becoming leader, proposals, heartbeats
 //	commit.go       the commit rule
 //	replicate.go    what is sent to whom, acknowledgements, refusals
@@ -71,29 +72,36 @@
 // checked by raft/rafttest.
 //
 //	I1   A term has at most one leader*; a leader was elected in its term.
-//	I2   Term and vote are on disk before a vote is asked for or given. What waits for the disk waits for a write that
-//	     is in flight or comes with the next Ready.
+//	I2   Term and vote are on disk before a vote is asked for or given. A held message waits for
+//	     a write that is in flight or comes with the next Ready.
 //	I3   A leader only appends to its log, entries of its own term.
 //	I4   A log has no gaps, and terms never fall along it.
 //	I5   The commit index never falls and never passes the end of the log.
-//	I6   A committed entry is never taken out of a log*; no log is truncated at or below its commit index.
-//	I7   applied <= handedOut <= min(commit, durable), and tailOffset <= durable <= submitted <= last; entries are handed out in
-//	     order, each once. (After a snapshot durable is behind until the move is on disk.)
-//	I8   An acknowledgement says nothing of entries that are not durable and equal to the leader's.
-//	I9   A leader commits what a majority of voters holds on disk, in a joint configuration of each half, itself
-//	     counted like any other, and only when the last of it is of its own term.
+//	I6   A committed entry is never taken out of a log*; no log is truncated at or below its
+//	     commit index.
+//	I7   applied <= handedOut <= min(commit, durable), and tailOffset <= durable <= submitted <=
+//	     last; entries are handed out in order, each once. (After a snapshot durable is behind
+//	     until the move is on disk.)
+//	I8   An acknowledgement says nothing of entries that are not durable and equal to the
+//	     leader's.
+//	I9   A leader commits an index only if a majority of voters holds it on disk, and its entry
+//	     is of the leader's term. The leader counts like any other voter, and a joint
+//	     configuration needs a majority of each half.
 //	I10  match < next for every follower; match only rises within a leadership.
 //	I11  A window's bytes are the sum over its messages, 0 when there is none.
-//	I12  Changes take effect one by one, in log order; a membership is well formed and its index only rises.
-//	I13  A node that campaigns or is handed leadership is a voter, and has made every change effective that it knows to be
-//	     committed.
-//	I14  A read index is at or above every index that was acknowledged anywhere when the read was asked for*; it is
-//	     never below the first entry of the leader's term.
+//	I12  Changes take effect one by one, in log order; a membership is well formed and its index
+//	     only rises.
+//	I13  A node that campaigns or is handed leadership is a voter, and has applied every
+//	     membership change that it knows to be committed.
+//	I14  A read index is at or above every index that was acknowledged anywhere when the read was
+//	     asked for*; it is never below the first entry of the leader's term.
 //	I15  Tokens rise; nothing is durable that was not handed out.
 //	I16  A term never falls; within a term a vote is given once.
 //	I17  No message goes to its sender or to nobody.
-//	I18  A snapshot's state and membership are those of its index*. While one is being installed nothing is handed out
-//	     and nobody campaigns; then log, commit index, applied index and membership move to it, forward only.
-//	I20  A sleeping replica sends nothing and changes nothing*; a leader falls asleep only with everything committed and on the disk of
-//	     every member that its host does not call absent*.
+//	I18  A snapshot's state and membership are those of its index*. While one is being installed
+//	     nothing is handed out and nobody campaigns; then log, commit index, applied index and
+//	     membership move to it, forward only.
+//	I20  A sleeping replica sends nothing and changes nothing*; a leader falls asleep only with
+//	     everything committed and on the disk of every member that its host does not call
+//	     absent*.
 package raft

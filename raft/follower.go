@@ -26,7 +26,7 @@ func (c *Core) handleAppend(m wire.Message) error {
 		return err
 	}
 	if !c.mayFollow(&m) {
-		return nil // it tries again with every answer to a heartbeat
+		return nil // the leader tries again after every answer to a heartbeat
 	}
 
 	c.incarnation = m.Context
@@ -54,26 +54,28 @@ func (c *Core) handleAppend(m wire.Message) error {
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
 	c.commitReadIndex()
 	if m.IsCommitNotice() {
-		// the entries before it have their own acknowledgement, whose loss a heartbeat reveals
+		// A commit notice needs no answer. The entries before it have their own acknowledgement,
+		// and a heartbeat reveals if that was lost.
 		return nil
 	}
 	c.acknowledge(m.From, verified)
 	return nil
 }
 
-// skipCommitted cuts off the part of m that is committed here. The leader of a later term holds it
-// too (thesis section 3.6.3), unless a disk has lost data; comparing the last entry of that part
-// finds out.
+// skipCommitted cuts off the part of m that is committed here. The leader of a later term holds the
+// same entries (thesis section 3.6.3), unless a disk has lost data. Comparing the last entry of
+// that part detects such a loss.
 func (c *Core) skipCommitted(m *wire.Message) error {
 	if m.Index > c.commit {
 		return nil
 	}
 	skip := int(min(c.commit-m.Index, wire.Index(len(m.Entries))))
-	at, theirs := m.Index+wire.Index(skip), m.LogTerm
+	at := m.Index + wire.Index(skip)
+	theirTerm := m.LogTerm
 	if skip > 0 {
-		theirs = m.Entries[skip-1].Term
+		theirTerm = m.Entries[skip-1].Term
 	}
-	if c.contradicts(at, theirs) {
+	if c.contradicts(at, theirTerm) {
 		if m.Commit < at { // a deposed leader may still send entries that were replaced
 			return refuse(m, ErrMalformed, differsFromCommitted)
 		}

@@ -23,11 +23,15 @@ var (
 // The host of a replica that receives a snapshot makes these calls (snapshotstream/DESIGN.md
 // describes the whole install):
 //
-//	Step(MsgSnapshot)   with the message that precedes the data; a reply (higher term, nothing lacking) is in the next Ready
+//	Step(MsgSnapshot)   with the message that precedes the data; a reply (higher term, nothing
+//	                    lacking) is in the next Ready
 //	WantsSnapshot       to ask whether the data is worth receiving
-//	BeginInstall        when the data is verified and durable; the core stops handing out entries and campaigning (I18)
-//	...                 entries already handed out are applied or dropped, and the machine loads the data
-//	Installed           the next Update moves log, commit index and membership; the leader is told once it is durable
+//	BeginInstall        when the data is verified and durable; the core stops handing out
+//	                    entries and campaigning (I18)
+//	...                 entries already handed out are applied or dropped, and the machine loads
+//	                    the data
+//	Installed           the next Update moves log, commit index and membership; the leader is told
+//	                    once it is durable
 //	AbandonInstall      instead of Installed, if the machine is unchanged
 //
 // A crash in between leaves the log as it was. If a durable machine is then ahead of the log, the
@@ -37,7 +41,7 @@ var (
 type install struct {
 	// announced is the highest index of a snapshot that a leader has announced and that we lack.
 	announced wire.Index
-	// active: snap is being installed.
+	// active says that snap is being installed.
 	active bool
 	snap   *wire.Snapshot
 }
@@ -132,6 +136,8 @@ func (c *Core) BeginInstall(s wire.Snapshot) error {
 	return nil
 }
 
+// installable returns why s cannot be installed now, or nil. If our log turns out to hold the last
+// entry of s, it commits up to there instead.
 func (c *Core) installable(s *wire.Snapshot) error {
 	switch {
 	case c.err != nil:
@@ -204,7 +210,7 @@ func (c *Core) resetLog(s *wire.Snapshot) {
 	c.log.reset(s.Index, s.Term)
 	c.setCommit(s.Index)
 	c.verified = s.Index
-	c.persist.membership = true // it goes with the log, changed or not
+	c.persist.membership = true // stored with the reset log, changed or not
 	c.persist.compact = 0
 }
 
@@ -229,7 +235,12 @@ func MoveTo(group wire.GroupID, hard wire.HardState, s wire.Snapshot, term wire.
 	}
 	hard.Commit = max(hard.Commit, s.Index)
 	return wire.LogUpdate{
-		Group: group, SetHardState: true, HardState: hard, ResetTo: s.Index, ResetTerm: s.Term,
-		SetMembership: true, Membership: s.Membership,
+		Group:         group,
+		SetHardState:  true,
+		HardState:     hard,
+		ResetTo:       s.Index,
+		ResetTerm:     s.Term,
+		SetMembership: true,
+		Membership:    s.Membership,
 	}
 }

@@ -25,9 +25,9 @@ type leadership struct {
 	followers []progress.Follower
 	// removed lists the followers removed in this term, once per removal.
 	removed []wire.NodeID
-	// uncommitted is the sum of sizes of the entries from start on that are not committed.
+	// uncommitted is the sum of sizes of the entries from termStart on that are not committed.
 	uncommitted int
-	// sinceHeartbeat counts ticks.
+	// sinceHeartbeat counts the ticks since the last heartbeats were sent.
 	sinceHeartbeat int32
 	// dirty is set if something may have to be sent. Ready checks it once, so many proposals share
 	// one append.
@@ -175,7 +175,7 @@ func (c *Core) deny(code wire.Code, detail string) *wire.Error {
 	return &wire.Error{Code: code, Group: c.group, Detail: detail}
 }
 
-// notLeader is the refusal of what only a leader can do.
+// notLeader returns the error for a request that only a leader can serve.
 func (c *Core) notLeader() *wire.Error {
 	if c.leader == wire.NoNode || c.leader == c.self {
 		return &wire.Error{Code: wire.CodeNoLeader, Group: c.group}
@@ -249,6 +249,7 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 
 	f.Heard()
 	if m.Context > f.Round() {
+		// The follower is late if a majority has answered this read round before it.
 		f.Late = m.Context <= c.quorumValue(m.Context, (*progress.Follower).Round)
 	}
 
@@ -265,7 +266,7 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	}
 
 	stalled := f.Alive()
-	// Told is the last commit index sent
+	// The follower lags in its commit index if that is below the last one sent to it (Told).
 	behind := f.State() == progress.Replicate && m.Index < min(f.Told(), f.Match())
 	if stalled || behind {
 		c.sendEmpty(f)

@@ -11,8 +11,8 @@ const (
 	// rescueTermLeap is how far a rescue raises the term. The lost nodes may have used the next
 	// terms, and an index and a term must never name two different entries.
 	rescueTermLeap = 1 << 20
-	// rescueVoters is how many voters a rescue leaves if it can, so that the group survives the
-	// next failure at once.
+	// rescueVoters is how many voters a rescue leaves if it can, so that the group is immediately
+	// able to survive another failure.
 	rescueVoters = 3
 
 	// maxIndex bounds the indexes in messages, so that adding a length cannot overflow and the

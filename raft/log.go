@@ -21,7 +21,9 @@ import (
 // No element of the tail's array is written twice, so messages and updates share slices of it
 // without copying. After a truncation, or to reclaim space, the tail moves to a new array.
 type raftLog struct {
-	reader         LogReader
+	reader LogReader
+	// tail[i] is the entry at index tailOffset+1+i. tailOffsetTerm is the term of the entry at
+	// tailOffset.
 	tail           []wire.Entry
 	tailOffset     wire.Index
 	tailOffsetTerm wire.Term
@@ -36,7 +38,7 @@ type raftLog struct {
 
 	durable   wire.Index
 	submitted wire.Index
-	batches   []logBatch // on their way, by rising token
+	batches   []logBatch // the writes in flight, by rising token
 }
 
 // logBatch is one write in flight. It makes the entries up to last durable; a truncation
@@ -80,7 +82,7 @@ func (l *raftLog) lastTerm() wire.Term {
 	return l.tailOffsetTerm
 }
 
-// term returns the term of the entry at i, 0 for i = 0; LogReader's errors.
+// term returns the term of the entry at i, or 0 for i = 0. Its errors are those of LogReader.
 func (l *raftLog) term(i wire.Index) (wire.Term, error) {
 	switch {
 	case i > l.last():
@@ -131,9 +133,9 @@ func (l *raftLog) lastNotAfter(lo, hi wire.Index, t wire.Term) (wire.Index, wire
 	return at, term, err
 }
 
-// slice returns entries from lo on, below hi: at least one, then as many as fit in maxBytes and lie
-// together in memory or on disk. What comes from disk is appended to dst; what comes from memory is
-// not copied.
+// slice returns a prefix of the entries in [lo, hi): at least one, then as many as fit in maxBytes.
+// They come either all from the disk or all from memory. Entries from the disk are appended to dst.
+// Entries from memory are returned as a slice of the tail, without a copy and without dst.
 func (l *raftLog) slice(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	assert.That(lo < hi && hi <= l.last()+1, "I4: slice outside the log")
 	if lo <= l.snapshotIndex {

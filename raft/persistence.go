@@ -8,16 +8,24 @@ import (
 )
 
 // persistence tracks the writes in flight and the messages that wait for them.
+//
+// The core never waits for the disk. It hands each write out in a Ready under the next Token, and
+// the host reports it later through Persisted. A message that claims something to be durable, such
+// as a vote or an acknowledgement, is held until then.
+//
+// Invariants:
+//   - done <= issued, and writes become durable in the order of their tokens (I15).
+//   - A held message waits for a write in flight, or for the next one, which is issued+1 (I2).
 type persistence struct {
 	// issued is the last token handed out, done the last that is durable.
 	issued, done Token
 	// lastHardToken is the token under which term and vote were handed out last.
 	lastHardToken Token
-	// dirty: they were changed since then.
+	// dirty says that term or vote has changed since then.
 	dirty bool
-	// membership: the membership in effect has not been handed out.
+	// membership says that the membership in effect has not been handed out.
 	membership bool
-	// commit: the commit index is to be handed out, even without entries.
+	// commit says that the commit index is to be handed out, even without entries.
 	commit bool
 	// compact, if not 0, is the next update's CompactTo.
 	compact wire.Index
@@ -27,7 +35,7 @@ type persistence struct {
 	stalledTicks int
 }
 
-// heldMessage leaves when need is durable.
+// heldMessage is a message that leaves when the write with token need is durable.
 type heldMessage struct {
 	need Token
 	m    wire.Message
@@ -76,6 +84,7 @@ func (c *Core) setTermAndVote(term wire.Term, vote wire.NodeID) {
 	if term > c.term {
 		c.persist.drop(func(m *wire.Message) bool { return m.Term < term })
 	}
+	// Only a rescue raises the term this far (rescue.go).
 	if term-c.term > rescueTermLeap/2 {
 		c.install.announced = 0 // that snapshot may have entries which the rescue gives up
 	}
@@ -100,7 +109,9 @@ func (c *Core) diskHangs() bool { return c.persist.stalledTicks >= c.cfg.Electio
 // is committed (change.go).
 func (c *Core) takeUpdate(rd *Ready) {
 	entries := c.log.unsaved()
-	if !c.persist.dirty && len(entries) == 0 && !c.log.resetPending && c.persist.compact == 0 && !c.persist.commit {
+	hardStateChanged := c.persist.dirty || c.persist.commit
+	logChanged := len(entries) > 0 || c.log.resetPending || c.persist.compact != 0
+	if !hardStateChanged && !logChanged {
 		return
 	}
 
@@ -127,7 +138,8 @@ func (c *Core) takeUpdate(rd *Ready) {
 		c.persist.membership = false
 	}
 	if c.persist.dirty {
-		c.persist.dirty, c.persist.lastHardToken = false, t
+		c.persist.dirty = false
+		c.persist.lastHardToken = t
 	}
 	c.log.issue(t)
 }

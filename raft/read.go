@@ -11,7 +11,8 @@ import (
 // reads are the linearizable reads that wait for a read index (thesis section 6.4). On a leader
 // each passes through:
 //
-//	waiting -> (an entry of this term is committed, next Ready) -> started in a round -> a majority answers
+//	waiting   until an entry of this term is committed, and the next Ready is taken
+//	started   in a round, until a majority has answered it
 //
 // A round is a heartbeat to all followers under a number that this core never reuses. It confirms
 // only reads that arrived before it began. Later heartbeats repeat the latest number, so a lost
@@ -40,10 +41,10 @@ type reads struct {
 type readRequest struct {
 	from    wire.NodeID // this node or a follower
 	counts  bool        // the follower counts towards the quorum of this read
-	context uint64      // its number there
-	round   uint64      // started: the round that confirms it; forwarded: the number sent
+	context uint64      // the asker's number for the read
+	round   uint64      // if started, the round that confirms it; if forwarded, the nonce sent
 	index   wire.Index
-	since   uint64 // tick
+	since   uint64 // the tick at which it arrived
 }
 
 func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + len(r.forwarded) }
@@ -132,7 +133,8 @@ func (c *Core) startReadRound() {
 	if !c.shouldStartReadRound() {
 		return
 	}
-	r, earlier := &c.reads, len(c.reads.started)
+	r := &c.reads
+	earlier := len(r.started)
 	for _, req := range r.waiting {
 		req.round, req.index = r.round+1, c.commit
 		if !c.confirmRead(req) {
@@ -169,10 +171,10 @@ func (c *Core) confirmRead(req readRequest) bool {
 	return true
 }
 
-// Spare reports whether a heartbeat is redundant: whether m, a message of the last Ready, asks for
-// a read round that will probably be confirmed without its receiver. A host may delay it, and drop
-// it for the next. If a quicker follower stalls, the delayed answer comes first, and the
-// roles change.
+// Spare reports whether m, a message of the last Ready, is a redundant heartbeat: one that asks for
+// a read round which will probably be confirmed without its receiver. A host may delay such a
+// heartbeat, and drop it in favour of the next. If a quicker follower stalls, the answer to the
+// delayed heartbeat comes first, and the stalled follower counts as the late one from then on.
 func (c *Core) Spare(m *wire.Message) bool {
 	if m.Type != wire.MsgHeartbeat {
 		return false

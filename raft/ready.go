@@ -37,8 +37,8 @@ type Read struct {
 // disk under Token, and Committed as on its way to the state machine. Several tokens may be
 // outstanding.
 type Ready struct {
-	// Messages may leave at once. Whatever asserts durability is held inside the core until
-	// Persisted.
+	// Messages may leave immediately. A message that asserts durability is held inside the core
+	// until Persisted.
 	Messages []wire.Message
 
 	// Token is not 0 when Update must reach the disk; Persisted(Token) follows when it has.
@@ -57,8 +57,8 @@ type Ready struct {
 	// NeedSnapshot lists followers whose next entry is compacted away (snapshot.go). While no
 	// transfer is in progress, a responsive follower is listed again once per election timeout.
 	NeedSnapshot []SnapshotNeed
-	// Promotable are learners that have caught up: match within a small distance of the last
-	// index, heard of within an election timeout.
+	// Promotable are the learners that have caught up: their match index is close to the last
+	// index, and they were heard within an election timeout.
 	Promotable []wire.NodeID
 
 	// Role, Term and Leader are the present ones; Leader is NoNode when unknown.
@@ -75,9 +75,20 @@ func (c *Core) HasReady() bool {
 	case c.err != nil:
 		return false
 	}
-	return len(c.out) > 0 || c.persist.dirty || c.persist.commit || c.log.resetPending || c.persist.compact > 0 ||
-		c.log.submitted < c.log.last() || c.hasCommitted() ||
-		c.lead.dirty || len(c.lead.snapshots) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
+	if len(c.out) > 0 || c.hasUpdate() || c.hasCommitted() {
+		return true
+	}
+	// A leader may also have something to send, report or propose.
+	return c.lead.dirty || len(c.lead.snapshots) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
+}
+
+// hasUpdate reports whether something waits to be handed out for the disk.
+func (c *Core) hasUpdate() bool {
+	return c.persist.dirty ||
+		c.persist.commit ||
+		c.log.resetPending ||
+		c.persist.compact > 0 ||
+		c.log.submitted < c.log.last()
 }
 
 // Ready fills rd with the core's pending work, reusing rd's slices. The core never modifies
@@ -85,8 +96,11 @@ func (c *Core) HasReady() bool {
 func (c *Core) Ready(rd *Ready) {
 	clear(rd.Messages)
 	*rd = Ready{
-		Messages: rd.Messages[:0], Committed: rd.Committed[:0], Reads: rd.Reads[:0],
-		NeedSnapshot: rd.NeedSnapshot[:0], Promotable: rd.Promotable[:0],
+		Messages:     rd.Messages[:0],
+		Committed:    rd.Committed[:0],
+		Reads:        rd.Reads[:0],
+		NeedSnapshot: rd.NeedSnapshot[:0],
+		Promotable:   rd.Promotable[:0],
 	}
 	if c.err == nil && c.role == Leader {
 		c.leaveJoint()

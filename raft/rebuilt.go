@@ -33,5 +33,5 @@ func (c *Core) mayFollow(m *wire.Message) bool {
 	return c.mayHelpLeader()
 }
 
-// mayHelpLeader is mayFollow by what leaders have shown so far.
+// mayHelpLeader is mayFollow without a new message: it goes by what leaders have shown so far.
 func (c *Core) mayHelpLeader() bool { return c.leaderKnowsSince || !c.mayPassForFormerMember() }

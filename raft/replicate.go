@@ -22,10 +22,12 @@ func (c *Core) replicate() {
 	}
 }
 
+// replicateTo sends f a probe if one is due. Otherwise it sends as many appends as f's window
+// allows, and then the commit index if f was not told it yet.
 func (c *Core) replicateTo(f *progress.Follower) {
 	switch {
 	case f.Probing() && f.Again():
-		c.sendEmpty(f) // the entries of the last probe may be on their way to a slow disk
+		c.sendEmpty(f) // a repeated probe: the first one's entries may still wait for a slow disk
 		return
 	case f.Probing():
 		c.sendAppend(f, f.Room()) // Room is the free space in the window, in bytes
@@ -38,8 +40,8 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		}
 	}
 
-	// Everything is sent; does the follower know what of it is committed?
-	// Told is the last commit index sent
+	// Everything is sent. Send a commit notice if the follower holds committed entries beyond the
+	// last commit index that it was sent (Told).
 	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
 		notice := newMessage(f.Node(), wire.MsgAppend)
 		notice.SetCommitNotice(f.QuietNotices)
@@ -77,8 +79,11 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 
 	last := prev + wire.Index(len(entries))
 	m := newMessage(f.Node(), wire.MsgAppend)
-	// Life is its incarnation
-	m.Index, m.LogTerm, m.Commit, m.Entries, m.Context = prev, term, c.commit, entries, f.Life()
+	// Life is the follower's incarnation in the group. Its reply repeats the number.
+	m.Context = f.Life()
+	m.Index, m.LogTerm = prev, term
+	m.Entries = entries
+	m.Commit = c.commit
 	c.send(m)
 	f.Sent(last, bytes, min(c.commit, last))
 	return true
@@ -98,7 +103,9 @@ func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 		c.handleLogReadError(f, err)
 		return
 	}
-	m.Index, m.LogTerm, m.Commit, m.Context = prev, term, c.commit, f.Life()
+	m.Context = f.Life()
+	m.Index, m.LogTerm = prev, term
+	m.Commit = c.commit
 	c.send(m)
 	f.Sent(prev, 0, min(c.commit, prev))
 }
@@ -114,7 +121,7 @@ func (c *Core) handleLogReadError(f *progress.Follower, err error) {
 	c.needSnapshot(f.Node())
 }
 
-// handleAppendReply: a follower acknowledges or refuses an append of this term.
+// handleAppendReply handles a follower's acknowledgement or refusal of an append of this term.
 func (c *Core) handleAppendReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil || m.Context != f.Life() {
@@ -190,7 +197,7 @@ func (c *Core) isNearlyCaughtUp(f *progress.Follower) bool {
 // Unreachable says that messages to peer could not be sent. A leader then sends it no more than
 // heartbeats until it is heard again, and starts over with a probe.
 func (c *Core) Unreachable(peer wire.NodeID) {
-	// a sleeping leader has nothing in flight
+	// A sleeping leader has nothing in flight.
 	if f := c.lead.follower(peer); f != nil && !c.asleep {
 		f.Lost()
 		c.abortTransferTo(peer)

@@ -8,10 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A rescue gives a leader to a group that has lost its majority for good. For one term, one replica
-// uses another quorum: all survivors, voters and learners alike. They elect it, it commits ordinary
-// changes of the membership that remove the other voters, and then it goes back to majorities. The
-// other replicas follow the usual rules, and no disk knows of the rescue.
+// A rescue gives a leader to a group that has permanently lost its majority. For one term, one
+// replica uses another quorum: all survivors, voters and learners alike. They elect it, it commits
+// ordinary changes of the membership that remove the other voters, and then it goes back to
+// majorities. The other replicas follow the usual rules, and no disk knows of the rescue.
 //
 // That quorum overlaps every majority that has a survivor in it. So all invariants hold among the
 // survivors: the winner has every entry that one of them has applied, and of two rescues only one
@@ -21,7 +21,8 @@ import (
 // rescue is the state of the candidate or leader of a rescue. Any other role ends it.
 type rescue struct {
 	survivors []wire.NodeID
-	first     []byte
+	// first is the data of the entry that begins the term.
+	first []byte
 }
 
 // Rescue has this replica campaign once, with all survivors as its quorum. They must include this
@@ -35,15 +36,18 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	c.Wake()
 	switch {
 	case c.err != nil, !slices.Contains(survivors, c.self), c.term >= wire.MaxNumber-rescueTermLeap:
+	// This replica can never lead this rescue.
 	case c.rescue != nil && slices.Equal(c.rescue.survivors, survivors):
+	// The same rescue is in progress.
 	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
+		// Not now. The caller tries again.
 	default:
 		c.setTermAndVote(c.term+rescueTermLeap, c.self)
 		c.setRole(Candidate, wire.NoNode)
 		c.rescue = &rescue{survivors, first}
 		c.votes.ownVoteToken = c.persist.issued + 1
 		m := c.voteRequest(wire.MsgVote)
-		m.Context = transferContext
+		m.Context = transferContext // so that even a survivor that hears a leader votes
 		for _, m.To = range survivors {
 			if m.To != c.self {
 				c.send(m)
@@ -70,6 +74,7 @@ func (c *Core) installsBeyond(m *wire.Message) bool {
 func (c *Core) decideRescue() {
 	won := true
 	for i := range c.rescue.survivors {
+		// The verdict among a single voter is that voter's answer.
 		switch c.votes.tally.Verdict(c.rescue.survivors[i:i+1], nil) {
 		case quorum.Won:
 		case quorum.Lost:
@@ -84,8 +89,8 @@ func (c *Core) decideRescue() {
 	}
 }
 
-// survivorsValue is quorumValue for a rescue. A survivor that is no member gets no entries, and is
-// in no majority either.
+// survivorsValue is quorumValue for a rescue: the lowest value among all survivors. A survivor that
+// is no member is left out, because it gets no entries and is in no majority either.
 func (c *Core) survivorsValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	for _, n := range c.rescue.survivors {
 		if f := c.lead.follower(n); f != nil {
@@ -95,7 +100,8 @@ func (c *Core) survivorsValue(own uint64, valueOf func(*progress.Follower) uint6
 	return own
 }
 
-// duringRescue is why a leader keeps its members and its leadership for now.
+// duringRescue is the reason with which the leader of a rescue refuses membership changes and
+// transfers.
 const duringRescue = "the group is being recovered: try again"
 
 // tickRescue gives up an election that takes too long, and has the leader of a rescue take its
@@ -117,8 +123,9 @@ func (c *Core) tickRescue() {
 	}
 }
 
-// rescueChanges returns what is left to do until only survivors vote: this node, and rescueVoters
-// in all if there are so many.
+// rescueChanges returns the membership changes that the rescue has yet to make. In the end only
+// survivors vote: this node is among them, and learners are promoted until there are
+// rescueVoters voters.
 func (c *Core) rescueChanges() (set wire.ChangeSet) {
 	add := func(kind wire.ChangeKind, n wire.NodeID) {
 		if len(set.Changes) < wire.MaxChanges {
@@ -138,7 +145,7 @@ func (c *Core) rescueChanges() (set wire.ChangeSet) {
 		}
 	}
 
-	// each has caught up, or the term's first entry would not be committed
+	// Every surviving learner has caught up, or the term's first entry would not be committed.
 	for _, n := range c.membership.Learners {
 		if voters < rescueVoters && n != c.self && slices.Contains(c.rescue.survivors, n) {
 			add(wire.ChangePromote, n)

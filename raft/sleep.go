@@ -80,11 +80,11 @@ func (c *Core) nothingInProgress() bool {
 func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool {
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
-		is := presence(f.Node(), f.Quiet())
-		if is == Absent && c.isInactive(f) && f.Sending() == 0 {
+		seen := presence(f.Node(), f.Quiet())
+		if seen == Absent && c.isInactive(f) && f.Sending() == 0 {
 			continue
 		}
-		if is != Present {
+		if seen != Present {
 			return false
 		}
 		if f.State() != progress.Replicate ||
@@ -210,16 +210,18 @@ func (c *Core) wakingReply() wire.Message {
 }
 
 // PeerLost tells the core that node n has restarted, or has been silent in all groups for an
-// election timeout. The followers of n, awake or asleep, elect at once (succession.go). A sleeping
-// leader wakes if it has no majority left, and steps down at its next tick.
+// election timeout. The followers of n, awake or asleep, hold an election immediately
+// (succession.go). A sleeping leader wakes if it has no majority left, and steps down at its
+// next tick.
 func (c *Core) PeerLost(n wire.NodeID) {
 	if c.expedite(n) {
-		// one timeout has passed already, so the next try follows soon after the expedited election
+		// One timeout has passed already, so the next try should follow soon after the expedited
+		// election.
 		c.electionTimeout /= 2
 	}
 	if f := c.lead.follower(n); f != nil && c.asleep && c.err == nil {
-		f.Unheard(c.cfg.ElectionTicks)
-		if !c.quorumActive() { // marks f as inactive
+		f.Unheard(c.cfg.ElectionTicks) // marks f as inactive
+		if !c.quorumActive() {
 			c.Wake()
 		}
 	}

@@ -23,7 +23,8 @@ var (
 // data and carries it, in one transfer per follower at a time:
 //
 //	Ready.NeedSnapshot  names the follower; the host picks or makes a snapshot
-//	SendSnapshot        returns the message that precedes the data; the receiver gives it to Step (install.go)
+//	SendSnapshot        returns the message that precedes the data; the receiver gives it to
+//	                    Step (install.go)
 //	ReportSnapshot      tells the core of progress, completion or failure
 //	AwaitsSnapshot      tells the host whether to go on
 //
@@ -46,12 +47,13 @@ type SnapshotReport uint8
 
 // The reports.
 const (
-	// SnapshotProgress: the receiver holds more of it than before.
+	// SnapshotProgress says that the receiver holds more of the snapshot than before.
 	SnapshotProgress SnapshotReport = iota + 1
-	// SnapshotSent: the receiver holds all of it, and has yet to install and acknowledge it.
+	// SnapshotSent says that the receiver holds all of the snapshot, and has yet to install and
+	// acknowledge it.
 	SnapshotSent
-	// SnapshotFailed: the transfer has ended and will not be continued. The follower is named again
-	// within an election timeout, unless it is silent.
+	// SnapshotFailed says that the transfer has ended and will not be continued. The follower is
+	// listed in Ready.NeedSnapshot again within an election timeout, unless it is silent.
 	SnapshotFailed
 )
 
@@ -67,7 +69,10 @@ func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error
 	}
 	c.lead.follower(n).SendsSnapshot(s.Index)
 	m := newMessage(n, wire.MsgSnapshot)
-	m.Group, m.From, m.Term, m.Index, m.LogTerm = c.group, c.self, c.term, s.Index, s.Term
+	m.Group = c.group
+	m.From = c.self
+	m.Term = c.term
+	m.Index, m.LogTerm = s.Index, s.Term
 	m.Context = c.lead.follower(n).Life() // the follower's incarnation
 	return m, nil
 }
@@ -145,14 +150,15 @@ func (c *Core) isSendingSnapshot(f *progress.Follower) bool {
 	return f.Sending() != 0 && f.Silent() < snapshotTimeout*c.cfg.ElectionTicks
 }
 
-// leaveSnapshot: a follower that needed a snapshot holds our log up to i. If we still have what
-// comes after that, the snapshot has arrived, or is not needed any more.
+// leaveSnapshot handles the news that a follower which needed a snapshot holds our log up to i. If
+// we still have the entries after i, replication resumes: the snapshot has arrived, or is not
+// needed any more.
 func (c *Core) leaveSnapshot(f *progress.Follower, i wire.Index) {
 	if i+1 >= c.log.first() {
 		f.Restored(i)
 		c.lead.dirty = true
 	} else if f.Sending() != 0 && i >= f.Sending() {
-		// it has arrived too late, so there is nothing to wait for
+		// The snapshot has arrived, but our log has been compacted beyond it. Stop waiting for it.
 		f.SnapshotEnds()
 	}
 }

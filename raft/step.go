@@ -68,6 +68,7 @@ func (c *Core) Step(m wire.Message) error {
 	return c.err
 }
 
+// dispatch passes m to its handler, according to how its term compares with ours.
 func (c *Core) dispatch(m wire.Message) error {
 	switch {
 	case m.Type == wire.MsgPreVote:
@@ -115,12 +116,9 @@ func (c *Core) validateMessage(m *wire.Message) error {
 	prev, term := m.Index, m.LogTerm
 	for i := range m.Entries {
 		e := &m.Entries[i]
-		if e.Index != prev+1 ||
-			e.Index > maxIndex ||
-			e.Term < term ||
-			e.Term == 0 ||
-			e.Term > m.Term ||
-			!e.Kind.Valid() {
+		badIndex := e.Index != prev+1 || e.Index > maxIndex
+		badTerm := e.Term < term || e.Term == 0 || e.Term > m.Term
+		if badIndex || badTerm || !e.Kind.Valid() {
 			return refuse(m, ErrMalformed, "entries not continuous")
 		}
 		prev, term = e.Index, e.Term
@@ -128,6 +126,8 @@ func (c *Core) validateMessage(m *wire.Message) error {
 	return nil
 }
 
+// stepHigherTerm handles a message of a higher term. Most such messages make this node a follower
+// in that term; the exceptions keep stray nodes from deposing a working leader.
 func (c *Core) stepHigherTerm(m wire.Message) error {
 	switch m.Type {
 	case wire.MsgAppend, wire.MsgHeartbeat, wire.MsgSnapshot, wire.MsgSleep:
@@ -135,7 +135,7 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 		return handlers[Follower][m.Type](c, m)
 	case wire.MsgVote:
 		if c.leaderAlive() && m.Context != transferContext {
-			// thesis section 4.2.3: a node that hears a leader does not help to depose it
+			// A node that hears a leader does not help to depose it (thesis section 4.2.3).
 			return nil
 		}
 		c.becomeFollower(m.Term, wire.NoNode)
@@ -144,7 +144,8 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
 		// Only members were asked, and a removed node must not raise our term.
 		if c.membership.Contains(m.From) {
-			// hardly anything else deposes a live leader, and the vote request may come second
+			// If our leader was alive, assume that it has ordered an election. Hardly anything else
+			// deposes a live leader, and the vote request may arrive after this reply.
 			ordered := c.leaderAlive()
 			c.becomeFollower(m.Term, wire.NoNode)
 			c.transferElection = ordered

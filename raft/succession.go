@@ -11,23 +11,24 @@ import (
 // When the host learns that the leader's process has died (LeaderDied), or that its node has been
 // silent for an election timeout (PeerLost), the followers need not wait for their random timeouts.
 // They expedite the election: each asks for pre-votes as soon as it is told. A follower that still
-// hears the leader ignores that as always, so a host that is mistaken costs the group nothing but a
-// round of messages.
+// hears the leader ignores such a request as always, so a host that is mistaken costs the group
+// nothing but a round of messages.
 //
-// No random timeout keeps these candidates apart, so they give way to each other by rank: the
-// better log first, then a draw that all make alike. Of two that ask each other, the lower grants
-// and stops asking. The higher does not grant and asks again, because its first request may have
-// come before the other was told. With five voters, two can still get their pre-votes from the
-// others before they hear of each other. If they then split the vote, they start again at their
-// next tick.
+// No random timeout keeps these candidates apart, so they give way to each other by rank. The
+// better log ranks higher, and between equal logs a pseudo-random number decides, which all
+// replicas compute alike (tieBreaker). If two ask each other, the lower one grants its pre-vote and
+// stops asking. The higher one does not grant and asks again, because its first request may have
+// come before the other was told of the loss. With five voters, two can still get their pre-votes
+// from the others before they hear of each other. If they then split the vote, they start again at
+// their next tick.
 //
 // The expedited election ends with the next leader, or after half an election timeout. So a replica
 // that ranks first and cannot win holds up no election that the timeouts would have brought. Safety
 // depends on none of this.
 
 // LeaderDied tells the core that the process of peer seems to have died. If peer was the leader,
-// this node grants votes again and asks for pre-votes at once. If the leader is heard from after
-// all, it is followed again.
+// this node grants votes again and asks for pre-votes immediately. If the leader is heard from
+// after all, it is followed again.
 func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 
 // expedite begins an expedited election if peer is the leader, and reports whether it has restarted
@@ -56,8 +57,8 @@ func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 }
 
 // tickExpedited repeats the requests of a candidate in an expedited election. They are easily lost
-// just now: thousands of groups may send theirs at once, and the election in group 0 makes
-// frames stale.
+// just now: thousands of groups may send theirs at the same time, and the election in group 0
+// raises the epoch, so that frames in flight are refused as stale.
 func (c *Core) tickExpedited() {
 	if c.expediteTicks == 0 {
 		return
@@ -77,9 +78,9 @@ func (c *Core) tickExpedited() {
 	}
 }
 
-// voteIsSplit reports whether this candidate was refused, and lacks the answer of only one voter,
-// which is presumably the lost leader. Then no rival has a majority either, or this one would
-// have lost.
+// voteIsSplit reports whether this candidate was refused by a voter, and lacks the answer of one
+// voter at most, which is presumably the lost leader. Then no rival has a majority either, or this
+// candidate would have lost.
 func (c *Core) voteIsSplit() bool {
 	if c.role != Candidate || c.rescue != nil {
 		return false
@@ -87,7 +88,9 @@ func (c *Core) voteIsSplit() bool {
 	var answers [quorum.Lost + 1]int
 	voters := c.membership.AllVoters()
 	for i := range voters {
-		answers[c.votes.tally.Verdict(voters[i:i+1], nil)]++
+		// The verdict among a single voter is that voter's answer.
+		answer := c.votes.tally.Verdict(voters[i:i+1], nil)
+		answers[answer]++
 	}
 	return answers[quorum.Lost] > 0 && answers[quorum.Open] <= 1
 }
@@ -120,6 +123,7 @@ func (c *Core) outranks(m *wire.Message) (first bool) {
 		c.resendVoteRequest(m.From)
 		return true
 	}
+	// Give way, but keep the election timer running, which setRole would restart.
 	elapsed, timeout := c.elapsed, c.electionTimeout
 	c.setRole(Follower, wire.NoNode)
 	c.elapsed, c.electionTimeout = elapsed, timeout

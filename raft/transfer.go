@@ -10,14 +10,14 @@ import (
 type transfer struct {
 	to    wire.NodeID
 	ticks int
-	// timeoutNowSent: it was told to campaign.
+	// timeoutNowSent says that the voter was told to campaign.
 	timeoutNowSent bool
 }
 
 // TransferTo hands leadership to a voter, which is told to campaign as soon as it holds the whole
 // log. Meanwhile proposals are refused with CodeNoLeader. The transfer is given up after an
 // election timeout, or if the voter declines or becomes unreachable. A transfer to the leader
-// itself succeeds at once.
+// itself succeeds immediately.
 //
 // Refusals are those of Propose, CodeBadRequest if to is not a voter, and CodeUnreachable if it
 // needs a snapshot or was not heard within an election timeout.

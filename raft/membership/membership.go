@@ -70,8 +70,9 @@ func Validate(m *wire.Membership) error {
 	return errors.Join(faults...)
 }
 
-// Next returns what set, in the entry at index, makes of m. m and its slices stay as they are. The
-// errors are sentinels of this package, wrapped with the change they refuse.
+// Next returns the membership that results when set, the change in the entry at index, is applied
+// to m. An empty set leaves a joint configuration. m and its slices stay as they are. The errors
+// are sentinels of this package, wrapped with the change they refuse.
 func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Membership, error) {
 	switch {
 	case set.SetBase && set.Base != m.Index:
@@ -89,7 +90,8 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 	var demoted []wire.NodeID
 	for i, ch := range set.Changes {
 		err := check(&m, ch)
-		if err == nil && slices.ContainsFunc(set.Changes[:i], func(c wire.Change) bool { return c.Node == ch.Node }) {
+		sameNode := func(c wire.Change) bool { return c.Node == ch.Node }
+		if err == nil && slices.ContainsFunc(set.Changes[:i], sameNode) {
 			err = ErrMalformed
 		}
 		if err != nil {
@@ -100,11 +102,14 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 		case wire.ChangeAddLearner:
 			next.Learners = With(next.Learners, ch.Node)
 		case wire.ChangePromote:
-			next.Voters, next.Learners = With(next.Voters, ch.Node), Without(next.Learners, ch.Node)
+			next.Voters = With(next.Voters, ch.Node)
+			next.Learners = Without(next.Learners, ch.Node)
 		case wire.ChangeRemove:
-			next.Voters, next.Learners = Without(next.Voters, ch.Node), Without(next.Learners, ch.Node)
+			next.Voters = Without(next.Voters, ch.Node)
+			next.Learners = Without(next.Learners, ch.Node)
 		case wire.ChangeDemote:
-			next.Voters, demoted = Without(next.Voters, ch.Node), With(demoted, ch.Node)
+			next.Voters = Without(next.Voters, ch.Node)
+			demoted = With(demoted, ch.Node)
 		}
 	}
 	return completeStep(m, next, demoted)
@@ -127,7 +132,7 @@ func completeStep(m, next wire.Membership, demoted []wire.NodeID) (wire.Membersh
 	return next, nil
 }
 
-// leave returns what m is when its joint configuration is left.
+// leave returns the membership that results when the joint configuration m is left.
 func leave(m wire.Membership, index wire.Index) (wire.Membership, error) {
 	if !m.Joint() {
 		return m, fmt.Errorf("leave: %w", ErrNotJoint)
@@ -139,7 +144,7 @@ func leave(m wire.Membership, index wire.Index) (wire.Membership, error) {
 	}, nil
 }
 
-// Moved returns how many nodes are in one of two sorted lists only.
+// Moved returns how many nodes are in exactly one of two sorted lists.
 func Moved(a, b []wire.NodeID) int {
 	common := 0
 	for _, n := range a {
@@ -191,7 +196,7 @@ func merge(a, b []wire.NodeID) []wire.NodeID {
 	return a
 }
 
-// With returns a new sorted list that has n, too.
+// With returns the sorted list with n added. It does not modify list.
 func With(list []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	at, found := slices.BinarySearch(list, n)
 	if found {

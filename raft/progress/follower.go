@@ -20,17 +20,30 @@ type Limits struct {
 	MaxBytes    int
 }
 
-// Follower is what the leader knows of one other member of the group.
+// Follower is what the leader knows of one other member of the group. It is the counterpart of
+// Progress in etcd-io/raft. The core reports events to it, and asks it what may be sent. These
+// events change its State:
+//
+//	Probe     -> Replicate   Acked, at or beyond the probed index
+//	Replicate -> Probe       Refused, Lost
+//	any       -> Snapshot    NeedsSnapshot
+//	Snapshot  -> Probe       Restored
+//
+// Invariants (I10 and I11 of package raft):
+//   - match < next, and match never falls.
+//   - In state Probe, at most one probe awaits its answer.
+//   - The window holds appends only in state Replicate.
+//   - pendingSnapshot is 0 outside state Snapshot.
 type Follower struct {
 	node  wire.NodeID
 	kind  Kind
 	state State
-	// Late says that it answered its last read round after a majority had.
+	// Late says that the follower answered its last read round after a majority had.
 	Late bool
-	// Unfit says that its last heartbeat reply declined the leadership.
+	// Unfit says that the follower's last heartbeat reply declined the leadership.
 	Unfit bool
-	// QuietNotices says that it accepts commit notices, which it does not acknowledge. Releases up
-	// to 0.3 do not ask for that.
+	// QuietNotices says that the follower accepts commit notices, which are empty appends that it
+	// does not acknowledge. Releases up to 0.3 do not ask for them.
 	QuietNotices bool
 	// incarnation is how often the node was removed from the group in this term.
 	incarnation uint64
@@ -51,9 +64,9 @@ type Follower struct {
 	quietTicks int
 	// sentCommit is the commit index that the follower was last sent in an append.
 	sentCommit wire.Index
-	// commit is the commit index that it last reported in a heartbeat reply.
+	// commit is the commit index that the follower last reported in a heartbeat reply.
 	commit wire.Index
-	// round is the highest read round it has answered.
+	// round is the highest read round that the follower has answered.
 	round uint64
 }
 
@@ -61,7 +74,9 @@ type Follower struct {
 func New(node wire.NodeID, kind Kind, next wire.Index, limits Limits) Follower {
 	assert.That(next > 0 && node != wire.NoNode, "I10: follower without a node or a next index")
 	return Follower{
-		node: node, kind: kind, next: next,
+		node:   node,
+		kind:   kind,
+		next:   next,
 		window: Window{maxMessages: limits.MaxMessages, maxBytes: limits.MaxBytes},
 	}
 }
@@ -83,10 +98,11 @@ func (f *Follower) SetLife(n uint64) { f.incarnation = n }
 // SetKind records a promotion or demotion.
 func (f *Follower) SetKind(k Kind) { f.kind = k }
 
-// State returns how it is replicated to.
+// State returns how the leader replicates to the follower.
 func (f *Follower) State() State { return f.state }
 
-// Match returns the highest index known to be durable there and equal to the leader's log.
+// Match returns the highest index up to which the follower's durable log is known to equal the
+// leader's.
 func (f *Follower) Match() wire.Index { return f.match }
 
 // Next returns the index of the next entry to send.
@@ -95,22 +111,22 @@ func (f *Follower) Next() wire.Index { return f.next }
 // Window returns what is in flight, for reading.
 func (f *Follower) Window() *Window { return &f.window }
 
-// Quiet returns how many ticks ago it was heard.
+// Quiet returns how many ticks ago the follower was last heard.
 func (f *Follower) Quiet() int { return f.quietTicks }
 
-// Told returns the commit index last sent to it in an append.
+// Told returns the commit index last sent to the follower in an append.
 func (f *Follower) Told() wire.Index { return f.sentCommit }
 
-// Commit returns the commit index that it reported last.
+// Commit returns the commit index that the follower reported last.
 func (f *Follower) Commit() wire.Index { return f.commit }
 
 // Regards records the commit index that the follower reported. A lower one than before is ignored.
 func (f *Follower) Regards(i wire.Index) { f.commit = max(f.commit, i) }
 
-// Round returns the highest read round it has answered.
+// Round returns the highest read round that the follower has answered.
 func (f *Follower) Round() uint64 { return f.round }
 
-// Sending returns the index of the snapshot in progress to it, 0 for none.
+// Sending returns the index of the snapshot that is being sent to the follower, 0 for none.
 func (f *Follower) Sending() wire.Index { return f.pendingSnapshot }
 
 // Silent returns the ticks since the last report on the snapshot being sent.
@@ -124,13 +140,13 @@ func (f *Follower) Tick() {
 	}
 }
 
-// Heard says that something came from it in this term.
+// Heard records that a message of this term came from the follower.
 func (f *Follower) Heard() { f.quietTicks = 0 }
 
-// Unheard says that nothing came from it for at least the given number of ticks.
+// Unheard records that nothing came from the follower for at least the given number of ticks.
 func (f *Follower) Unheard(ticks int) { f.quietTicks = max(f.quietTicks, ticks) }
 
-// AnsweredRound says that it answered read round r.
+// AnsweredRound records that the follower answered read round r.
 func (f *Follower) AnsweredRound(r uint64) { f.round = max(f.round, r) }
 
 // Probing reports whether a probe is due.
@@ -139,8 +155,8 @@ func (f *Follower) Probing() bool { return f.state == Probe && !f.probeSent }
 // Again reports whether an earlier probe of the same index has had no answer.
 func (f *Follower) Again() bool { return f.probeRetried }
 
-// Room returns the free space in the window: how many bytes of entries may be sent to it now, 0
-// for none.
+// Room returns the free space in the window: how many bytes of entries may be sent to the follower
+// now, 0 for none.
 func (f *Follower) Room() int {
 	switch {
 	case f.state == Probe && !f.probeSent:
@@ -216,10 +232,10 @@ func (f *Follower) Lost() {
 	f.probeSent = true
 }
 
-// NeedsSnapshot says that what the follower needs is compacted away.
+// NeedsSnapshot records that the entries which the follower needs are compacted away.
 func (f *Follower) NeedsSnapshot() { f.become(Snapshot) }
 
-// SendsSnapshot says that a snapshot up to i is in progress to it.
+// SendsSnapshot records that a snapshot up to i is being sent to the follower.
 func (f *Follower) SendsSnapshot(i wire.Index) {
 	assert.That(f.state == Snapshot && i > 0, "I10: a snapshot that nobody needs")
 	f.pendingSnapshot, f.snapshotIdleTicks = i, 0
@@ -231,8 +247,8 @@ func (f *Follower) SnapshotMoves() { f.snapshotIdleTicks = 0 }
 // SnapshotEnds says that no snapshot is in progress any more.
 func (f *Follower) SnapshotEnds() { f.pendingSnapshot, f.snapshotIdleTicks = 0, 0 }
 
-// Restored says that the follower's log now begins at index i+1 with the leader's state at i in
-// front of it.
+// Restored records that the follower holds the leader's state up to i, normally from a snapshot.
+// The next append is a probe.
 func (f *Follower) Restored(i wire.Index) {
 	f.become(Probe)
 	f.next = max(f.match, i) + 1
@@ -242,7 +258,9 @@ func (f *Follower) Restored(i wire.Index) {
 // some in flight and none was acknowledged since the last heartbeat reply. Then the caller sends an
 // empty append, whose answer shows whether they were.
 func (f *Follower) Alive() (stalled bool) {
-	f.probeSent, f.probeRetried = false, f.probeRetried || f.probeSent
+	// A probe that is still unanswered is to be sent again.
+	f.probeRetried = f.probeRetried || f.probeSent
+	f.probeSent = false
 	stalled = f.state == Replicate && f.window.count > 0 && !f.matchAdvanced
 	f.matchAdvanced = false
 	return stalled

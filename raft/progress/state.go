@@ -5,12 +5,13 @@ type State uint8
 
 // The states.
 const (
-	// Probe: where the logs diverge is not known; one append at a time until it is.
+	// Probe says that the leader does not know where the logs diverge. It sends one append at a
+	// time until it does.
 	Probe State = iota
-	// Replicate: the follower takes everything; appends are pipelined within the window.
+	// Replicate says that the follower accepts appends. They are pipelined within the window.
 	Replicate
-	// Snapshot: what the follower needs is compacted away here; nothing is sent until a snapshot
-	// has arrived.
+	// Snapshot says that the entries which the follower needs are compacted away. No append is sent
+	// until a snapshot has arrived.
 	Snapshot
 )
 

@@ -8,8 +8,9 @@ import (
 // firstRing is the size of a window's first ring: most followers acknowledge within a few messages.
 const firstRing = 4
 
-// Window is what was sent to one follower and is not acknowledged, bounded in messages and bytes.
-// Its memory grows to what was once in flight, never beyond MaxMessages.
+// Window holds the appends that were sent to one follower and are not acknowledged, bounded in
+// messages and bytes. It is a ring buffer of count elements from head on. The ring grows to the
+// most that was ever in flight, which MaxMessages bounds.
 type Window struct {
 	maxMessages, maxBytes int
 	ring                  []inflight // len is a power of two

@@ -2,8 +2,8 @@ package quorum
 
 import "slices"
 
-// Size returns how many of n voters are a majority: more than half (thesis section 3.3). Of no
-// voters it is 1, which nobody reaches.
+// Size returns how many of n voters are a majority: more than half (thesis section 3.3). For n = 0
+// it is 1, so that an empty set of voters agrees on nothing.
 func Size(n int) int { return n/2 + 1 }
 
 // Reached returns the highest value that a majority of the voters has reached, given every voter's
@@ -19,8 +19,8 @@ func Reached[M ~uint64](values []M) M {
 }
 
 // Joint returns the highest value that a majority of each half of a joint configuration has
-// reached, given the value of every voter of each; without outgoing ones it is Reached of the
-// incoming. It reorders both.
+// reached. incoming and outgoing hold the values of the voters of each half. If outgoing is empty,
+// the result is Reached(incoming). It reorders both.
 func Joint[M ~uint64](incoming, outgoing []M) M {
 	if len(outgoing) == 0 {
 		return Reached(incoming)

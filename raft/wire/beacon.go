@@ -19,8 +19,14 @@ type Beacon struct {
 // Message returns b as a message.
 func (b Beacon) Message(from, to NodeID) Message {
 	return Message{
-		Type: MsgGroupRefused, Group: MaxNumber, From: from, To: to,
-		Term: Term(b.Boot), LogTerm: Term(b.Hears), Index: Index(b.Alarms), Hint: Index(b.Wake),
+		Type:    MsgGroupRefused,
+		Group:   MaxNumber,
+		From:    from,
+		To:      to,
+		Term:    Term(b.Boot),
+		LogTerm: Term(b.Hears),
+		Index:   Index(b.Alarms),
+		Hint:    Index(b.Wake),
 	}
 }
 

@@ -92,8 +92,11 @@ func ReadMembership(r *Reader) Membership {
 	off := r.off
 	r.Array(membershipFields)
 	m := Membership{
-		Index: Index(r.UintMax(MaxNumber)), Voters: ReadNodes(r), Learners: ReadNodes(r),
-		Outgoing: ReadNodes(r), Demoted: ReadNodes(r),
+		Index:    Index(r.UintMax(MaxNumber)),
+		Voters:   ReadNodes(r),
+		Learners: ReadNodes(r),
+		Outgoing: ReadNodes(r),
+		Demoted:  ReadNodes(r),
 	}
 	if r.err == nil && !m.WellFormed() {
 		r.failAt(off, "membership", ErrInvalid)
@@ -131,7 +134,8 @@ func ReadNodes(r *Reader) []NodeID {
 		if r.err != nil {
 			return nil
 		}
-		ids, last = append(ids, id), id
+		ids = append(ids, id)
+		last = id
 	}
 	return ids
 }
@@ -167,7 +171,8 @@ func ReadChangeSet(r *Reader) ChangeSet {
 	nodes := map[NodeID]bool{}
 	for range r.ArrayLen(MaxChanges) {
 		c := readChange(r)
-		s.Changes, nodes[c.Node] = append(s.Changes, c), true
+		s.Changes = append(s.Changes, c)
+		nodes[c.Node] = true
 	}
 	if len(nodes) < len(s.Changes) {
 		r.failAt(off, "changes of one node", ErrInvalid)

@@ -117,7 +117,7 @@ func (e *Error) Error() string {
 }
 
 // Unwrap returns the local cause. If the request got no answer, an outcome sentinel (NewVerdict) in
-// the cause is not about it, and is hidden.
+// the cause is about some other request, and is hidden.
 func (e *Error) Unwrap() error {
 	if e.Code == CodeUnknownOutcome || e.Code == CodeTimeout {
 		return WithoutVerdicts(e.Cause)

@@ -64,9 +64,11 @@ func (m *Membership) WellFormed() bool {
 			return false
 		}
 	}
-	return common(m.Learners, m.Voters) == 0 && common(m.Learners, m.Outgoing) == 0 &&
-		common(m.Demoted, m.Voters) == 0 && common(m.Demoted, m.Outgoing) == len(m.Demoted) &&
-		len(m.Voters) >= min(len(m.Outgoing), 1) && len(m.AllVoters())+len(m.Learners) <= MaxMembers
+	learnersDoNotVote := common(m.Learners, m.Voters) == 0 && common(m.Learners, m.Outgoing) == 0
+	demotedAreLeaving := common(m.Demoted, m.Voters) == 0 && common(m.Demoted, m.Outgoing) == len(m.Demoted)
+	votersRemain := !m.Joint() || len(m.Voters) > 0
+	return learnersDoNotVote && demotedAreLeaving && votersRemain &&
+		len(m.AllVoters())+len(m.Learners) <= MaxMembers
 }
 
 // rising reports whether ids are in range and strictly rise.

@@ -37,7 +37,7 @@ const (
 	MsgReadIndex MessageType = 9
 	// MsgReadIndexReply answers with Index and the same Context, unless it is Refused.
 	MsgReadIndexReply MessageType = 10
-	// MsgTimeoutNow orders the receiver to campaign at once (thesis section 3.10).
+	// MsgTimeoutNow orders the receiver to campaign immediately (thesis section 3.10).
 	MsgTimeoutNow MessageType = 11
 	// MsgGroupRefused says that the sender does not serve Group: Context is the RefuseCode. It
 	// never reaches a core.

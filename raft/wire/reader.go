@@ -7,7 +7,7 @@ import (
 	"math"
 )
 
-// What a DecodeError wraps.
+// Sentinels that a DecodeError wraps.
 var (
 	// ErrShort says that the input ends before the value does, or declares more than is left of it.
 	ErrShort = errors.New("input too short")
@@ -174,7 +174,8 @@ func (r *Reader) Bytes() []byte {
 	if r.Nil() {
 		return nil
 	}
-	return r.take("bytes", r.length("bytes", 1, 0, codeBin8, codeBin16, codeBin32))
+	n := r.length("bytes", 1, 0, codeBin8, codeBin16, codeBin32) // binary has no short form
+	return r.take("bytes", n)
 }
 
 // String reads a string of at most limit bytes. It allocates a copy.

@@ -1,6 +1,8 @@
 package wire
 
-// Registration is what a node's catalog says about a connection to one peer.
+// Registration is what a node's catalog says about a connection to one peer. The catalog is the
+// state of group 0. It registers one Generation, which identifies a data directory, for each node,
+// and a node normally refuses a peer that runs from another directory.
 type Registration struct {
 	// Applied is how far the catalog has applied group 0.
 	Applied Index
@@ -10,12 +12,15 @@ type Registration struct {
 }
 
 // Overrules reports whether a node must accept the sender of r, although its catalog has another
-// generation for the sender. applied and own are that node's catalog index and generation.
+// generation for the sender. applied and own are the receiving node's catalog index and generation.
 //
-// A node that was down while the sender got a new disk still has the old generation. If the sender
-// leads group 0, only the sender can tell it of the new one. The replaced directory never overrules
-// the new one: its catalog stops registering it at the very entry that admits the new one. r.Peer
-// shows that both catalogs have the same history.
+// Example: B is down while A gets a new disk, so B's catalog still has A's old generation. If A now
+// leads group 0, only A can tell B of the new one. B therefore accepts A if A's catalog is further
+// ahead. That catalog must also register B's own generation (r.Peer), which shows that both
+// catalogs have the same history.
+//
+// A's replaced directory can never overrule the new one in this way. Its catalog stops registering
+// it at the very entry that admits the new one, and r.Peer is then 0.
 func (r Registration) Overrules(applied Index, own Generation) bool {
 	return r.Peer == own && r.Applied > applied
 }

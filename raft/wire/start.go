@@ -13,8 +13,11 @@ type Start struct {
 
 // AppendStart appends s as [generation, incarnation, boot, commits].
 func AppendStart(dst []byte, s Start) []byte {
-	dst = AppendUint(AppendArray(dst, 4), uint64(s.Generation))
-	return AppendUint(AppendUint(AppendUint(dst, uint64(s.Incarnation)), s.Boot), s.Commits)
+	dst = AppendArray(dst, 4)
+	dst = AppendUint(dst, uint64(s.Generation))
+	dst = AppendUint(dst, uint64(s.Incarnation))
+	dst = AppendUint(dst, s.Boot)
+	return AppendUint(dst, s.Commits)
 }
 
 // ReadStart reads what AppendStart appends.

@@ -12,9 +12,10 @@ import (
 // there is a sign that it will be used again.
 
 const (
-	// While the cache has free space, twice as many misses are remembered as it can hold leaves.
-	// Once it is full, they are a fifth as many, or a repeated list that does not fit would keep
-	// replacing its own leaves.
+	// The pool remembers one recent miss for each so many bytes of cache. While the cache has free
+	// space, that is twice as many misses as the cache can hold leaves. Once it is full, it is a
+	// fifth as many. Otherwise a repeated list that does not fit in the cache would keep replacing
+	// its own leaves.
 	cachedBytesPerMiss, cachedBytesPerMissWhenFull = nodeBytes / 2, nodeBytes * 5
 	// missesPerBucket is more than one, so that two keys that take turns in a bucket do not erase
 	// each other each time.
@@ -23,10 +24,11 @@ const (
 
 // admits reports whether to cache a leaf that was read from the file for key.
 //
-// Free space is used at once for a file that fits in it easily. A larger file gets it when half of
-// its size has been read past the cache, since its leaves are being read repeatedly by then. Apart
-// from that, a leaf is cached when the same key is asked for a second time. Another key in the same
-// leaf does not count, because one list of all keys comes to each leaf many times.
+// While the cache has free space, the leaves of a file that fits in it easily are always cached. So
+// are those of a larger file, once half of its size has been read without caching, since its leaves
+// are then being read repeatedly. In all other cases a leaf is cached when the same key is asked
+// for a second time. Another key in the same leaf does not count, because a single list of all keys
+// comes to each leaf many times.
 func (v Version) admits(leaf ref, key []byte) bool {
 	f, p := v.File, v.File.pool
 	switch {
@@ -40,17 +42,18 @@ func (v Version) admits(leaf ref, key []byte) bool {
 	return p.misses.repeats(hash(key)^leaf.sum, p.MaxCached/cachedBytesPerMiss)
 }
 
-// recentMisses has the hashes of the latest lookups that found their leaf in no cache.
+// recentMisses is a fixed-size set of the hashes of recent lookups that did not find their leaf in
+// the cache.
 type recentMisses struct {
 	made    sync.Once
-	buckets [][missesPerBucket]atomic.Uint32 // 0 is a free place
+	buckets [][missesPerBucket]atomic.Uint32 // 0 is a free slot
 }
 
-// repeats reports whether a lookup with this hash has missed lately. If not, the hash takes a free
-// place, or else a random one. The first call sets the number of places.
-func (m *recentMisses) repeats(sum uint32, places int64) bool {
+// repeats reports whether a lookup with the hash sum has missed lately. If not, it stores the hash
+// in a free slot of its bucket, or else in a random one. The first call sets the number of slots.
+func (m *recentMisses) repeats(sum uint32, slots int64) bool {
 	m.made.Do(func() {
-		m.buckets = make([][missesPerBucket]atomic.Uint32, 1+places/missesPerBucket)
+		m.buckets = make([][missesPerBucket]atomic.Uint32, 1+slots/missesPerBucket)
 	})
 	bucket := &m.buckets[sum%uint32(len(m.buckets))]
 	for i := range bucket {

@@ -23,19 +23,19 @@ const (
 	chunkShare = 16
 )
 
-// arena is memory that one goroutine allocates and many read. It has no pointers for the collector
-// to follow, except one to each chunk. Nothing in it is moved, freed or used again, so a slice of
-// it stays valid. It is collected as a whole.
+// arena is the memory of a Layer: one goroutine allocates in it, and many read it. It consists of
+// chunks of bytes, so the garbage collector has only one pointer to follow for each chunk. Nothing
+// in it is moved, freed or used again, so a slice of it stays valid. It is collected as a whole.
 //
-// A reader must learn of an address through an atomic word or a lock. Then it also finds the chunk,
-// which was listed before.
+// A reader must learn of an address through an atomic word or a lock. It is then sure to find the
+// address's chunk too, because a chunk is published before any address in it.
 type arena struct {
 	allocations atomic.Pointer[allocations]
 
 	// Only the writer uses these.
-	next      address // above all that is allocated
+	next      address // the next free address, above all that are allocated
 	freeWords int     // free words in the current chunk, from next on
-	bytes     int64   // of memory, used or not
+	bytes     int64   // the size of all chunks and blobs, used or not
 }
 
 // allocations lists the memory of an arena. The lists only grow.
@@ -46,9 +46,10 @@ type allocations struct {
 
 func wordsFor(bytes int) int { return (bytes + wordBytes - 1) / wordBytes }
 
-// from returns the rest of a chunk.
+// from returns the bytes from an address to the end of its chunk.
 func (a *arena) from(at address) []byte {
-	return a.allocations.Load().chunks[at>>offsetBits-1][at%(1<<offsetBits)*wordBytes:]
+	chunk := a.allocations.Load().chunks[at>>offsetBits-1]
+	return chunk[at%(1<<offsetBits)*wordBytes:]
 }
 
 // word returns a word that can be used atomically. It is aligned because a chunk is, even on 32-bit
@@ -57,44 +58,49 @@ func (a *arena) word(at address) *uint32 {
 	return (*uint32)(unsafe.Pointer((*[wordBytes]byte)(a.from(at))))
 }
 
-// allocate returns the first of so many words, which are zero.
+// allocate reserves a number of zeroed words, and returns the address of the first.
 func (a *arena) allocate(words int) address {
 	if words > a.freeWords {
 		a.addChunk(words * wordBytes)
 	}
 	at := a.next
-	// a chunk that is longer than maxChunk has addresses only for its beginning
+
+	// An oversized allocation has a chunk to itself, and only the first maxChunk bytes of that have
+	// addresses.
 	words = min(words, a.freeWords)
 	a.next = at + address(words)
-	a.freeWords = a.freeWords - words
+	a.freeWords -= words
 	return at
 }
 
+// chunkBytes returns the size of the next chunk, which grows with the arena.
 func (a *arena) chunkBytes() int { return int(min(max(a.bytes/chunkShare, minChunk), maxChunk)) }
 
 func (a *arena) addChunk(minBytes int) {
-	p := a.listed()
-	if len(p.chunks) == maxChunks { // package mvcc flushes long before: see its maxFlushBytes
+	lists := a.listed()
+	if len(lists.chunks) == maxChunks { // package mvcc flushes long before: see its maxFlushBytes
 		panic("tree: a layer has outgrown its addresses")
 	}
-	// unlike make, this tells what the allocator adds
+
+	// Unlike make, append rounds the capacity up to the allocator's size class, so that space is
+	// used and counted too.
 	chunk := append([]byte(nil), make([]byte, max(minBytes, a.chunkBytes()))...)
-	p.chunks = a.list(p.chunks, chunk[:cap(chunk)])
-	a.next = address(len(p.chunks)) << offsetBits
+	lists.chunks = a.list(lists.chunks, chunk[:cap(chunk)])
+	a.next = address(len(lists.chunks)) << offsetBits
 	a.freeWords = min(cap(chunk), maxChunk) / wordBytes
-	a.allocations.Store(p)
+	a.allocations.Store(lists)
 }
 
-// wantsBlob reports whether a value is better kept apart, because the chunks would have large ends
-// that nothing fits in.
+// wantsBlob reports whether a value is large enough to get its own allocation. In a chunk, such
+// values would leave large unused ends.
 func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBytes()/8, minChunk) }
 
 // addBlob stores a copy of value, and returns its number.
 func (a *arena) addBlob(value []byte) int {
-	p := a.listed()
-	p.blobs = a.list(p.blobs, bytes.Clone(value))
-	a.allocations.Store(p)
-	return len(p.blobs) - 1
+	lists := a.listed()
+	lists.blobs = a.list(lists.blobs, bytes.Clone(value))
+	a.allocations.Store(lists)
+	return len(lists.blobs) - 1
 }
 
 func (a *arena) blob(number int) []byte {

@@ -12,13 +12,15 @@ const (
 	cacheOverhead = 64
 )
 
-// cache has verified nodes of one file. It is emptied when the file is idle.
+// cache holds verified nodes of one file. The caches of all files share the bound Pool.MaxCached. A
+// cache is emptied when its file is idle.
 type cache struct {
 	mu    sync.RWMutex
 	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
-	index int          // in Pool.caches
+	index int          // its position in Pool.caches
 
-	// bytes of the leaves that were refused free space since the cache was last emptied
+	// bypassed counts the bytes of the leaves that were not cached although there was space, since
+	// the cache was last emptied. See Version.admits.
 	bypassed atomic.Int64
 }
 
@@ -62,7 +64,7 @@ func (p *Pool) addToCache(c *cache, r ref, n node) {
 	}
 }
 
-// forget reports whether the node was cached.
+// forget removes a node from c, and reports whether it was there.
 func (p *Pool) forget(c *cache, r ref) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,6 +82,8 @@ func (p *Pool) forgetAll(c *cache) {
 	}
 }
 
+// forgetLocked removes a node from c. A cache that becomes empty leaves p.caches. The caller
+// holds p.mu.
 func (p *Pool) forgetLocked(c *cache, r ref) {
 	n := c.nodes[r]
 	if n == nil {

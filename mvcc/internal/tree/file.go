@@ -55,8 +55,8 @@ type File struct {
 	pool     *Pool
 	cache    cache
 	end      int64 // where the next node goes
-	kept     int64 // no header refers to anything from here on
-	verified int64 // the nodes before this were read back
+	kept     int64 // the end of the committed part: no header refers to anything from here on
+	verified int64 // the nodes before this offset were read back from the disk
 	commits  uint64
 	readOnly bool // Inspect has opened it, so nothing may write to it
 
@@ -140,8 +140,10 @@ func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 	return v, metadata, nil
 }
 
-// decodeHeader reads what follows the magic. The Version has no File.
+// decodeHeader decodes the part of a header that follows the magic. The Version has no File.
 func decodeHeader(body []byte) (commit uint64, v Version, metadata []byte) {
+	// body has the commit number (8 bytes), the root (16), the live bytes (8), and the length (2)
+	// and bytes of the metadata.
 	rest := body[34:]
 	metadata = bytes.Clone(rest[:min(int(order.Uint16(body[32:])), len(rest))])
 	return order.Uint64(body), Version{root: readRef(body[8:]), Live: int64(order.Uint64(body[24:]))}, metadata
@@ -161,12 +163,14 @@ func (v Version) commit(magic string, metadata []byte) error {
 	}
 
 	f.kept = f.end // even if the rest fails, the header may reach the disk
-	n := f.commits + 1
-	h := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), n)
-	h = order.AppendUint16(order.AppendUint64(v.root.append(h), uint64(v.Live)), uint16(len(metadata)))
-	h = append(h, metadata...)[:headerBytes]
-	order.PutUint32(h, checksum(h[4:]))
-	if _, err := f.fd.WriteAt(h, int64(n%2)*headerBytes); err != nil {
+	number := f.commits + 1
+	header := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), number)
+	header = v.root.append(header)
+	header = order.AppendUint64(header, uint64(v.Live))
+	header = order.AppendUint16(header, uint16(len(metadata)))
+	header = append(header, metadata...)[:headerBytes]
+	order.PutUint32(header, checksum(header[4:]))
+	if _, err := f.fd.WriteAt(header, int64(number%2)*headerBytes); err != nil {
 		return err
 	}
 
@@ -174,12 +178,12 @@ func (v Version) commit(magic string, metadata []byte) error {
 	if err := f.Sync(); err != nil {
 		return err
 	}
-	f.commits = n
+	f.commits = number
 	return nil
 }
 
-// Sync waits until the disk has what was written. If it fails, it calls Revert, because no later
-// sync writes those pages.
+// Sync waits until the disk has what was written. If it fails, it calls Revert, because the kernel
+// may have dropped the unwritten pages, and no later sync would write them.
 func (f *File) Sync() error {
 	err := f.pool.Sync(f.fd)
 	if err != nil {
@@ -268,6 +272,8 @@ func (f *File) Retire() {
 	})
 }
 
+// closeIf calls wanted under f.mu. If that returns true and nobody holds the file, it closes the
+// descriptor. It reports whether the file is closed afterwards.
 func (f *File) closeIf(wanted func() bool) (closed bool) {
 	if f == nil {
 		return true
@@ -285,8 +291,8 @@ func (f *File) closeIf(wanted func() bool) (closed bool) {
 	return f.fd == nil
 }
 
-// read returns a verified node. If buffer is not nil, a node that is not in the cache goes there
-// instead.
+// read returns a verified node, from the cache if it is there. Otherwise it reads the node into
+// buffer or, if buffer is nil, into new memory, which it then caches.
 func (f *File) read(r ref, buffer *window) (node, error) {
 	if n := f.cache.get(r); n != nil {
 		return n, nil

@@ -8,9 +8,13 @@ import (
 	"os"
 )
 
-// A checksum can locate flipped bits, because each bit changes it in a way of its own. But n bits
-// of garbage look like one flip with odds of n in 2^32, and like two with odds of n*n in 2^33. So
-// whoever uses a correction needs further evidence for it.
+// This file repairs one or two flipped bits with the help of a checksum. CRC-32C is linear:
+// flipping a bit changes the checksum by a pattern that depends only on that bit's position, its
+// syndrome. So the difference between the expected and the actual checksum shows which bits have
+// flipped.
+//
+// But n bits of garbage look like one flip with odds of n in 2^32, and like two with odds of n*n in
+// 2^33. So whoever uses a correction needs further evidence for it.
 
 const (
 	// maxFlipped is the size of the largest node in which flipped bits are looked for. The search
@@ -22,38 +26,42 @@ const (
 	maxCorrectedMetadata = 600
 )
 
-// bitSyndromes maps each change of the checksum of size bytes that one flip in the first of them
-// can cause to the number of that bit.
-func bitSyndromes(size, first int) map[uint32]int {
-	bits, effect := make(map[uint32]int, 8*first), uint32(1)
+// bitSyndromes returns a map from syndrome to bit number, for the bits in the first prefix bytes of
+// a message of size bytes.
+func bitSyndromes(size, prefix int) map[uint32]int {
+	syndromes, syndrome := make(map[uint32]int, 8*prefix), uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
-		effect = effect>>1 ^ crc32.Castagnoli&-(effect&1)
-		if bit < 8*first {
-			bits[effect] = bit
+		// One step of the CRC's shift register gives the syndrome of the bit before.
+		syndrome = syndrome>>1 ^ crc32.Castagnoli&-(syndrome&1)
+		if bit < 8*prefix {
+			syndromes[syndrome] = bit
 		}
 	}
-	return bits
+	return syndromes
 }
 
-// matchingFlips yields the sets of at most two bits whose flips change a checksum by difference.
-func matchingFlips(bits map[uint32]int, difference uint32) iter.Seq[[]int] {
+// matchingFlips yields each set of at most two bits whose flips change a checksum by difference.
+// syndromes comes from bitSyndromes.
+func matchingFlips(syndromes map[uint32]int, difference uint32) iter.Seq[[]int] {
 	return func(yield func([]int) bool) {
 		if difference == 0 {
 			yield(nil)
 			return
 		}
-		if bit, found := bits[difference]; found {
-			yield([]int{bit}) // CRC-32C tells an odd number of flips from an even one
+		if bit, found := syndromes[difference]; found {
+			// CRC-32C tells an odd number of flips from an even one, so no pair can match too.
+			yield([]int{bit})
 			return
 		}
-		for effect, a := range bits {
-			if b, found := bits[difference^effect]; found && a < b && !yield([]int{a, b}) {
+		for syndrome, a := range syndromes {
+			if b, found := syndromes[difference^syndrome]; found && a < b && !yield([]int{a, b}) {
 				return
 			}
 		}
 	}
 }
 
+// flipped returns a copy of b with the given bits inverted.
 func flipped(b []byte, bits []int) []byte {
 	b = bytes.Clone(b)
 	for _, bit := range bits {
@@ -62,8 +70,8 @@ func flipped(b []byte, bits []int) []byte {
 	return b
 }
 
-// corrections yields the well-formed nodes with the checksum sum that differ from n in one or two
-// bits, and those bits.
+// corrections yields each well-formed node that has the checksum sum and differs from n in at most
+// two bits, together with those bits.
 func (n node) corrections(sum uint32) iter.Seq2[node, []int] {
 	return func(yield func(node, []int) bool) {
 		if len(n) > maxFlipped {
@@ -83,35 +91,44 @@ func hasMagic(h []byte) bool {
 	return bytes.HasPrefix(h[4:], []byte(magic)) || bytes.HasPrefix(h[4:], []byte(magicNewer))
 }
 
-// correctHeader returns the header that h was, or nil. It undoes any damage after the metadata,
-// where a header has zeros, and two flipped bits in the rest. That rest lies in one sector, so
-// garbage has no magic.
+// correctHeader returns the original of the damaged header h, or nil. It undoes any damage after
+// the metadata, where a header has only zeros, and up to two flipped bits in the rest. That rest
+// lies in one sector, so a write that garbles it leaves no magic, and is not mistaken for flips.
 func correctHeader(h []byte) []byte {
 	if order.Uint64(h[4:]) == 0 { // a file's first commit leaves one header unwritten
 		return nil
 	}
-	for i := range 17 { // the metadata's length as it is, and then with each of its bits flipped
-		length := int(order.Uint16(h[metadataAt-2:])) ^ 1<<i>>1
+
+	// The length of the metadata may be damaged too. Try it as it is (i = 0), and then with each of
+	// its 16 bits flipped, which uses up one of the two flips.
+	for i := range 17 {
+		flip := 1 << i >> 1
+		length := int(order.Uint16(h[metadataAt-2:])) ^ flip
 		if length > maxCorrectedMetadata {
 			continue
 		}
 
-		c := make([]byte, headerBytes)
-		copy(c, h[:metadataAt+length])
-		order.PutUint16(c[metadataAt-2:], uint16(length))
-		bits := bitSyndromes(headerBytes, metadataAt+length)
-		for effect, bit := range bits {
+		candidate := make([]byte, headerBytes)
+		copy(candidate, h[:metadataAt+length])
+		order.PutUint16(candidate[metadataAt-2:], uint16(length))
+
+		// The first 32 bits are the checksum, which does not cover itself.
+		syndromes := bitSyndromes(headerBytes, metadataAt+length)
+		for syndrome, bit := range syndromes {
 			if bit < 32 {
-				delete(bits, effect)
+				delete(syndromes, syndrome)
 			}
 		}
 
-		for bit := range 32 { // those of the checksum itself
-			bits[1<<bit] = 8*(3-bit/8) + bit%8
+		// A flip in the stored checksum changes the difference by just that bit.
+		for bit := range 32 {
+			syndromes[1<<bit] = 8*(3-bit/8) + bit%8
 		}
-		for found := range matchingFlips(bits, order.Uint32(c)^checksum(c[4:])) {
-			if c := flipped(c, found); len(found)+min(i, 1) <= 2 && hasMagic(c) && intactHeader(c) {
-				return c
+		for found := range matchingFlips(syndromes, order.Uint32(candidate)^checksum(candidate[4:])) {
+			corrected := flipped(candidate, found)
+			flips := len(found) + min(i, 1)
+			if flips <= 2 && hasMagic(corrected) && intactHeader(corrected) {
+				return corrected
 			}
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// A key is an item in the arena. These are its words. The key's bytes follow them, and then those
-// of its first value.
+// Each key of a layer is an item in the arena. These are the item's 32-bit words. The key's bytes
+// follow them, and then those of its first value.
 const (
 	itemValue  = iota // the first value; see valueDeleted
 	itemNewest        // the newest change: the item itself, an update, or 0 if all were undone
@@ -19,7 +19,7 @@ const (
 	updateValue    = iota
 	updatePrevious // the change before: an update, the item, or 0
 	updateJump     // a change further back
-	updateSpan     // how many changes that is
+	updateSpan     // how many changes the jump goes back
 	updateWords
 )
 
@@ -30,18 +30,23 @@ const (
 	valueDeleted = 1<<32 - 1
 )
 
-// memory has every change that was made to some keys. One goroutine writes it while any number read
-// it, without a lock. A reader has a watermark, which is the arena's next address at the time of
-// its snapshot, and ignores all that lies at or above it.
+// memory holds every change that was made to the keys of a Layer and its copies. One goroutine
+// writes it while any number read it, without a lock. A reader has a watermark, which is the
+// arena's next address at the time of its snapshot, and ignores all that lies at or above it.
+//
+// The changes of one key form a chain, from the newest back to the first:
+//
+//	item.newest -> update 3 -> update 2 -> update 1 -> item (the first value)
 //
 // The invariants:
 //
 //   - An item or update is complete before an atomic store makes it reachable. After that, only
 //     itemNewest changes.
-//   - The changes of a key form a chain with falling addresses. Only its newest can be taken off,
-//     and only if no reader's watermark includes it.
-//   - Jumps have the spans of skew binary numbers. So a reader passes n changes that are too new in
-//     about log n steps.
+//   - The addresses in a chain fall. Only its newest change can be taken off, and only if no
+//     reader's watermark includes it.
+//   - Each update also has a jump to an older change, as in a skip list. The spans of the jumps are
+//     those of skew binary numbers, so a reader passes n changes that are too new in about log
+//     n steps.
 //   - Each key has one item, which is in the table of the key's first byte and never leaves it.
 type memory struct {
 	arena
@@ -61,6 +66,8 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	if item == 0 || item >= watermark {
 		return nil, false
 	}
+
+	// Go back to the newest change below the watermark. Take a jump unless it might pass that.
 	change := address(atomic.LoadUint32(m.word(item + itemNewest)))
 	for change >= watermark {
 		update := m.from(change)
@@ -91,7 +98,7 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	return b[start : start+word : start+word], true
 }
 
-// pack returns the word of a value, and the bytes that must follow.
+// pack returns the word that describes a value, and the bytes that must be stored after it.
 func (m *memory) pack(value []byte) (word uint32, rest []byte) {
 	if value == nil {
 		return valueDeleted, nil
@@ -118,9 +125,13 @@ func (m *memory) newItem(key, value []byte) address {
 	return item
 }
 
+// update adds a change to the chain of item.
 func (m *memory) update(item address, value []byte) {
 	newest := m.word(item + itemNewest)
 	previous := address(*newest)
+
+	// If the two jumps before have the same span, the new one covers both. Otherwise it is
+	// one step.
 	jump, span := previous, uint32(1)
 	if near, nearSpan := m.jump(item, previous); nearSpan > 0 {
 		if far, farSpan := m.jump(item, near); farSpan == nearSpan {

@@ -18,7 +18,8 @@ import (
 type Layer struct {
 	memory    *memory
 	watermark address
-	// the memory that it took up to its watermark, with what is overwritten, undone or not used yet
+	// Bytes is the memory that the layer had taken at its watermark. That includes values that were
+	// overwritten or undone, and space that is not used yet.
 	Bytes int64
 }
 
@@ -40,8 +41,9 @@ func (l *Layer) Set(key, value []byte) Undo {
 // be used afterwards.
 func (l *Layer) Undo(u Undo) { l.memory.undo(u.item) }
 
-// Trim detaches l from the changes that were made to a copy of it, if there are any. It does so by
-// copying its content, so those changes no longer take memory once the other copies are gone.
+// Trim detaches l from the changes that were made through a copy of it, if there are any. It does
+// so by copying l's content to new memory, so those changes are freed once the other copies
+// are gone.
 func (l *Layer) Trim() {
 	if l.memory != nil && l.watermark != l.memory.next {
 		*l = l.rebuilt()
@@ -55,12 +57,12 @@ func (l Layer) rebuilt() (own Layer) {
 	return own
 }
 
-// Since returns a new layer with the changes of l that earlier lacks. On top of earlier, that reads
-// as l does.
+// Since returns a new layer with the changes of l that earlier lacks. Laid on top of earlier, the
+// result reads the same as l.
 func (l Layer) Since(earlier Layer) Layer { return l.AddSince(earlier, Layer{}) }
 
-// AddSince is Since, but adds the changes to later. Apply waits meanwhile, so it sorts nothing, and
-// looks up only the keys that may have changed.
+// AddSince is Since, but adds the changes to the layer later. Apply waits while it runs, so it
+// sorts nothing, and looks up only the keys that may have changed.
 func (l Layer) AddSince(earlier, later Layer) Layer {
 	if l == earlier || l.memory == nil {
 		return later

@@ -11,8 +11,8 @@ import (
 
 const (
 	writeBytes = 256 << 10
-	// maxPending is the size from which the entries of a level are cut. Half a node is then left
-	// over, so that an insertion into a full node leaves no tiny one.
+	// maxPending is the size of a level's pending entries above which a node is made of them. Half
+	// a node is then left over, so that an insertion into a full node leaves no tiny one.
 	maxPending = nodeBytes * 3 / 2
 
 	// A leaf that a merge writes for at most fewChanges is split into leaves of smallLeafBytes.
@@ -46,7 +46,9 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 	for key, value := range entries {
 		if begun {
 			b.add(0, Entry{key, value})
-		} else { // this leaves the right edge of the tree pending
+		} else {
+			// Merging the first entry leaves the right edge of the tree pending, so the others can
+			// simply be added.
 			b.mergeRoot(v.root, []Entry{{key, value}})
 			b.leaf = nodeBytes
 		}
@@ -89,23 +91,29 @@ func (b *builder) result(v Version) (Version, error) {
 	return Version{File: v.File, Live: b.live, root: root}, nil
 }
 
-// builder writes a tree from left to right.
+// builder writes a new version of a tree from left to right, copy-on-write.
+//
+// Each level has a list of pending entries. When that has grown large enough, its first entries
+// become a node, and a reference to that node becomes a pending entry of the level above. A subtree
+// without changes is not rewritten: its reference is copied into the pending entries of its
+// parent's level.
 type builder struct {
 	file   *File
 	levels []*level
 	height int    // the number of levels that have had an entry
 	out    []byte // nodes that are not written yet
-	at     int64  // where out goes
-	leaf   int    // the size at which leaves are cut for now
+	at     int64  // the offset in the file at which out goes
+	leaf   int    // the size at which leaves are currently cut
 	live   int64
 	err    error
 }
 
 // level is a builder's work on one level of the tree.
 type level struct {
-	pending run    // the entries that are in no node yet
-	old     window // for the nodes that are replaced, which mostly follow each other in the file
-	cached  bool   // whether the last of those was in the cache
+	pending run // the entries that are in no node yet
+	// for reading the nodes that are replaced, which mostly follow each other in the file
+	old    window
+	cached bool // whether the last of those was in the cache
 }
 
 func (b *builder) level(n int) *level {
@@ -129,7 +137,8 @@ func (b *builder) release() {
 	}
 }
 
-// merge adds the subtree at r with changes made to it. It reuses the children that have none.
+// merge adds the subtree at r, with changes applied to it. It reuses the children that have no
+// changes.
 func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	if b.err != nil {
 		return
@@ -154,6 +163,8 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 			changed, _ = n.searchFrom(i, changes[0].Key)
 		}
 		if changed > i {
+			// The children before changed stay as they are. The pending entries of the lower levels
+			// come before them, so those must become nodes first.
 			for level := range n.level() {
 				b.emit(level, b.levels[level].pending.count())
 			}
@@ -162,6 +173,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 			continue
 		}
 
+		// Child i gets the changes below the first key of the next child.
 		own := len(changes)
 		if i+1 < n.count() {
 			own = Below(changes, n.key(i+1))
@@ -182,6 +194,7 @@ func Below(entries []Entry, key []byte) int {
 	return end/2 + n
 }
 
+// mergeLeaf adds the entries of the leaf n, with changes applied to them.
 func (b *builder) mergeLeaf(n node, changes []Entry) {
 	b.leaf = b.leafBytes(n, len(changes))
 	i := 0
@@ -197,9 +210,9 @@ func (b *builder) mergeLeaf(n node, changes []Entry) {
 	b.keep(n, i, n.count())
 }
 
-// leafBytes returns the size of the leaves that replace n. A leaf that is written for a few changes
-// is mostly rewritten unchanged, and probably will be again, so it is cut into small ones. Those
-// join again when many changes meet them, and in a rewrite.
+// leafBytes returns the size of the leaves that replace n. A leaf that is rewritten for only a few
+// changes is mostly copied unchanged, and probably will be again, so it is cut into small leaves.
+// Those are joined again by a merge that has many changes for them, and when the file is copied.
 func (b *builder) leafBytes(n node, changes int) int {
 	p := b.file.pool
 	if changes > fewChanges || b.live <= p.LargeFile || p.Scattered == nil || !p.Scattered(n.key(0)) {
@@ -224,9 +237,9 @@ func (b *builder) keep(n node, i, end int) {
 
 func (b *builder) add(level int, e Entry) {
 	switch pending := &b.level(level).pending; {
-	case e.Value == nil:
+	case e.Value == nil: // a deletion
 	case level == 0 && len(e.Key)+len(e.Value) > maxPending:
-		// it gets a leaf to itself, so it is copied only once
+		// A large entry gets a leaf to itself, so that it is copied only once.
 		b.emit(0, pending.count())
 		start := len(b.out)
 		b.out = appendLeaf(b.out, e)
@@ -242,15 +255,15 @@ func (b *builder) add(level int, e Entry) {
 // one below.
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
-	p := &b.levels[level].pending
+	pending := &b.levels[level].pending
 	minEntries := min(level+1, 2)
 	size := nodeBytes
 	if level == 0 {
 		size = b.leaf
 	}
-	for p.count() >= 2*minEntries && p.size(p.count()) > size*maxPending/nodeBytes {
+	for pending.count() >= 2*minEntries && pending.size(pending.count()) > size*maxPending/nodeBytes {
 		n := minEntries
-		for n < p.count()-minEntries && p.size(n+1) <= size {
+		for n < pending.count()-minEntries && pending.size(n+1) <= size {
 			n++
 		}
 		b.emit(level, n)
@@ -284,15 +297,17 @@ func (b *builder) addToParent(start int) {
 	b.cut(above)
 }
 
-// cacheIfHot saves the next writes a read of what this merge has just written. Of a large file it
-// caches only what replaces cached nodes, because restoring or rewriting that would fill the cache.
+// cacheIfHot caches a node that this merge has just built, if the next writes are likely to read
+// it. For a large file it caches only nodes that replace cached ones, because restoring or copying
+// that file would otherwise fill the cache.
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
 	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))
-	if hot &&
-		len(n) <= maxCacheNode &&
-		(b.live <= p.MaxCached/4 || b.levels[n.level()].cached) &&
-		b.file.CacheHasSpace() {
+	if !hot || len(n) > maxCacheNode {
+		return
+	}
+	smallFile := b.live <= p.MaxCached/4
+	if (smallFile || b.levels[n.level()].cached) && b.file.CacheHasSpace() {
 		p.addToCache(&b.file.cache, r, slices.Clone(n))
 	}
 }
@@ -307,11 +322,11 @@ func (b *builder) write() {
 // finish emits all that is pending and returns the root.
 func (b *builder) finish() ref {
 	for level := 0; level < b.height; level++ {
-		p := &b.levels[level].pending
-		if level > 0 && level == b.height-1 && p.count() == 1 {
-			return readRef(p.data[len(p.data)-refBytes:])
+		pending := &b.levels[level].pending
+		if level > 0 && level == b.height-1 && pending.count() == 1 {
+			return readRef(pending.data[len(pending.data)-refBytes:])
 		}
-		b.emit(level, p.count())
+		b.emit(level, pending.count())
 	}
 	return ref{}
 }
@@ -319,7 +334,8 @@ func (b *builder) finish() ref {
 // Batch gathers copies of entries for Merge, in memory that Reset keeps.
 type Batch struct {
 	Entries []Entry
-	// hold the keys and values; the first used of them are in use, and the last of those has space
+	// chunks hold the keys and values. The first used of them are in use, and Add appends to the
+	// last of those.
 	chunks [][]byte
 	used   int
 	bytes  int
@@ -337,7 +353,8 @@ func (b *Batch) Add(key, value []byte) {
 	}
 	chunk := &b.chunks[b.used-1]
 	start := len(*chunk)
-	*chunk, b.bytes = append(append(*chunk, key...), value...), b.bytes+need
+	*chunk = append(append(*chunk, key...), value...)
+	b.bytes += need
 	b.Entries = append(b.Entries, Entry{(*chunk)[start:][:len(key)], (*chunk)[start+len(key):]})
 }
 

@@ -75,18 +75,28 @@ func readRef(b []byte) ref {
 	return ref{int64(order.Uint64(b)), order.Uint32(b[8:]), order.Uint32(b[12:])}
 }
 
-// node is a level (0 for a leaf), a count, count+1 offsets, and the entries between those. An entry
-// is the key's length, the key and the value. In a branch, it has a child's first key and ref. A
-// node is decoded only after its checksum has matched.
+// node is an encoded node of the tree:
+//
+//	level    1 byte; 0 for a leaf
+//	count    2 bytes
+//	offsets  count+1 times 4 bytes; entry i lies between offsets i and i+1
+//	entries  each has the key's length as a varint, the key, and the value
+//
+// In a branch, an entry has a child's first key, and the child's ref as its value. A node is
+// decoded only after its checksum has matched.
 type node []byte
 
+// nodeHead is the size of a node's level and count.
 const nodeHead = 3
 
 // appendLeaf appends a leaf of one entry.
 func appendLeaf(b []byte, e Entry) []byte {
-	const first = nodeHead + 2*4
+	const first = nodeHead + 2*4 // the offset of the entry
 	start := len(b)
-	b = appendEntry(order.AppendUint32(order.AppendUint32(append(b, 0, 0, 1), first), 0), e)
+	b = append(b, 0, 0, 1) // level 0, count 1
+	b = order.AppendUint32(b, first)
+	b = order.AppendUint32(b, 0) // the entry's end, which is filled in below
+	b = appendEntry(b, e)
 	order.PutUint32(b[start+first-4:], uint32(len(b)-start))
 	return b
 }
@@ -95,11 +105,11 @@ func appendEntry(b []byte, e Entry) []byte {
 	return append(append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...), e.Value...)
 }
 
-// run is a list of entries, encoded as in a node. So those of an old node get into a new one
-// without being decoded.
+// run is a list of entries, encoded as in a node. So a merge can move the entries of an old node
+// into a new one without decoding them.
 type run struct {
 	data []byte
-	ends []int // of each entry in data
+	ends []int // the end of each entry in data
 }
 
 func (r *run) count() int { return len(r.ends) }
@@ -143,7 +153,7 @@ func (n node) count() int { return int(order.Uint16(n[1:])) }
 func (n node) offset(i int) int { return int(order.Uint32(n[nodeHead+4*i:])) }
 
 func (n node) entry(i int) (key, value []byte) {
-	bounds := order.Uint64(n[nodeHead+4*i:])
+	bounds := order.Uint64(n[nodeHead+4*i:]) // offsets i and i+1, in one load
 	b := n[bounds>>32 : uint32(bounds) : uint32(bounds)]
 	size, skip := binary.Uvarint(b)
 	return b[skip:][:size:size], b[skip:][size:]

@@ -7,11 +7,12 @@ import (
 	"slices"
 )
 
-// runs has the first items of a table in the order of their keys, in two lists that never change.
+// runs is the sorted order of a table's items (table.go), as far as a scan has needed it. It has
+// the items that came first, in two sorted lists that never change.
 //
-// A scan that misses items sorts those, and leaves new runs for the next scan. It waits for nobody:
-// two scans may do the same work, and then one result is kept. New items go to the short run, so
-// that a scan after each write does not copy the long one each time.
+// A scan that finds newer items sorts those, and stores new runs for the next scan. It takes no
+// lock: two scans may do the same work, and then one result is kept. New items go to the short run,
+// so that a scan after each write does not copy the long one each time.
 type runs struct{ long, short []address }
 
 // ordered returns runs with at least those items of t that a watermark includes.
@@ -30,7 +31,9 @@ func (m *memory) ordered(t *table, watermark address) (r runs) {
 	}
 
 	r.short = m.join(r.short, m.sorted(missing))
-	// then a new item costs about as much copying in either run
+
+	// Fold the short run into the long one when it reaches about the square root of that. A new
+	// item then costs about as much copying in either run.
 	if n := int64(len(r.short)); n*n > 16*int64(len(r.long)) {
 		r = runs{long: m.join(r.long, r.short)}
 	}
@@ -54,8 +57,8 @@ func (m *memory) join(a, b []address) []address {
 // sortable is an item with a prefix of the rest of its key, so that a comparison need not fetch
 // the key.
 type sortable struct {
-	// prefixBytes of the key, and in the last byte how many it has from there on, up to one more
-	// than that
+	// prefix has the next prefixBytes of the key. Its last byte is how many bytes the key has from
+	// there on, capped at prefixBytes+1.
 	prefix uint64
 	item   address
 }
@@ -81,7 +84,9 @@ func (m *memory) sorted(items []address) []address {
 	return items
 }
 
-// sort orders items whose keys all differ, but not in their first skip bytes.
+// sort orders items whose keys are distinct and share their first skip bytes. It is a radix sort
+// with digits of prefixBytes: it sorts by the next digit, and then recurses into each group of
+// items for which that is equal.
 func (m *memory) sort(list []sortable, skip, passes int) {
 	if len(list) < 2 {
 		return
@@ -92,6 +97,7 @@ func (m *memory) sort(list []sortable, skip, passes int) {
 		return
 	}
 
+	// Skip the further bytes that all keys share.
 	common := m.key(list[0].item)[skip:]
 	for _, s := range list[1:] {
 		if key := m.key(s.item)[skip:]; !bytes.HasPrefix(key, common) {
@@ -136,8 +142,8 @@ type cursor struct {
 	valid  bool // false after the end
 	layer  Layer
 	to     []byte
-	rest   runs     // of the current table
-	tables []*table // after it
+	rest   runs     // the items of the current table that are still to come
+	tables []*table // the tables after the current one
 }
 
 // seek returns a cursor over the keys with from <= key < to. A nil to is above all keys.
@@ -155,7 +161,8 @@ func (l Layer) seek(from, to []byte) cursor {
 	return c
 }
 
-// nextTable does not sort a table that lies beyond the cursor's end.
+// nextTable moves to the next table, and reports whether there is one. It does not sort a table
+// that lies beyond the cursor's end.
 func (c *cursor) nextTable() bool {
 	if len(c.tables) == 0 {
 		return false
@@ -169,6 +176,7 @@ func (c *cursor) nextTable() bool {
 	return true
 }
 
+// next moves to the next key that has a change below the layer's watermark.
 func (c *cursor) next() {
 	m, r := c.layer.memory, &c.rest
 	for c.valid = false; !c.valid; {

@@ -18,11 +18,11 @@ const (
 	maxUnrepairedLeaves = 256
 )
 
-// Donors are other files with much the same entries. Their data is never trusted without a
-// checksum.
+// Donors gives Patch access to other files with much the same entries, such as those of other
+// replicas. Their data is used only if the result has the right checksum.
 type Donors struct {
-	// Fetch yields, for one donor after the other, what it has from from on and below to. About
-	// size bytes are expected.
+	// Fetch yields, for one donor after the other, its entries with from <= key < to. The caller
+	// expects about size bytes.
 	Fetch func(from, to []byte, size int) iter.Seq[[]Entry]
 	// Payload returns how many bytes at the end of a value are equal in all files that have the
 	// key. They are never guessed.
@@ -35,10 +35,10 @@ type Donors struct {
 // it has repaired, and how many are left. With a nil sync it repairs them in memory, for Scan.
 // Otherwise it writes them to the file, and reads them back from the disk. A patch has the checksum
 // that the node's parent asks for, so a crash leaves the node repaired or still damaged.
-func (r *Salvager) Patch(w Donors, sync func(*os.File) error) (repaired, left int, err error) {
+func (r *Salvager) Patch(donors Donors, sync func(*os.File) error) (repaired, left int, err error) {
 	p := patcher{
 		Salvager: r,
-		donors:   w,
+		donors:   donors,
 		sync:     sync,
 		check:    check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)},
 	}
@@ -49,6 +49,7 @@ func (r *Salvager) Patch(w Donors, sync func(*os.File) error) (repaired, left in
 	return p.repaired, p.left, err
 }
 
+// patcher is the state of one Patch. bytes is the size of the patches that are not stored yet.
 type patcher struct {
 	*Salvager
 	donors                Donors
@@ -57,18 +58,16 @@ type patcher struct {
 	repaired, left, bytes int
 }
 
+// visit repairs the node at, if it is damaged, and then all nodes below it.
 func (p *patcher) visit(at nodeRange) error {
 	if err := p.donors.Wait(int(at.size)); err != nil {
 		return err
 	}
 	n, intact := p.fetch(at.ref)
-	children := p.children(at, n, intact)
-	if !intact &&
-		children == nil &&
-		at.size > 0 &&
-		at.level <= 0 &&
-		p.left < maxUnrepairedLeaves &&
-		p.bytes < maxPatchBytes {
+	children := p.children(at, n, intact) // this repairs a damaged branch, if it can
+	mayBeLeaf := children == nil && at.size > 0 && at.level <= 0
+	withinLimits := p.left < maxUnrepairedLeaves && p.bytes < maxPatchBytes
+	if !intact && mayBeLeaf && withinLimits {
 		if leaf := reconstructLeaf(at, bytes.Clone(n), p.donors); leaf != nil {
 			p.patches[at.ref] = leaf
 		}
@@ -94,8 +93,8 @@ func (p *patcher) visit(at nodeRange) error {
 	return nil
 }
 
-// fetch is Salvager.read. If the file is to serve again, a node that only the page cache has intact
-// becomes a patch.
+// fetch is Salvager.read. If the patches go to the file, it also checks the disk itself: a node
+// that is intact only in the page cache becomes a patch, and so is written again.
 func (p *patcher) fetch(at ref) (n node, intact bool) {
 	if p.sync == nil || at.size == 0 {
 		return p.read(at, &p.leaves)

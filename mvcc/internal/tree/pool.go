@@ -8,10 +8,10 @@ import (
 
 // Pool is what the files of one node share: bounds on descriptors and on cached nodes.
 type Pool struct {
-	// beyond this many open files, a file is closed as soon as nobody holds it
+	// Beyond MaxOpen open files, a file is closed as soon as nobody holds it.
 	MaxOpen   int
 	MaxCached int64 // bytes in the caches of all files
-	// picks the leaves that Merge caches, by their first key; may be nil
+	// Hot picks the leaves that Merge caches, by their first key. It may be nil.
 	Hot      func(key []byte) bool
 	Sync     func(*os.File) error // (*os.File).Sync, except in tests
 	ReadBack bool                 // see Version.SyncAndVerify

@@ -9,10 +9,10 @@ import (
 )
 
 // SyncAndVerify syncs the file, and reads back from the disk the nodes of v that were written since
-// the last call. Commit does that first, because older copies are deleted after it: the log, a
-// snapshot, or the file that this one replaces. A large write calls SyncAndVerify as it goes, which
-// keeps the commit short. After a failure SyncAndVerify calls Revert. Only the file's writer may
-// call it.
+// the last call. Commit calls it first, because the other copies of the data are deleted after a
+// commit: the log, a snapshot, or the file that this one replaces. A large write calls
+// SyncAndVerify as it goes, which keeps the commit short. After a failure SyncAndVerify calls
+// Revert. Only the file's writer may call it.
 func (v Version) SyncAndVerify() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
@@ -24,19 +24,23 @@ func (v Version) SyncAndVerify() error {
 		if !errors.Is(err, ErrDamaged) {
 			return err // such as a lack of descriptors, after which the caller tries again
 		}
-		// It is no ErrDamaged, because all that was committed is still intact.
+
+		// The error must not be an ErrDamaged, because all that was committed is still intact.
 		return fmt.Errorf("read back what was written: %v: %w", err, syscall.EIO)
 	}
 	f.verified = f.end
 	return nil
 }
 
-// readBack relies on a node being written after its children: below an old node, all are old.
+// readBack verifies the new nodes in the subtree at. A node is written after its children, so below
+// an old node all are old.
 func (c *check) readBack(at ref, buffer *window) error {
 	if !c.file.isNew(at) {
 		return nil
 	}
-	// a branch lies among the leaves, and has come from the disk with them
+
+	// A branch lies among its leaves in the file. If it has come from the disk with them, copy it
+	// from there instead of reading it again.
 	if buffer != &c.leaves && c.leaves.has(at) {
 		buffer.segment = segment{
 			at.offset,
@@ -63,8 +67,8 @@ func (c *check) readBack(at ref, buffer *window) error {
 	return err
 }
 
-// readRun fetches the new leaves of branch that follow each other in the file from i on, since each
-// read waits for the disk.
+// readRun reads ahead. Each read waits for the disk, so it fetches in one read the new leaves of
+// branch, from child i on, that follow each other in the file.
 func (c *check) readRun(branch node, i int) {
 	const maxRun = 1 << 20
 	run, w := branch.child(i), &c.leaves
@@ -82,11 +86,12 @@ func (c *check) readRun(branch node, i int) {
 		}
 		run.size = uint32(next.offset-run.offset) + next.size
 	}
-	if i == branch.count() { // those of the next branches probably follow
+	if i == branch.count() { // The leaves of the next branches probably follow, so read further.
 		run.size = max(run.size, uint32(min(maxRun/2, c.file.end-run.offset)))
 	}
 	defer c.file.beginRead()()
 	_, _ = w.read(c.disk, run) // fetch meets the error again
 }
 
+// isNew reports whether a node is neither committed nor read back yet.
 func (f *File) isNew(r ref) bool { return r.offset >= max(f.verified, f.kept) }

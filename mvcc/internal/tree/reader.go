@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// Map is a Version under two layers.
+// Map is an ordered map: a Version of a file under two layers of changes in memory. A key in a
+// layer hides the same key below it.
 type Map struct {
 	Recent Layer
 	Sealed Layer // older than Recent, and on its way to the file
@@ -20,7 +21,8 @@ type Reader struct {
 	Once bool // scans leave the cache alone, and what they yield is valid only during the call
 	Err  error
 
-	// Neighbours are often asked for in a row, so the lowest nodes of the last lookups are kept.
+	// Neighbouring keys are often asked for in a row, so the Reader keeps the leaf of the last Get,
+	// the leaf of the last other lookup, and the last branch above a leaf.
 	got, uncached, parent node
 	buffer                window // for a leaf that is not cached
 }
@@ -62,6 +64,7 @@ const (
 	cacheIfAdmitted
 )
 
+// find looks key up in the layers, and then in the file.
 func (r *Reader) find(key []byte, how caching) []byte {
 	if value, found := r.Recent.get(key); found {
 		return value
@@ -115,6 +118,7 @@ func (r *Reader) admittedLeaf(at ref, key []byte) node {
 	return r.node(at, &r.buffer)
 }
 
+// covers reports whether key lies between the first and the last key of n. n may be nil.
 func (n node) covers(key []byte) bool {
 	return n != nil && bytes.Compare(key, n.key(n.count()-1)) <= 0 && bytes.Compare(key, n.key(0)) >= 0
 }
@@ -131,9 +135,12 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	emit := func(key, value []byte) bool {
 		return r.Err == nil && bytes.Compare(key, to) < 0 && (value == nil || yield(key, value))
 	}
-	change, changed := layers.next()
+
+	// Merge the two sorted streams. Before each stored entry, emit the changes up to its key. A
+	// change with the same key replaces it.
+	change, hasChange := layers.next()
 	more := r.walk(r.node(r.Stored.root, nil), from, buffer, func(key, value []byte) bool {
-		for changed {
+		for hasChange {
 			c := bytes.Compare(change.Key, key)
 			if c > 0 {
 				break
@@ -141,19 +148,20 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 			if !emit(change.Key, change.Value) {
 				return false
 			}
-			change, changed = layers.next()
+			change, hasChange = layers.next()
 			if c == 0 {
 				return true
 			}
 		}
 		return emit(key, value)
 	})
-	for more && changed && emit(change.Key, change.Value) {
-		change, changed = layers.next()
+	for more && hasChange && emit(change.Key, change.Value) {
+		change, hasChange = layers.next()
 	}
 }
 
-// walk reports whether it has reached the end of n.
+// walk yields the entries under n, beginning at the key from. It reports whether it has reached the
+// end of n.
 func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
 	if n == nil {
 		return r.Err == nil
@@ -163,14 +171,19 @@ func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
 		i, _ = n.search(from)
 	}
 	for count, leaf := n.count(), n.level() == 0; i < count; i, from = i+1, nil {
-		if leaf && !yield(n.entry(i)) || !leaf && !r.walk(r.child(n, i, buffer), from, buffer, yield) {
+		if leaf {
+			if !yield(n.entry(i)) {
+				return false
+			}
+		} else if !r.walk(r.child(n, i, buffer), from, buffer, yield) {
 			return false
 		}
 	}
 	return true
 }
 
-// child uses buffer only for a leaf.
+// child reads child i of the branch n. It uses buffer only for a leaf, so branches are
+// always cached.
 func (r *Reader) child(n node, i int, buffer *window) node {
 	if n.level() > 1 {
 		buffer = nil
@@ -178,6 +191,7 @@ func (r *Reader) child(n node, i int, buffer *window) node {
 	return r.node(n.child(i), buffer)
 }
 
+// node reads the node at. It returns nil for the empty tree, and once r.Err is set.
 func (r *Reader) node(at ref, buffer *window) (n node) {
 	if buffer == &r.buffer && at.size > maxReadAhead && cap(buffer.data) < int(at.size) {
 		if large, ok := largeBuffers.Get().(*[]byte); ok {

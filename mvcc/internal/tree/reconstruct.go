@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// A damaged leaf is put together from its own entries and those of donors. Any of them may be
-// damaged too, or be of an earlier or later state. So each key has a few candidate values, and the
-// leaf's size and checksum tell which choice is the right one.
+// This file puts a damaged leaf together again, from its own entries and from those of donors,
+// which are other files with much the same entries. Any of them may be damaged too, or be of an
+// earlier or later state. So each key has a few candidate values. The leaf's parent holds its size
+// and checksum, which tell which combination of candidates is the right one.
 
 const (
 	// maxUncertainKeys is for how many keys of a leaf another candidate than the likeliest
@@ -22,41 +23,43 @@ const (
 	maxSteps = 1 << 16
 )
 
-// reconstructLeaf returns the leaf that belongs at p, or nil. damaged is what is there now, and nil
-// if that cannot be read.
-func reconstructLeaf(p nodeRange, damaged node, w Donors) node {
+// reconstructLeaf returns the original bytes of the leaf at the given place, or nil. damaged is
+// what the file has there, or nil if that cannot be read. It searches again after each donor. As a
+// last resort it looks for flipped bits by the checksum.
+func reconstructLeaf(at nodeRange, damaged node, donors Donors) node {
 	own := map[string][]byte{}
 	donated := map[string][][]byte{}
 	for _, e := range damaged.guessEntries() {
-		if e.within(p.first, p.end) {
+		if e.within(at.first, at.end) {
 			own[string(e.Key)] = e.Value
 		}
 	}
 
-	for entries := range w.Fetch(p.first, p.end, int(p.size)) {
+	for entries := range donors.Fetch(at.first, at.end, int(at.size)) {
 		for _, e := range entries {
-			if e.within(p.first, p.end) {
+			if e.within(at.first, at.end) {
 				donated[string(e.Key)] = append(donated[string(e.Key)], append([]byte{}, e.Value...))
 			}
 		}
 		for _, prefer := range []preference{preferMajority, preferOwn, preferDonors} {
-			if leaf := newSearch(p.ref, own, donated, w.Payload, prefer).run(); leaf != nil {
+			if leaf := newSearch(at.ref, own, donated, donors.Payload, prefer).run(); leaf != nil {
 				return leaf
 			}
 		}
 	}
 
-	for leaf, bits := range damaged.corrections(p.sum) {
-		if leaf.level() == 0 && leaf.plausible(bits, donated, w.Payload) {
+	for leaf, bits := range damaged.corrections(at.sum) {
+		if leaf.level() == 0 && leaf.plausible(bits, donated, donors.Payload) {
 			return leaf
 		}
 	}
 	return nil
 }
 
-// plausible reports whether there is evidence that bits were flipped in the leaf n. For a flip in
-// the offsets, it is enough that n is well formed. A flip in an entry must be confirmed by a donor.
-// Bytes outside the payload may exist in this file alone, so one bit there needs no confirmation.
+// plausible reports whether there is evidence for a correction that has flipped bits to give the
+// leaf n. For a flip in the offsets, it is enough that n is well formed. A flip in an entry must be
+// confirmed by a donor. But bytes outside the payload may exist in this file alone, so one bit
+// there needs no confirmation.
 func (n node) plausible(bits []int, donated map[string][][]byte, payload func(Entry) int) bool {
 	guessed := 0
 	for _, bit := range bits {
@@ -85,7 +88,8 @@ func (n node) plausible(bits []int, donated map[string][][]byte, payload func(En
 type preference int
 
 const (
-	// the one that most files have, and the own among equals; for a leaf that has lost entries
+	// preferMajority begins with the value that most files have, and with the leaf's own among
+	// equals. It suits a leaf that has lost entries.
 	preferMajority preference = iota
 	preferOwn                 // for donors that have another state
 	preferDonors              // for a leaf that is mostly garbage
@@ -99,6 +103,8 @@ type slot struct {
 	chosen     int
 }
 
+// size returns the bytes that the chosen candidate takes in a leaf: an offset, the varint of the
+// key's length, the key and the value.
 func (s *slot) size() int {
 	value := s.candidates[s.chosen]
 	if value == nil {
@@ -109,41 +115,45 @@ func (s *slot) size() int {
 
 func sameCandidate(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
+// newSlot lists the candidates for a key. own is its value in the damaged leaf, or nil, and donated
+// has the donors' values.
 func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer preference) *slot {
-	var votes, all [][]byte
+	var votes, candidates [][]byte
 	for _, v := range donated {
-		// What precedes the payload may differ between files.
+		// The bytes before the payload may differ between files, so combine the donor's payload
+		// with the leaf's own beginning.
 		if size := payload(Entry{key, v}); size > 0 && size < len(own) {
 			v = slices.Concat(own[:len(own)-size], v[len(v)-size:])
 		}
 		votes = append(votes, v)
 	}
 
+	// Choose the likeliest candidate.
 	switch {
 	case prefer == preferOwn:
-		all = [][]byte{own}
+		candidates = [][]byte{own}
 	case prefer == preferDonors && len(donated) == 0:
-		all = [][]byte{nil}
+		candidates = [][]byte{nil}
 	case prefer == preferDonors:
-		all = [][]byte{donated[len(donated)-1]}
+		candidates = [][]byte{donated[len(donated)-1]}
 	case own == nil:
-		all = [][]byte{majority(votes[0], votes[1:])}
+		candidates = [][]byte{majority(votes[0], votes[1:])}
 	default:
-		all = [][]byte{majority(own, votes)}
+		candidates = [][]byte{majority(own, votes)}
 	}
 
-	all = slices.Concat(all, votes, [][]byte{own})
+	candidates = slices.Concat(candidates, votes, [][]byte{own})
 	if len(donated) == 0 {
-		all = append(all, nil) // the key itself may be damaged
+		candidates = append(candidates, nil) // the key itself may be damaged
 	}
 
-	// two damaged copies of a record have no majority
+	// Two damaged copies of a record have no majority, so try mixtures of them.
 	if len(votes) == 1 && payload(Entry{key, own}) > 0 {
-		all = append(all, blends(own, votes[0])...)
+		candidates = append(candidates, blends(own, votes[0])...)
 	}
 
 	s := &slot{key: key}
-	for _, v := range append(all, donated...) {
+	for _, v := range append(candidates, donated...) {
 		if !slices.ContainsFunc(s.candidates, func(other []byte) bool { return sameCandidate(v, other) }) {
 			s.candidates = append(s.candidates, v)
 		}
@@ -151,7 +161,8 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 	return s
 }
 
-// majority returns a, except for the bits in which the first and the last of others outvote it.
+// majority returns the bitwise majority of a and the first and last of others. If there are not
+// three values of one length, it returns a.
 func majority(a []byte, others [][]byte) []byte {
 	if len(others) < 2 || len(others[0]) != len(a) || len(others[len(others)-1]) != len(a) {
 		return a
@@ -165,8 +176,8 @@ func majority(a []byte, others [][]byte) []byte {
 	return voted
 }
 
-// blends returns the values that take some bytes from a and some from b, if those are small and
-// differ in two or three.
+// blends returns all values that take each byte from either a or b. It returns none unless the two
+// are small, have the same length, and differ in at most three bytes.
 func blends(a, b []byte) (all [][]byte) {
 	if len(a) != len(b) || len(a) > maxFlipped {
 		return nil
@@ -187,11 +198,12 @@ func blends(a, b []byte) (all [][]byte) {
 	return all
 }
 
-// search tries choices of candidates, those with the fewest departures from the likeliest first.
+// search looks for the combination of candidates that gives a leaf the wanted size and checksum. It
+// tries first the combinations that depart from the likeliest candidate in the fewest slots.
 type search struct {
 	want          ref
 	slots         []*slot
-	size          int // of the leaf as chosen
+	size          int // the size of the leaf with the chosen candidates
 	steps, trials int
 	entries       run
 	leaf          node
@@ -226,7 +238,8 @@ func (s *search) run() node {
 	return nil
 }
 
-// vary tries other candidates in exactly n of slots.
+// vary tries other candidates than the likeliest in exactly n of slots, and reports whether a
+// combination has matched.
 func (s *search) vary(slots []*slot, n int) bool {
 	s.steps++
 	if n == 0 {
@@ -250,6 +263,8 @@ func (s *search) choose(in *slot, candidate int) {
 	s.size += in.size()
 }
 
+// matches builds the leaf of the chosen candidates in s.leaf, and reports whether it has the wanted
+// checksum.
 func (s *search) matches() bool {
 	s.trials++
 	for _, in := range s.slots {

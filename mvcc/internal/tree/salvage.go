@@ -26,8 +26,8 @@ type Salvager struct {
 	// Metadata and Live are those of the commit.
 	Metadata []byte
 	Live     int64
-	// ReadErr is the last error of the disk. What it has hidden is not damaged, and may be read
-	// another time.
+	// ReadErr is the last error with which the disk has failed a read. The nodes that it has hidden
+	// need not be damaged, and may be readable another time.
 	ReadErr error
 
 	file        *File
@@ -39,13 +39,15 @@ type Salvager struct {
 	patches     map[ref]node // nodes that are repaired in memory
 }
 
-// nodeRange is a node with the keys from first on and below end. A nil bound is not known. A
-// nodeRange with a zero ref stands for children of a damaged branch that cannot be found.
+// nodeRange is a node together with the keys that it may hold: first <= key < end. A nil bound is
+// not known. A nodeRange with a zero ref stands for children of a damaged branch that cannot
+// be found.
 type nodeRange struct {
 	ref
 	level      int
 	first, end []byte
-	// hint is then what the branch says. It may be right, and the child damaged.
+	// If ref is zero, hint is the ref that the damaged branch gives. It may be right, and the child
+	// damaged.
 	hint ref
 }
 
@@ -86,24 +88,26 @@ func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 
 // Scan yields the verified entries with from <= key < to, which are valid during the call. It stops
 // at the first damage, or before an entry for which yield returns false. It has then yielded all
-// entries below reached. If resume is above that, the keys between the two are hidden by damage.
-// yield may call Scan.
+// entries below reached. If resume is above reached, damage hides the keys between the two. yield
+// may call Scan.
 func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (reached, resume []byte) {
+	// Take the buffer away from r, because yield may call Scan.
 	buffer := r.leaves
 	r.leaves = window{}
 	defer func() { r.leaves = buffer }()
 	reached, resume = bytes.Clone(from), to
 	hidden := false
-	r.eachLeaf(from, to, &buffer, func(p nodeRange, n node, intact bool) bool {
-		if hidden && p.first != nil {
-			resume = p.first
+	r.eachLeaf(from, to, &buffer, func(at nodeRange, n node, intact bool) bool {
+		// After damage, go on only to the next node whose first key is known.
+		if hidden && at.first != nil {
+			resume = at.first
 			return false
 		}
 
 		hidden = !intact
 		if hidden {
-			if bytes.Compare(p.first, reached) > 0 {
-				reached = p.first
+			if bytes.Compare(at.first, reached) > 0 {
+				reached = at.first
 			}
 			return true
 		}
@@ -128,8 +132,8 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 }
 
 // ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves,
-// until yield returns false. Nothing of it is verified. It is good for Patch, which has a checksum
-// to check it by.
+// until yield returns false. Nothing of it is verified. It serves as a donor for Patch, which
+// verifies the result by a checksum.
 func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
 	r.eachLeaf(from, to, &r.leaves, func(p nodeRange, n node, _ bool) bool {
 		if n == nil {
@@ -145,17 +149,17 @@ func (e Entry) within(from, to []byte) bool {
 	return len(e.Key) > 0 && bytes.Compare(e.Key, from) >= 0 && bytes.Compare(e.Key, to) < 0
 }
 
-// eachLeaf visits the leaves that may have keys from from on and below to, and the nodes below
-// which nothing can be found.
-func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p nodeRange, n node, intact bool) bool) {
+// eachLeaf visits in order the leaves that may have keys in [from, to). It also visits each damaged
+// node below which nothing can be found.
+func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(at nodeRange, n node, intact bool) bool) {
 	var descend func(nodeRange) bool
-	descend = func(p nodeRange) bool {
-		children := r.branches[p.ref]
+	descend = func(at nodeRange) bool {
+		children := r.branches[at.ref]
 		if children == nil {
-			n, intact := r.read(p.ref, buffer)
-			children = r.children(p, n, intact)
+			n, intact := r.read(at.ref, buffer)
+			children = r.children(at, n, intact)
 			if children == nil {
-				return visit(p, n, intact)
+				return visit(at, n, intact)
 			}
 		}
 
@@ -198,22 +202,24 @@ func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 	return n, false
 }
 
-// children returns those of the node at p. It returns nil for a leaf, and if none can be found.
-func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) {
-	if p.level == 0 || n == nil || intact && n.level() == 0 {
+// children returns the children of the node n, which was read at parent. It returns nil for a leaf,
+// and for a damaged branch none of whose children can be found. If it can repair a damaged branch,
+// it adds that to r.patches.
+func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRange) {
+	if parent.level == 0 || n == nil || intact && n.level() == 0 {
 		return nil
 	}
 	n = slices.Clone(n)
 	if !intact {
 		var found int
-		all, found = r.provenChildren(p, n)
+		all, found = r.provenChildren(parent, n)
 		if found > 0 && len(all)-found <= 2*maxUncertainKeys {
-			r.correctEntries(p, n)
-			all, found = r.provenChildren(p, n)
+			r.correctEntries(parent, n)
+			all, found = r.provenChildren(parent, n)
 		}
-		n = r.correctBranch(p, n, found)
+		n = r.correctBranch(parent, n, found)
 		if n != nil {
-			all, r.patches[p.ref] = nil, n
+			all, r.patches[parent.ref] = nil, n
 		} else if found == 0 {
 			return nil
 		}
@@ -222,7 +228,9 @@ func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) 
 	for i := 0; n != nil && i < n.count(); i++ {
 		all = append(all, nodeRange{ref: n.child(i), level: n.level() - 1, first: n.key(i)})
 	}
-	end := p.end
+
+	// Each child ends at the next first key that is known.
+	end := parent.end
 	for i, c := range slices.Backward(all) {
 		all[i].end = end
 		if c.first != nil {
@@ -230,19 +238,19 @@ func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) 
 		}
 	}
 
-	r.branchBytes += int(p.size)
+	r.branchBytes += int(parent.size)
 	if r.branchBytes > maxBranchBytes {
 		clear(r.branches)
-		r.branchBytes = int(p.size)
+		r.branchBytes = int(parent.size)
 	}
-	r.branches[p.ref] = all
+	r.branches[parent.ref] = all
 	return all
 }
 
-// provenChildren returns the children of a damaged branch, and how many it has found. An entry is
-// right if the node that it points to has its checksum and its key. Each other entry gives a
-// nodeRange without a ref.
-func (r *Salvager) provenChildren(p nodeRange, n node) (all []nodeRange, found int) {
+// provenChildren returns the children of a damaged branch, and how many of them are proven. An
+// entry is proven if the node that it points to has the entry's checksum and key. Each other entry
+// gives a nodeRange without a ref.
+func (r *Salvager) provenChildren(parent nodeRange, n node) (all []nodeRange, found int) {
 	var buffer window
 	var last []byte
 	for _, e := range n.guessEntries() {
@@ -251,7 +259,7 @@ func (r *Salvager) provenChildren(p nodeRange, n node) (all []nodeRange, found i
 			continue
 		}
 		at := readRef(e.Value)
-		if !p.mayHave(at) {
+		if !parent.mayHave(at) {
 			continue
 		}
 		all[len(all)-1].hint = at
@@ -262,13 +270,15 @@ func (r *Salvager) provenChildren(p nodeRange, n node) (all []nodeRange, found i
 		}
 	}
 
-	if found > 0 && n.offset(len(all)) != len(n) { // the count may be too low
+	// The count may be damaged and too low, so there may be further children.
+	if found > 0 && n.offset(len(all)) != len(n) {
 		all = append(all, nodeRange{})
 	}
 	return all, found
 }
 
-// mayHave relies on a child being written before its parent.
+// mayHave reports whether child can be a child of p. A child is written before its parent, so it
+// lies earlier in the file.
 func (p nodeRange) mayHave(child ref) bool {
 	return child.offset >= firstNode && child.size <= maxNode && child.offset <= p.offset-int64(child.size)
 }
@@ -276,7 +286,7 @@ func (p nodeRange) mayHave(child ref) bool {
 // correctEntries repairs those entries of the damaged branch n that lead to an intact child, as
 // they are or with one bit of the ref flipped. That leaves fewer flips for the branch's checksum
 // to locate.
-func (r *Salvager) correctEntries(p nodeRange, n node) {
+func (r *Salvager) correctEntries(parent nodeRange, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {
 		for bit := -1; bit < 8*refBytes && len(e.Value) == refBytes; bit++ {
@@ -284,7 +294,7 @@ func (r *Salvager) correctEntries(p nodeRange, n node) {
 			if bit >= 0 {
 				value = flipped(value, []int{bit})
 			}
-			if !p.mayHave(readRef(value)) {
+			if !parent.mayHave(readRef(value)) {
 				continue
 			}
 			child, intact := r.read(readRef(value), &buffer)
@@ -301,10 +311,10 @@ func (r *Salvager) correctEntries(p nodeRange, n node) {
 // many intact children n points to as it is. A wrong correction can match the checksum by chance,
 // but then it breaks a pointer. So a correction of one bit must not lose a child, and each further
 // bit must gain one.
-func (r *Salvager) correctBranch(p nodeRange, n node, found int) node {
-	for c, bits := range n.corrections(p.sum) {
-		if _, now := r.provenChildren(p, c); c.level() > 0 && now >= found+len(bits)-1 {
-			return c
+func (r *Salvager) correctBranch(parent nodeRange, n node, found int) node {
+	for corrected, bits := range n.corrections(parent.sum) {
+		if _, proven := r.provenChildren(parent, corrected); corrected.level() > 0 && proven >= found+len(bits)-1 {
+			return corrected
 		}
 	}
 	return nil

@@ -14,12 +14,12 @@ const (
 	maxFullBranchScan = 8 << 30
 )
 
-// Sample yields at most about count random entries of a table, which is the keys with that first
-// byte. An entry's chance grows with its size, and weight is the number of entries that it stands
-// for. So a weighted sum is an unbiased estimate of the sum over the table. Key and value are valid
-// only during the call. Sample calls pause between its steps, and ends once r.Err is set.
+// Sample yields a random sample of at most about count entries of a table, which is all keys with
+// that first byte. An entry's chance grows with its size, and weight is the number of entries that
+// it stands for. So a weighted sum is an unbiased estimate of the sum over the table. Key and value
+// are valid only during the call. Sample calls pause between its steps, and ends once r.Err is set.
 //
-// The table's entries must never be changed by a layer, only added.
+// The layers may add entries to the table, but must never change stored ones.
 func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
 	size := float64(max(r.Stored.Live+r.Recent.Bytes+r.Sealed.Bytes, 1))
 	rng := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
@@ -55,7 +55,9 @@ type sampler struct {
 	pause    func()
 	yield    func(key, value []byte, weight float64)
 
-	rng                              *rand.Rand
+	rng *rand.Rand
+	// A leaf is drawn with a chance of perByte for each of its bytes, but at most maxChance. A
+	// lowest branch is drawn with branchChance.
 	perByte, maxChance, branchChance float64
 	leaves, branches                 stratifier
 	buffers                          [2]window // by level; they keep the sample out of the cache
@@ -105,16 +107,17 @@ func (s *sampler) pick(leaf node, weight float64) {
 // point wins in each unit of that line. That spreads the winners evenly, and unlike a fixed stride
 // it cannot fall into step with a client that writes in a pattern.
 type stratifier struct {
-	rng          *rand.Rand
+	rng *rand.Rand
+	// passed is the sum of the chances so far, and next is the next winning point.
 	passed, next float64
 }
 
 // draw returns the weight of the next item, which is 1 on average, and 0 if the item is not drawn.
-func (l *stratifier) draw(chance float64) (weight float64) {
+func (s *stratifier) draw(chance float64) (weight float64) {
 	if chance >= 1 {
 		return 1
 	}
-	for l.passed += chance; l.next < l.passed; l.next = float64(int(l.next)+1) + l.rng.Float64() {
+	for s.passed += chance; s.next < s.passed; s.next = float64(int(s.next)+1) + s.rng.Float64() {
 		weight += 1 / chance
 	}
 	return weight

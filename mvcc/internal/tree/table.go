@@ -23,8 +23,9 @@ type table struct {
 	count atomic.Int32
 	items []address // the first count are set; the length is a power of two
 
-	// index is an open hash table with two slots for each of items, or nil. A slot is 0, or has 1 +
-	// a position in items in the bits that number the slots, and the key's hash in the others.
+	// index is a hash table with open addressing and two slots for each of items, or nil. A free
+	// slot is 0. In a used slot, the low bits (as many as number the slots) hold 1 + a position in
+	// items, and the high bits hold those of the key's hash.
 	index []uint32
 	order atomic.Pointer[runs]
 }
@@ -42,7 +43,8 @@ func tableName(key []byte) byte {
 	return key[0]
 }
 
-// memory includes the order, which a reader may add at any time.
+// memory returns the bytes that t takes. It includes the sorted order, which a reader may add at
+// any time.
 func (t *table) memory() int64 {
 	size := int64(unsafe.Sizeof(*t)) + int64(len(t.items)+len(t.index))*wordBytes
 	if t.index != nil {
@@ -60,7 +62,7 @@ func (m *memory) tablesFrom(key []byte) []*table {
 	return tables
 }
 
-// find returns the table and the item of key, as far as they exist.
+// find returns the table and the item of key. They are nil and 0 if they do not exist.
 func (m *memory) find(key []byte) (*table, address) {
 	tables := m.tablesFrom(key)
 	if len(tables) == 0 || tables[0].name != tableName(key) {
@@ -100,6 +102,7 @@ func (m *memory) search(items []address, key []byte) (i int, found bool) {
 	return i, false
 }
 
+// lookUp finds the item of key in the index of t, by linear probing. It returns 0 if there is none.
 func (m *memory) lookUp(t *table, key []byte) address {
 	sum, mask := hash(key), uint32(len(t.index)-1)
 	for i := sum; ; i++ {
@@ -107,13 +110,16 @@ func (m *memory) lookUp(t *table, key []byte) address {
 		if slot == 0 {
 			return 0
 		}
-		if item := &t.items[slot&mask-1]; (slot^sum)&^mask == 0 && bytes.Equal(m.key(*item), key) {
+		item := &t.items[slot&mask-1]
+		sameHash := (slot^sum)&^mask == 0
+		if sameHash && bytes.Equal(m.key(*item), key) {
 			return *item
 		}
 	}
 }
 
-// slotFor returns a free slot for the key at a position, and what belongs there.
+// slotFor returns a free slot of the index for key, and the content that points it to a position
+// in items.
 func (t *table) slotFor(key []byte, position int) (slot *uint32, content uint32) {
 	sum, mask := hash(key), uint32(len(t.index)-1)
 	i := sum
@@ -171,7 +177,7 @@ func (m *memory) successor(old *table, indexed bool) *table {
 	return t
 }
 
-// enter makes t the table of its name.
+// enter publishes t as the table of its name, in place of any earlier one.
 func (m *memory) enter(t *table) {
 	tables := *m.tables.Load()
 	rest := m.tablesFrom([]byte{t.name})

@@ -41,11 +41,12 @@ func (f *File) CompareHeaders() (err error) {
 	return f.readError(ref{}, err)
 }
 
-// Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes.
-// It reads the disk, and neither uses nor fills a cache. A node that has become corrupt on the disk
-// below the page cache is written again from there; see Refreshed. In a file that Inspect has
-// opened, it is damage instead. next is the key to go on with, or nil at the end. The caller holds
-// the file.
+// Check verifies the nodes of v, beginning at the leaf with the key from, until it has read limit
+// bytes. next is the key to go on with, or nil at the end. The caller holds the file.
+//
+// Check reads the disk itself, and neither uses nor fills a cache. If a node is corrupt on the disk
+// but intact in the page cache, Check writes it again from there; see Refreshed. In a file that
+// Inspect has opened, nothing may be written, so that counts as damage.
 func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
 	c := check{file: v.File, limit: limit}
 	if v.root.size > 0 {
@@ -57,15 +58,18 @@ func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err 
 	return c.next, c.bytes, err
 }
 
+// check is the state of one pass that verifies nodes on the disk, past the page cache.
 type check struct {
 	file         *File
 	disk         *pagecache.UncachedReader
 	limit, bytes int64
 	leaves       window
-	leaf         bool // whether one was read; a call that ended before would make no progress
-	next         []byte
+	// leaf says that a leaf was read. A Check that ended before that would make no progress.
+	leaf bool
+	next []byte
 }
 
+// node verifies the subtree at, from the key from on. When it reaches the limit, it sets c.next.
 func (c *check) node(at ref, from []byte, buffer *window) error {
 	n, err := c.fetch(at, buffer)
 	if err != nil {
@@ -105,6 +109,7 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		return n, nil
 	}
 	if c.file.readOnly {
+		// The failure may be transient, so try once more.
 		n, err = new(window).read(c.disk, at)
 		if err == nil && checksum(n) == at.sum {
 			return n, nil
@@ -112,6 +117,7 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		return nil, c.file.readError(at, cmp.Or(err, errChecksum))
 	}
 
+	// If the page cache has the node intact, write it to the disk again from there.
 	n, err = c.file.fetch(at, new(window))
 	if err != nil {
 		return nil, err
@@ -153,20 +159,23 @@ func (v Version) CheckHeader() error {
 // RefreshHeaders makes sure that the disk has the headers, and not only the page cache. If writing
 // them again does not help, the file is damaged. Nobody may commit meanwhile.
 func (f *File) RefreshHeaders() error {
-	return f.readError(ref{}, f.recordRefresh(pagecache.RefreshFile(f.path, firstNode, nil, func(int) error {
-		return nil
-	})))
+	noWait := func(int) error { return nil }
+	err := f.recordRefresh(pagecache.RefreshFile(f.path, firstNode, nil, noWait))
+	return f.readError(ref{}, err)
 }
 
-// Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum
-// shows it.
+// Incoherent reports whether err is damage that a caller has found in intact nodes, such as a
+// missing entry. No checksum shows such damage.
 func Incoherent(err error) bool {
 	return errors.Is(err, ErrDamaged) && !errors.As(err, new(*damage)) && !errors.Is(err, errGone)
 }
 
-// Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It
-// returns nil if that node is intact now, or if earlier is about what Load checks and the disk has
-// the headers. Damage that a caller has found in intact nodes, such as a missing entry, stands.
+// Recheck tells whether the error earlier, which a read of the file at path has returned, was
+// transient. It returns nil if so, and otherwise the damage:
+//
+//   - If earlier is about a node, Recheck reads that node once more.
+//   - If it is about the headers, which Load checks, Recheck makes sure that the disk has them.
+//   - If it is Incoherent, it stands.
 func Recheck(path string, earlier error) error {
 	d, ok := errors.AsType[*damage](earlier)
 	if Incoherent(earlier) {

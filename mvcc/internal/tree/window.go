@@ -12,16 +12,16 @@ const (
 	// several merges, each of which has written its own in order. So a scan goes back and forth
 	// between a few regions of the file, and moves forward in each.
 	maxParked = 7
-	// smallReadAhead is maxReadAhead after a small leaf. It is less because there are several
-	// segments then.
+	// smallReadAhead takes the place of maxReadAhead when a small leaf is read. It is less because
+	// the window then keeps several segments.
 	smallReadAhead = 12 << 10
 )
 
-// window is a segment of a file in memory, for one Version. While reads follow each other in the
-// file, it grows.
+// window is a read-ahead buffer for one Version of a file. It holds a segment of the file in
+// memory. While reads follow each other in the file, each fetches more than the last.
 type window struct {
 	segment
-	parked []segment // earlier ones, the latest first
+	parked []segment // earlier segments, the latest first
 }
 
 type segment struct {
@@ -29,22 +29,22 @@ type segment struct {
 	data   []byte
 }
 
-func (p *segment) end() int64 { return p.offset + int64(len(p.data)) }
+func (s *segment) end() int64 { return s.offset + int64(len(s.data)) }
 
-func (p *segment) has(r ref) bool {
-	return r.offset >= p.offset && r.offset+int64(r.size) <= p.end()
+func (s *segment) has(r ref) bool {
+	return r.offset >= s.offset && r.offset+int64(r.size) <= s.end()
 }
 
-// leadsTo reports whether r begins in p or soon after it.
-func (p *segment) leadsTo(r ref) bool { return r.offset >= p.offset && r.offset <= p.end()+maxSkip }
+// leadsTo reports whether r begins in s or soon after it.
+func (s *segment) leadsTo(r ref) bool { return r.offset >= s.offset && r.offset <= s.end()+maxSkip }
 
 // empty makes the next read go to the file.
 func (w *window) empty() { w.data, w.parked = w.data[:0], nil }
 
-// switchTo parks the current segment, and takes one that leads to r, or else the one that has
-// waited longest.
+// switchTo parks the current segment. It continues with a parked one that leads to r, or else with
+// a new one, or else reuses the one that was parked longest.
 func (w *window) switchTo(r ref) {
-	i := slices.IndexFunc(w.parked, func(p segment) bool { return p.leadsTo(r) })
+	i := slices.IndexFunc(w.parked, func(s segment) bool { return s.leadsTo(r) })
 	if i < 0 {
 		if len(w.parked) < maxParked {
 			w.parked = append(w.parked, segment{})

@@ -40,8 +40,8 @@ func (d *database) readAuthHead() error {
 	return err
 }
 
-// copyAuth refuses a database whose users or roles do not fit. Leaving some out would lock their
-// clients out.
+// copyAuth copies the users and roles. It refuses a database in which they exceed a keyspace's
+// limits, because leaving some out would lock their clients out.
 func (d *database) copyAuth(w *state.Writer) error {
 	admit := func(kind, name string, size, maxSize int64, fits bool) error {
 		d.size += size

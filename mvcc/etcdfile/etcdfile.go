@@ -62,6 +62,7 @@ func (e *QuotaError) Error() string {
 	return fmt.Sprintf("keys and history take %d bytes, more than the quota of %d", e.Size, e.Quota)
 }
 
+// position returns the key of r in etcd's bucket "key".
 func position(r state.Record) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, positionBytes+1), uint64(r.Revision))
 	b = binary.BigEndian.AppendUint64(append(b, '_'), uint64(r.Sub))

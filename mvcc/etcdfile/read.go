@@ -53,23 +53,23 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	}
 	defer f.Close()
 
-	c := &tempDatabase{File: f, ctx: ctx}
-	if err := c.receive(r, dir); err != nil {
+	temp := &tempDatabase{File: f, ctx: ctx}
+	if err := temp.receive(r, dir); err != nil {
 		return Summary{}, err
 	}
 
 	d := &database{
 		head:     state.Head{Compacted: -1, Quota: quota, Stamp: 1},
 		tenant:   only,
-		fileSize: c.size,
+		fileSize: temp.size,
 	}
-	if !c.hasChecksum {
+	if !temp.hasChecksum {
 		d.notes = []string{
 			"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly",
 		}
 	}
 
-	d.file, err = boltfile.OpenForeign(c, c.size, c.pageSize, maxLeaf)
+	d.file, err = boltfile.OpenForeign(temp, temp.size, temp.pageSize, maxLeaf)
 	if err == nil {
 		err = d.convert(w)
 	}
@@ -112,7 +112,9 @@ func (d *database) convert(to io.Writer) error {
 		}
 	}
 
-	for _, negative := range []bool{true, false} { // etcd sorts ids as unsigned numbers
+	// A state has its leases by rising signed id, but etcd sorts ids as unsigned numbers. So copy
+	// the negative ones first.
+	for _, negative := range []bool{true, false} {
 		if err := d.copyLeases(w, negative); err != nil {
 			return err
 		}
@@ -136,8 +138,9 @@ func (d *database) each(bucket string, use func(key, value []byte) error) error 
 	return w.Walk(root)
 }
 
-// readHead finds the revisions that etcd would start with. It finishes a scheduled compaction at
-// its start, and a compaction may have removed the last records.
+// readHead finds the revision and the compact revision that etcd would start with. A scheduled
+// compaction counts, because etcd finishes it when it starts. The revision is at least the compact
+// revision, because a compaction may have removed the last records.
 func (d *database) readHead() error {
 	var root boltfile.Page
 	for _, name := range []string{metaBucket, keyBucket} {
@@ -177,6 +180,7 @@ func (d *database) readMeta(key, value []byte) error {
 	return nil
 }
 
+// reportOmissions adds notes on what the import leaves behind.
 func (d *database) reportOmissions() error {
 	alarms := 0
 	err := d.each(alarmBucket, func(_, _ []byte) error {
@@ -190,8 +194,9 @@ func (d *database) reportOmissions() error {
 	return cmp.Or(err, d.each(clusterBucket, d.reportFlags))
 }
 
-// reportFlags names what the flags of the etcd may have allowed. The export of a keyspace has no
-// cluster version, and needs no such note.
+// reportFlags is called for each entry of the bucket "cluster". It adds notes on features that the
+// etcd may have had switched on by flags, and that do not move with the data. The export of a
+// keyspace has no cluster version, and so gets no such note.
 func (d *database) reportFlags(key, version []byte) error {
 	var minor int
 	_, err := fmt.Sscanf(string(version), "3.%d", &minor)
@@ -233,13 +238,15 @@ func (d *database) copyLeases(w *state.Writer, negative bool) error {
 	})
 }
 
-// copyRecords stops writing at the quota, and reads on to report the size.
+// copyRecords copies the history. Beyond the quota it stops writing, but reads on so that the error
+// can name the whole size.
 func (d *database) copyRecords(w *state.Writer) error {
 	quota := cmp.Or(d.head.Quota, mvccwire.DefaultQuota)
 	var last state.Record
 	err := d.each(keyBucket, func(key, value []byte) error {
 		r, err := readPosition(key)
-		// an empty record only marks a revision, as after --bump-revision
+
+		// An empty record only marks a revision, as after --bump-revision.
 		if err != nil || len(value) == 0 {
 			return err
 		}
@@ -247,7 +254,7 @@ func (d *database) copyRecords(w *state.Writer) error {
 			return nil
 		}
 
-		// a revision that lost records to other tenants is numbered from 0 again
+		// A revision may have lost records of other tenants, so number its records from 0 again.
 		if d.tenant != nil {
 			r.Sub = 0
 			if r.Revision == last.Revision {

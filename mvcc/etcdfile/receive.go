@@ -23,8 +23,8 @@ const (
 	maxPages    = 1 << 32
 	// maxSlack bounds what follows the pages in use. bbolt grows a live database ahead of need.
 	maxSlack = 1 << 30
-	// sector divides the length of every database, so the remainder tells whether a checksum
-	// follows.
+	// The length of every database is a multiple of sector, so the remainder of a file's length
+	// tells whether a checksum follows.
 	sector = 512
 )
 
@@ -53,27 +53,28 @@ type tempDatabase struct {
 }
 
 // ReadAt fails once the import has ended, which stops every walk through the database.
-func (c *tempDatabase) ReadAt(b []byte, off int64) (int, error) {
-	if err := c.ctx.Err(); err != nil {
+func (db *tempDatabase) ReadAt(b []byte, off int64) (int, error) {
+	if err := db.ctx.Err(); err != nil {
 		return 0, err
 	}
-	return c.ahead.readAt(c.File, b, off)
+	return db.ahead.readAt(db.File, b, off)
 }
 
-// receive reads r to its end, and keeps the pages in use.
-func (c *tempDatabase) receive(r io.Reader, dir string) error {
+// receive reads a snapshot from r to its end, unpacking gzip if need be, and keeps the pages that
+// are in use.
+func (db *tempDatabase) receive(r io.Reader, dir string) error {
 	in := bufio.NewReaderSize(r, bufferBytes)
 	magic, err := in.Peek(2)
 	if err != nil && err != io.EOF {
 		return err
 	}
 	if string(magic) != "\x1f\x8b" {
-		return c.copy(in, dir)
+		return db.copy(in, dir)
 	}
 
 	unpacked, err := gzip.NewReader(in)
 	if err == nil {
-		err = c.copy(bufio.NewReaderSize(unpacked, bufferBytes), dir)
+		err = db.copy(bufio.NewReaderSize(unpacked, bufferBytes), dir)
 	}
 
 	var corrupt flate.CorruptInputError
@@ -86,12 +87,14 @@ func (c *tempDatabase) receive(r io.Reader, dir string) error {
 	return err
 }
 
-func (c *tempDatabase) copy(in *bufio.Reader, dir string) error {
+// copy writes the database's pages from in to the temporary file, and verifies the checksum after
+// them, if there is one.
+func (db *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	start, err := in.Peek(2 * maxPageSize)
 	if err != nil && err != io.EOF {
 		return err
 	}
-	if err := c.measure(start); err != nil {
+	if err := db.measure(start); err != nil {
 		return err
 	}
 
@@ -99,23 +102,24 @@ func (c *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	var done int64
 	for ; ; done += bufferBytes {
 		if done%stepBytes == 0 {
-			if err := errors.Join(c.ctx.Err(), checkFreeSpace(dir, max(c.size-done, 0))); err != nil {
+			if err := errors.Join(db.ctx.Err(), checkFreeSpace(dir, max(db.size-done, 0))); err != nil {
 				return err
 			}
 		}
 
-		b, end := in.Peek(bufferBytes)
-		if end != nil && end != io.EOF {
-			return end
+		b, readErr := in.Peek(bufferBytes)
+		if readErr != nil && readErr != io.EOF {
+			return readErr
 		}
 
+		// Hash all whole sectors, but store only those within the database's size.
 		whole := len(b) - len(b)%sector
 		sum.Write(b[:whole])
-		if _, err := c.Write(b[:min(int64(whole), max(c.size-done, 0))]); err != nil {
+		if _, err := db.Write(b[:min(int64(whole), max(db.size-done, 0))]); err != nil {
 			return err
 		}
-		if end != nil || done > c.size+maxSlack {
-			return c.checkEnd(done+int64(len(b)), b[whole:], sum.Sum(nil))
+		if readErr != nil || done > db.size+maxSlack {
+			return db.checkEnd(done+int64(len(b)), b[whole:], sum.Sum(nil))
 		}
 		_, _ = in.Discard(len(b)) // they are buffered
 	}
@@ -123,7 +127,7 @@ func (c *tempDatabase) copy(in *bufio.Reader, dir string) error {
 
 // measure takes the sizes from the meta pages at the start of a file. Both must be intact, because
 // either may be the newer one.
-func (c *tempDatabase) measure(start []byte) error {
+func (db *tempDatabase) measure(start []byte) error {
 	r := bytes.NewReader(start)
 	m, err := boltfile.ReadMeta(r, 0)
 	if err != nil {
@@ -140,8 +144,8 @@ func (c *tempDatabase) measure(start []byte) error {
 	if err != nil || second.PageSize != m.PageSize || max(m.Pages, second.Pages) > maxPages {
 		return Fault("the file is damaged in its second page")
 	}
-	c.pageSize = m.PageSize
-	c.size = int64(max(m.Pages, second.Pages)) * m.PageSize
+	db.pageSize = m.PageSize
+	db.size = int64(max(m.Pages, second.Pages)) * m.PageSize
 	return nil
 }
 
@@ -159,14 +163,14 @@ func describeFormat(start []byte) error {
 }
 
 // checkEnd validates a file by its length and by tail, the bytes after its last whole sector.
-func (c *tempDatabase) checkEnd(length int64, tail, sum []byte) error {
-	c.hasChecksum = len(tail) > 0
+func (db *tempDatabase) checkEnd(length int64, tail, sum []byte) error {
+	db.hasChecksum = len(tail) > 0
 	switch {
-	case length < c.size, c.hasChecksum && length < c.size+sha256.Size:
-		return faultf("the file is truncated: it has %d of %d bytes", length, c.size+sha256.Size)
-	case c.hasChecksum && len(tail) != sha256.Size, length > c.size+maxSlack:
-		return faultf("the file is damaged: the %d bytes after its database are not a checksum", length-c.size)
-	case c.hasChecksum && !bytes.Equal(tail, sum):
+	case length < db.size, db.hasChecksum && length < db.size+sha256.Size:
+		return faultf("the file is truncated: it has %d of %d bytes", length, db.size+sha256.Size)
+	case db.hasChecksum && len(tail) != sha256.Size, length > db.size+maxSlack:
+		return faultf("the file is damaged: the %d bytes after its database are not a checksum", length-db.size)
+	case db.hasChecksum && !bytes.Equal(tail, sum):
 		return Fault("the file is damaged: its SHA-256 checksum does not match")
 	}
 	return nil

@@ -122,7 +122,9 @@ func (b *builder) lease(l state.Lease) error {
 
 func (b *builder) record(r state.Record) error {
 	b.revision = r.Revision
-	// bbolt refers to the values so far, so they need not be copied
+
+	// If the buffer is full, begin a new one. bbolt still refers to the values in the old one, so
+	// they need not be copied.
 	if cap(b.values)-len(b.values) < len(r.KV) {
 		b.values = make([]byte, 0, max(min(2*cap(b.values), stepBytes), len(r.KV)))
 	}
@@ -130,9 +132,10 @@ func (b *builder) record(r state.Record) error {
 	return b.put(keyBucket, position(r), b.values[len(b.values)-len(r.KV):])
 }
 
+// head stores the revision and the compact revision.
 func (b *builder) head(h state.Head) error {
-	// etcdutl takes the revision from the last record, also for --bump-revision. It writes such an
-	// empty record itself.
+	// etcdutl takes the revision from the last record, also for --bump-revision. So if the
+	// keyspace's revision is higher, add an empty record there, as etcdutl itself does.
 	if h.Revision > max(b.revision, 1) {
 		if err := b.record(state.Record{Revision: h.Revision, KV: []byte{}}); err != nil {
 			return err

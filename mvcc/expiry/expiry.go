@@ -37,14 +37,16 @@ const (
 // Lease is a lease as its last grant or renewal left it.
 type Lease = state.Lease
 
-// Batch is leases of one group that its leader in Term found due.
+// Batch holds leases of one group that this node, as its leader in Term, has found due. The caller
+// proposes a Command for each, and then calls Queue.Done.
 type Batch struct {
 	Group  wire.GroupID
 	Term   wire.Term
 	Leases []Lease
 	from   *group
 
-	// These are set in a Batch that searches the machine for its leases.
+	// These are set in a Batch that searches the machine for due leases that are not in the queue
+	// (overflow.go).
 	isSearch, searching bool
 	searchFrom          int64
 	searched            int
@@ -69,12 +71,15 @@ type Queue struct {
 	abandoned map[wire.GroupID]bool
 }
 
+// group holds the leases of one Raft group, by id and by deadline.
 type group struct {
-	// a built-in map would keep the memory of the leases that have ended
+	// leases is a B-tree because a built-in map would keep the memory of the leases that
+	// have ended.
 	leases    btree.Map[int64, timedLease]
 	overflow  *overflow // nil while all leases fit in the queue
 	deadlines *btree.BTreeG[entry[int64]]
-	due       time.Duration // its key in Queue.byDeadline
+	due       time.Duration // the group's key in Queue.byDeadline
+	// notBefore is the earliest time for the group's next Batch.
 	notBefore time.Duration
 	busy      bool // a Batch is under way
 }
@@ -146,8 +151,9 @@ func InMemory(ttl int64) bool { return ttl <= int64(Grace/time.Second) }
 //
 // After the holder's request has arrived, the caller must have found the lease with a linearizable
 // read, and this node must have led in term both before and after that read. Then no earlier
-// leader's expiry can follow, and every later leader was elected after the request, and counts the
-// full time from then. What remains is an expiry of this term, which Extend knows of.
+// leader's expiry can follow. Every later leader was elected after the request, and counts the full
+// time from its election. The only danger left is an expiry proposed in this term, and Extend
+// refuses if there may be one.
 func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Duration) bool {
 	g := q.groups[id]
 	if g == nil || term == 0 || q.terms[id] != term || q.abandoned[id] {
@@ -292,8 +298,9 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	return b, true
 }
 
-// Done ends a Batch. appliedIn is the term in which all its commands were applied, or else 0.
-// The group goes behind all that are due already, so many expiries in one group starve no other.
+// Done ends a Batch. appliedIn is the term in which all its commands were applied, or else 0. The
+// group goes behind all other groups that are due already, so many expiries in one group starve
+// no other.
 func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	g := q.groups[b.Group]
 	if g != b.from {
@@ -307,7 +314,9 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	if appliedIn == b.Term {
 		g.notBefore = now
 		for _, l := range b.Leases {
-			if g.get(l.ID).Lease == l { // it had ended before Adopt added it
+			// An applied expiry normally ends the lease through End. One that is still here
+			// unchanged had ended before Adopt added it.
+			if g.get(l.ID).Lease == l {
 				q.remove(g, l.ID)
 			}
 		}

@@ -22,8 +22,8 @@ const (
 	maxCheckpoints  = 256
 	checkpointBytes = 24
 	checkpointSpan  = 250 * time.Millisecond
-	// All searches of a node together pass one lease per searchPace. They may make up for a delay
-	// of searchSlack.
+	// All searches of a node together look at one lease per searchPace. After a pause they may run
+	// faster, to make up for at most searchSlack.
 	searchPace  = time.Microsecond
 	searchSlack = 100 * time.Millisecond
 	// maxSearched is the number of leases after which a Batch ends its search, so that the group's
@@ -41,7 +41,8 @@ const (
 // The machine has the TTL and the stamp of each lease, which is the sequence number of its last
 // grant or renewal. Stamps rise with time, so a few checkpoints tell for any stamp a time by which
 // it was applied. That gives a deadline that may be late, but is never early. When the first of
-// these deadlines has come, the leader searches the machine's leases for those that are due.
+// these deadlines has come, the leader makes a pass over the machine's leases, to find those that
+// are due. A pass consists of searches, each of which fills one Batch.
 //
 // Only a lease in the queue can be extended in memory, and only a lease outside it is found by a
 // search. So a lease never leaves the queue while it lasts, and once a search may have found it, it
@@ -127,6 +128,7 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	for _, l := range page {
 		switch deadline := o.deadline(l, now); {
 		case deadline > now && deadline >= o.next, g.has(l.ID):
+			// The next pass comes soon enough for this lease, or the queue takes care of it.
 		case deadline > now:
 			o.next = deadline
 		default:
@@ -208,12 +210,12 @@ func (o *overflow) covers(l Lease) bool {
 	return o != nil && l.Stamp <= o.checkpoints[len(o.checkpoints)-1].stamp
 }
 
-// mergeCheckpoints joins the two neighbours that cover the least time for their age. So a lease is
-// late by a small part of its TTL.
+// mergeCheckpoints joins the two neighbouring checkpoints that cover the least time relative to
+// their age. So a lease expires late by only a small part of its TTL.
 func (o *overflow) mergeCheckpoints(now time.Duration) {
 	best, minLoss := 0, math.Inf(1)
-	for i, m := range o.checkpoints[:len(o.checkpoints)-1] {
-		if loss := float64(o.checkpoints[i+1].last-m.first) / float64(now-m.first); loss < minLoss {
+	for i, c := range o.checkpoints[:len(o.checkpoints)-1] {
+		if loss := float64(o.checkpoints[i+1].last-c.first) / float64(now-c.first); loss < minLoss {
 			best, minLoss = i, loss
 		}
 	}
@@ -226,11 +228,11 @@ func (o *overflow) renewAll(now time.Duration) {
 	o.checkpoints = []checkpoint{{o.checkpoints[len(o.checkpoints)-1].stamp, now, now}}
 }
 
-// deadline returns when a lease outside the queue is due, as grantGrace would have it. If no
-// checkpoint has its stamp, it is new.
+// deadline returns when a lease outside the queue is due, including the Grace after an election. A
+// lease whose stamp is beyond all checkpoints counts as renewed at this moment.
 func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
-	i, _ := slices.BinarySearchFunc(o.checkpoints, l.Stamp, func(m checkpoint, stamp uint64) int {
-		return cmp.Compare(m.stamp, stamp)
+	i, _ := slices.BinarySearchFunc(o.checkpoints, l.Stamp, func(c checkpoint, stamp uint64) int {
+		return cmp.Compare(c.stamp, stamp)
 	})
 	renewed := now
 	if i < len(o.checkpoints) {

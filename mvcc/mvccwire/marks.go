@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 )
 
+// lockRequestField is the field of a ClaimMark.
+//
 // A mark is an extension field of flotilla's own at the start of a command's message. etcd's
 // requests have no field of its number, and version 0.2 skips it. A client can write one too, and a
 // node of 0.2 would pass that on. So a mark must not change what a command does while such a node

@@ -86,11 +86,8 @@ func Within(query []byte, size int64) []byte { return AppendInt(query, WithinFie
 // is ErrLeaseNotFound. The caller may append a term as field 3 (ownfield.ExpireTerm). The command
 // then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {
-	return AppendInt(
-		AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id),
-		ownfield.ExpireStamp,
-		int64(stamp),
-	)
+	command := AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id)
+	return AppendInt(command, ownfield.ExpireStamp, int64(stamp))
 }
 
 // SetQuota returns the command that sets the quota, in bytes. 0 stands for DefaultQuota.
@@ -98,16 +95,13 @@ func SetQuota(quota int64) []byte {
 	return AppendInt([]byte{byte(OpSetQuota)}, ownfield.SetQuotaBytes, quota)
 }
 
-// Recover returns the command with which a keyspace goes on after the loss of its quorum, at a time
-// in Unix milliseconds. The lost replicas may have given out later revisions, so the keyspace rises
-// to revision, or by a margin if it is there already, and compacts. One that follows a source keeps
-// its revisions. All logins end.
+// Recover returns the command with which a keyspace goes on after the loss of its quorum. millis is
+// the time of the recovery, in Unix milliseconds. The lost replicas may have given out later
+// revisions, so the keyspace jumps to revision, or by a fixed margin if it is there already, and
+// compacts. A keyspace that follows a source keeps its revisions. All logins end.
 func Recover(revision, millis int64) []byte {
-	return AppendInt(
-		AppendInt([]byte{byte(OpRecover)}, ownfield.RecoverRevision, revision),
-		ownfield.RecoverTime,
-		millis,
-	)
+	command := AppendInt([]byte{byte(OpRecover)}, ownfield.RecoverRevision, revision)
+	return AppendInt(command, ownfield.RecoverTime, millis)
 }
 
 // RaiseCorrupt returns the command that raises etcd's alarm CORRUPT for the whole keyspace.

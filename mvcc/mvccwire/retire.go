@@ -10,18 +10,20 @@ import (
 // this number.
 const despiteField = 1003
 
-// Retire returns the command that says whether a restore has given the keyspace's name to another.
-// From then on, the writes of clients are refused with ErrRetired, unless they are marked with
-// DespiteRetirement.
+// Retire returns the command that retires a keyspace, or undoes that. A keyspace is retired when a
+// restore has given its name to another. It then refuses the writes of clients with ErrRetired, so
+// that a node that has not heard of the restore cannot write to the old keyspace. Writes that are
+// marked with DespiteRetirement still pass.
 func Retire(on bool) []byte { return AppendBool([]byte{byte(OpRetire)}, ownfield.RetireOn, on) }
 
-// DespiteRetirement returns a copy of command which says that its node knows that the keyspace is
-// retired.
+// DespiteRetirement returns a copy of command with a mark, which says that the proposing node knows
+// that the keyspace is retired.
 func DespiteRetirement(command []byte) []byte {
 	return AppendBool(slices.Clip(command), despiteField, true)
 }
 
-// CutDespiteRetirement returns what precedes that field in the message of a command, or all of it.
+// CutDespiteRetirement returns the part of a command's message before that mark, and whether there
+// is one. Without a mark it returns the whole message.
 func CutDespiteRetirement(message []byte) (before []byte, found bool) {
 	for f, rest := (Fields{Rest: message}), message; f.Next(); rest = f.Rest {
 		if f.Number == despiteField {

@@ -20,7 +20,8 @@ const (
 	MaxName = 1 << 10
 )
 
-// What a user, a role or a permission, and a user's membership in a role count besides their bytes.
+// These bytes count towards Size in addition to names, hashes and keys: authOverhead for each user,
+// role and permission, and membershipOverhead for each role of a user.
 const (
 	authOverhead       = 64
 	membershipOverhead = 8
@@ -40,7 +41,7 @@ type User struct {
 	Hash       []byte   // bcrypt's, of the password
 	Roles      []string // rising
 	NoPassword bool
-	// the Auth revision that gave the user its password; earlier logins do not count
+	// Since is the Auth revision that gave the user its password. Earlier logins do not count.
 	Since uint64
 }
 
@@ -88,7 +89,8 @@ func (r Role) Fits() bool { return len(r.Name) <= MaxName && r.Size() <= MaxRole
 
 // Append appends u as etcd stores it, and Since as a further field unless it is 0.
 func (u User) Append(b []byte) []byte {
-	b = appendUnlessEmpty(mvccwire.AppendBytes(b, etcdfield.UserName, []byte(u.Name)), etcdfield.UserPassword, u.Hash)
+	b = mvccwire.AppendBytes(b, etcdfield.UserName, []byte(u.Name))
+	b = appendUnlessEmpty(b, etcdfield.UserPassword, u.Hash)
 	for _, role := range u.Roles {
 		b = mvccwire.AppendBytes(b, UserRoleField, []byte(role))
 	}
@@ -112,7 +114,8 @@ func (r Role) Append(b []byte) []byte {
 // Append appends p as etcd's message of that name.
 func (p Permission) Append(b []byte) []byte {
 	b = mvccwire.AppendInt(b, etcdfield.PermissionPermType, int64(p.Type))
-	return appendUnlessEmpty(appendUnlessEmpty(b, etcdfield.PermissionKey, p.Key), etcdfield.PermissionRangeEnd, p.End)
+	b = appendUnlessEmpty(b, etcdfield.PermissionKey, p.Key)
+	return appendUnlessEmpty(b, etcdfield.PermissionRangeEnd, p.End)
 }
 
 func appendUnlessEmpty(b []byte, number int, v []byte) []byte {
@@ -181,7 +184,8 @@ func (a Auth) valid() bool {
 	return a.Revision <= maxRevision && a.EnabledAt <= a.Revision && (a.Revision > 0 || !a.Enabled)
 }
 
-// authRules is the part of the rules that has seen the users and roles so far.
+// authRules is the part of the rules that checks users and roles. A stream has all users by rising
+// name, then all roles by rising name, and both before any lease or record.
 type authRules struct {
 	user, role string // the last seen
 	authSize   int64
@@ -197,7 +201,10 @@ func (r *rules) admitUser(u User) error {
 			return invalid("the roles of user %.40q are out of order", u.Name)
 		}
 	}
-	r.user, r.hasRoot = u.Name, r.hasRoot || u.Name == Root && slices.Contains(u.Roles, Root)
+	r.user = u.Name
+	if u.Name == Root && slices.Contains(u.Roles, Root) {
+		r.hasRoot = true
+	}
 	return r.admitAuth(u.Size())
 }
 
@@ -217,8 +224,8 @@ func (r *rules) admitAuth(size int64) error {
 	return nil
 }
 
-// admitEnd refuses a keyspace that nobody could administer. A copy that has left the users out ends
-// here too.
+// admitEnd refuses a keyspace that nobody could administer. It also catches a copy that has kept
+// Auth on but left the users out.
 func (r *rules) admitEnd() error {
 	if r.head.Auth.Enabled && !r.hasRoot {
 		return invalid("Auth is on, but there is no user root with the role root")

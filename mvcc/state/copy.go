@@ -34,9 +34,9 @@ func (h *Head) Bump(n int64) error {
 	return nil
 }
 
-// Copy copies a stream, and lets edit change its head. If that lowers the revision, the later
-// records are left out. The copy also has the leases added, which must rise by id and be new to the
-// stream. They get the next stamps.
+// Copy copies a stream, and lets edit change its head. If edit lowers the revision, the later
+// records are left out. Copy also inserts the leases in added, which must rise by id and be new to
+// the stream. They get the next stamps.
 func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) error {
 	r, err := NewReader(from)
 	if err != nil {
@@ -51,6 +51,8 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 	stamp := h.Stamp
 	h.Stamp += uint64(len(added))
 	w := NewWriter(to, h)
+
+	// addThrough writes the added leases up to an id, so that all leases stay in order.
 	addThrough := func(id int64) {
 		for ; len(added) > 0 && added[0].ID <= id; added = added[1:] {
 			stamp++
@@ -62,14 +64,16 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		addThrough(l.ID)
 		return w.Lease(l)
 	}
-	record := func(c Record) error {
+	record := func(rec Record) error {
 		addThrough(math.MaxInt64)
-		if c.Revision > h.Revision {
+		if rec.Revision > h.Revision {
 			return nil
 		}
-		return w.Record(c)
+		return w.Record(rec)
 	}
-	if h.Link == r.Head().Link { // staged parts belong to the link that counts them
+
+	// Copy staged parts only if the link, which counts them, is unchanged.
+	if h.Link == r.Head().Link {
 		r.OnPart(func(index int64, body []byte) error {
 			addThrough(math.MaxInt64)
 			return w.Part(index, body)
@@ -84,8 +88,8 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 }
 
 // LostLeases returns the leases that had keys at a revision and that the stream no longer has, by
-// rising id and with the given TTL. A copy at that revision needs them, or those keys would stay
-// for ever.
+// rising id and with the given TTL. A copy at that revision needs them, or those keys would
+// never expire.
 func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	r, err := NewReader(from)
 	if err != nil {
@@ -95,15 +99,15 @@ func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	// There may be millions of leases, and keys may be long. So the ids are in a sorted list, and a
 	// key is known by its hash.
 	var ids []int64
-	orphans := map[[sha256.Size]byte]int64{}
+	orphans := map[[sha256.Size]byte]int64{} // keys whose lease is gone, with that lease's id
 	err = r.Each(func(l Lease) error {
 		ids = append(ids, l.ID)
 		return nil
-	}, func(c Record) error {
-		kv, err := mvccwire.ReadKeyValue(c.KV)
+	}, func(rec Record) error {
+		kv, err := mvccwire.ReadKeyValue(rec.KV)
 		switch _, known := slices.BinarySearch(ids, kv.Lease); {
-		case err != nil || c.Revision > revision:
-		case c.Deleted || kv.Lease == 0 || known:
+		case err != nil || rec.Revision > revision:
+		case rec.Deleted || kv.Lease == 0 || known:
 			delete(orphans, sha256.Sum256(kv.Key))
 		default:
 			orphans[sha256.Sum256(kv.Key)] = kv.Lease

@@ -59,7 +59,8 @@ type Visitor struct {
 	Record func(Record) error
 }
 
-// OnPart has Visit pass the staged parts of a linked keyspace to use. Otherwise it skips them.
+// OnPart makes Visit pass the staged parts of a linked keyspace to use. Without it, Visit
+// skips them.
 func (r *Reader) OnPart(use func(index int64, body []byte) error) { r.part = use }
 
 // Each is Visit for leases and records alone.
@@ -75,9 +76,9 @@ func (r *Reader) Visit(v Visitor) error {
 			return err
 		}
 
-		var n [max(leaseStamp, recordDeleted) + 1]int64
-		var b [recordKV + 1][]byte
-		if mvccwire.Decode(r.body, n[:], b[:]) != nil {
+		var ints [max(leaseStamp, recordDeleted) + 1]int64
+		var blobs [recordKV + 1][]byte
+		if mvccwire.Decode(r.body, ints[:], blobs[:]) != nil {
 			return invalid("malformed frame")
 		}
 
@@ -95,15 +96,15 @@ func (r *Reader) Visit(v Visitor) error {
 				err = pass(role, r.rules.admitRole(role), v.Role)
 			}
 		case frameLease:
-			l := Lease{n[leaseID], n[leaseTTL], uint64(n[leaseStamp])}
+			l := Lease{ints[leaseID], ints[leaseTTL], uint64(ints[leaseStamp])}
 			err = pass(l, r.rules.admitLease(l), v.Lease)
 		case frameRecord:
-			c := Record{n[recordRevision], n[recordSub], n[recordDeleted] != 0, b[recordKV]}
-			err = pass(c, r.rules.admitRecord(c), v.Record)
+			rec := Record{ints[recordRevision], ints[recordSub], ints[recordDeleted] != 0, blobs[recordKV]}
+			err = pass(rec, r.rules.admitRecord(rec), v.Record)
 		case framePart:
-			err = r.rules.admitPart(n[partIndex], b[partBody])
+			err = r.rules.admitPart(ints[partIndex], blobs[partBody])
 			if err == nil && r.part != nil {
-				err = r.part(n[partIndex], b[partBody])
+				err = r.part(ints[partIndex], blobs[partBody])
 			}
 		case frameEnd:
 			_, err = r.r.ReadByte()
@@ -129,6 +130,7 @@ func pass[T any](item T, invalidErr error, use func(T) error) error {
 	return use(item)
 }
 
+// frame reads the next frame, which is a type byte, a varint length and a body, into r.body.
 func (r *Reader) frame() (kind byte, err error) {
 	kind, err = r.r.ReadByte()
 	if err != nil {

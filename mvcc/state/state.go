@@ -18,15 +18,15 @@ import (
 )
 
 // A stream begins with one of these. The last byte is the format. Only a keyspace whose users or
-// roles have ever changed has the second, so version 0.2 reads all others, and refuses this one
-// instead of dropping its users.
+// roles have ever changed gets magicAuth. So version 0.2 reads the streams of all other keyspaces,
+// and refuses this one instead of dropping its users.
 const (
 	magic     = "FLKS\x01"
 	magicAuth = "FLKS\x02"
 )
 
-// magicLink begins the stream of a keyspace that has a link. Version 0.3 refuses it instead of
-// letting that take writes.
+// magicLink begins the stream of a keyspace that has a link to a source. Version 0.3 refuses the
+// stream, instead of ignoring the link and letting the keyspace take writes.
 var magicLink = "FLKS" + string(rune(level.Numbered.Format("keyspace state")))
 
 // The types of frames.
@@ -125,8 +125,9 @@ type Alarm struct {
 	Type   int32 // etcd's AlarmType
 }
 
-// IsFence reports whether a switch has raised a. A keyspace whose replicas disagree raises etcd's
-// alarm CORRUPT too, but without a member.
+// IsFence reports whether a is a fence: the alarm CORRUPT that a switch raises to stop writes to
+// the keyspace that it takes over from. A keyspace whose replicas disagree raises CORRUPT too, but
+// without a member.
 func (a Alarm) IsFence() bool {
 	const corrupt = 2
 	return a.Type == corrupt && a.Member != 0
@@ -208,12 +209,9 @@ func invalid(format string, args ...any) error {
 }
 
 func (h Head) check() error {
-	if h.Revision < 1 ||
-		h.Revision > maxRevision ||
-		h.Compacted < -1 ||
-		h.Compacted > h.Revision ||
-		h.Quota < 0 ||
-		len(h.Alarms) > MaxAlarms {
+	validRevision := h.Revision >= 1 && h.Revision <= maxRevision
+	validCompacted := h.Compacted >= -1 && h.Compacted <= h.Revision
+	if !validRevision || !validCompacted || h.Quota < 0 || len(h.Alarms) > MaxAlarms {
 		return invalid("revision %d, compacted at %d, quota %d, %d alarms",
 			h.Revision, h.Compacted, h.Quota, len(h.Alarms))
 	}
@@ -250,18 +248,18 @@ func (r *rules) admitLease(l Lease) error {
 	return nil
 }
 
-func (r *rules) admitRecord(c Record) error {
-	if c.Revision < max(1, r.revision) ||
-		c.Revision > r.head.Revision ||
-		c.Sub < 0 ||
-		c.Revision == r.revision && c.Sub <= r.sub {
-		return invalid("record %d.%d is out of order", c.Revision, c.Sub)
+func (r *rules) admitRecord(rec Record) error {
+	inRange := rec.Revision >= 1 && rec.Revision <= r.head.Revision && rec.Sub >= 0
+	follows := rec.Revision > r.revision || rec.Revision == r.revision && rec.Sub > r.sub
+	if !inRange || !follows {
+		return invalid("record %d.%d is out of order", rec.Revision, rec.Sub)
 	}
-	kv, err := mvccwire.ReadKeyValue(c.KV)
-	if err != nil || len(c.KV) > MaxRecord || len(kv.Key) == 0 ||
-		!c.Deleted && (kv.ModRevision != c.Revision || kv.Version < 1 || kv.Version > maxRevision) {
-		return invalid("record %d.%d is malformed or too large", c.Revision, c.Sub)
+	kv, err := mvccwire.ReadKeyValue(rec.KV)
+	wellFormed := err == nil && len(rec.KV) <= MaxRecord && len(kv.Key) > 0
+	validPut := kv.ModRevision == rec.Revision && kv.Version >= 1 && kv.Version <= maxRevision
+	if !wellFormed || !rec.Deleted && !validPut {
+		return invalid("record %d.%d is malformed or too large", rec.Revision, rec.Sub)
 	}
-	r.revision, r.sub = c.Revision, c.Sub
+	r.revision, r.sub = rec.Revision, rec.Sub
 	return nil
 }

@@ -5,9 +5,10 @@ type Hub struct {
 	revision int64
 	live     index
 	watches  int
-	withPrev int    // how many of them have PrevKV
-	serial   uint64 // of the newest watch, leap or sieve
-	// to be woken by the next revision, because they have yet to answer a progress request
+	withPrev int    // how many of the watches have PrevKV
+	serial   uint64 // the serial number of the newest watch, leap or sieve
+	// waiting has the streams that have yet to answer a progress request. The next revision
+	// wakes them.
 	waiting []*Stream
 	matches []*watch // scratch
 }
@@ -31,9 +32,9 @@ func (h *Hub) count(w *watch, change int) {
 	}
 }
 
-// Publish queues the events of b for the live watches. If they are gone, it cancels the watches
-// that needed them. It ignores a batch that does not begin right after Revision, and keeps no
-// memory of b.
+// Publish queues the events of b for the live watches. If a compaction has removed the events, it
+// cancels the watches that needed them. It ignores a batch that does not begin right after
+// Revision. It keeps no reference to the memory of b.
 func (h *Hub) Publish(b Batch) {
 	if b.From != h.revision+1 || b.Empty() || b.NoPrev && h.WantsPrev() {
 		return
@@ -64,7 +65,8 @@ func (h *Hub) Publish(b Batch) {
 	h.waiting = nil
 }
 
-// publish queues e, whose whole revision takes that many bytes.
+// publish queues e for the live watches that want it. bytes is the size of all events of e's
+// revision. A watch whose stream has no room for those falls behind instead.
 func (h *Hub) publish(e *Event, bytes int) {
 	var shared *Event
 	h.matches = h.live.root.appendMatches(h.matches[:0], e.Key)

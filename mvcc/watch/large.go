@@ -5,8 +5,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Skip passes over a revision that is too large for a batch. The live watches fall behind, so that
-// each stream reads its own part. It does nothing unless the revision comes right after Revision.
+// Skip passes over a revision that is too large for a batch, such as a delete of a million keys.
+// All live watches fall behind, and each stream then reads its own part of the revision with a
+// Selection. Skip does nothing unless the revision comes right after Revision.
 func (h *Hub) Skip(revision int64) { h.skip(revision, func(*watch) bool { return true }) }
 
 func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
@@ -21,9 +22,9 @@ func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
 	h.Publish(Batch{From: revision, Through: revision})
 }
 
-// Sieve is Skip for a caller that reads the large revision once, in parts. Only the watches that
-// want some of it fall behind. Its methods use the hub, so they must not overlap with other calls
-// on that.
+// Sieve is a Skip that lets only those watches fall behind that want some of the large revision.
+// The caller reads the revision once, passes its parts to Add, and then calls Finish. These methods
+// use the hub, so they must not overlap with other calls on it.
 type Sieve struct {
 	hub      *Hub
 	revision int64
@@ -39,16 +40,18 @@ func (h *Hub) Sieve() *Sieve {
 	return &Sieve{hub: h, revision: h.revision + 1, serial: h.serial}
 }
 
-// Ranges returns the keys of the live watches, outside of which no event matters. It returns nil if
-// they are too many for a leap.
+// Ranges returns the merged key ranges of the live watches, outside of which no event matters. It
+// returns nil if they are too many for a Leap.
 func (x *Sieve) Ranges() (ranges []Range) {
 	keyBytes := 0
 	for _, w := range x.hub.live.all() {
 		if n := len(ranges); n == 0 || !bound(ranges[n-1].End).above([]byte(w.key)) {
 			ranges = append(ranges, Range{w.key, string(w.end), x.revision})
-			keyBytes = keyBytes + len(w.key) + len(w.end)
+			keyBytes += len(w.key) + len(w.end)
 		} else if last := &ranges[n-1]; last.End != "" && w.end.above([]byte(last.End)) {
-			last.End, keyBytes = string(w.end), keyBytes+len(w.end)-len(last.End)
+			// The watch overlaps the last range, and extends it.
+			keyBytes += len(w.end) - len(last.End)
+			last.End = string(w.end)
 		}
 		if len(ranges) > MaxLeapRanges || keyBytes > maxLeapKeyBytes {
 			return nil
@@ -57,8 +60,8 @@ func (x *Sieve) Ranges() (ranges []Range) {
 	return ranges
 }
 
-// Add takes a part of the revision's events, which need no records. It reports whether the other
-// parts still matter.
+// Add takes a part of the revision's events, which need only their keys, revisions and kinds. It
+// reports whether the other parts still matter.
 func (x *Sieve) Add(events []Event) (more bool) {
 	h := x.hub
 	if x.revision != h.revision+1 {
@@ -82,8 +85,9 @@ func (x *Sieve) Finish() {
 	x.hub.skip(x.revision, func(w *watch) bool { return w.sieve != x.serial })
 }
 
-// Selection is a copy of the watches of a stream that need one revision next. It may be read while
-// the hub is in use.
+// Selection is a copy of those watches of a stream that are stuck before one large revision. The
+// caller uses it to pick their events as it reads the revision, and then calls Stream.Pass or
+// Stream.Drop. It may be read while the hub is in use.
 type Selection struct {
 	revision int64
 	copies   index
@@ -92,19 +96,19 @@ type Selection struct {
 
 // Select returns the watches that are behind and need revision next.
 func (s *Stream) Select(revision int64) *Selection {
-	x := &Selection{revision: revision}
+	sel := &Selection{revision: revision}
 	for _, w := range s.behind.all() {
 		if w.next == revision {
-			x.copies.add(new(*w))
+			sel.copies.add(new(*w))
 		}
 	}
-	return x
+	return sel
 }
 
 // Each returns a selection for each of the watches.
-func (x *Selection) Each() (each []*Selection) {
-	for _, w := range x.copies.all() {
-		one := &Selection{revision: x.revision}
+func (sel *Selection) Each() (each []*Selection) {
+	for _, w := range sel.copies.all() {
+		one := &Selection{revision: sel.revision}
 		one.copies.add(w)
 		each = append(each, one)
 	}
@@ -112,26 +116,26 @@ func (x *Selection) Each() (each []*Selection) {
 }
 
 // Revision is the revision that the watches need.
-func (x *Selection) Revision() int64 { return x.revision }
+func (sel *Selection) Revision() int64 { return sel.revision }
 
 // Wants reports whether a watch gets a change of key, and whether one gets the previous record too.
-func (x *Selection) Wants(key []byte, deleted bool) (event, prev bool) {
-	x.matches = x.copies.root.appendMatches(x.matches[:0], key)
-	for _, w := range x.matches {
-		if w.wants(&Event{Revision: x.revision, Deleted: deleted}) {
+func (sel *Selection) Wants(key []byte, deleted bool) (event, prev bool) {
+	sel.matches = sel.copies.root.appendMatches(sel.matches[:0], key)
+	for _, w := range sel.matches {
+		if w.wants(&Event{Revision: sel.revision, Deleted: deleted}) {
 			event, prev = true, prev || w.PrevKV
 		}
 	}
 	return event, prev
 }
 
-// Fragment reports whether the only watch of x allows fragments.
-func (x *Selection) Fragment() bool { return x.copies.root.Fragment }
+// Fragment reports whether the selection's only watch allows fragments.
+func (sel *Selection) Fragment() bool { return sel.copies.root.Fragment }
 
-// AppendHead appends what precedes the events in a response to the only watch of x. With more, the
-// response is a fragment.
-func (x *Selection) AppendHead(header []byte, more bool) []byte {
-	b := mvccwire.AppendInt(header, etcdfield.WatchResponseWatchID, x.copies.root.id)
+// AppendHead appends what precedes the events in a response to the selection's only watch. With
+// more, the response is a fragment.
+func (sel *Selection) AppendHead(header []byte, more bool) []byte {
+	b := mvccwire.AppendInt(header, etcdfield.WatchResponseWatchID, sel.copies.root.id)
 	return mvccwire.AppendBool(b, etcdfield.WatchResponseFragment, more)
 }
 
@@ -149,33 +153,34 @@ func (e *Event) AppendEncoded(b []byte) []byte {
 	return b
 }
 
-// selected returns the watches of x that still need its revision.
-func (s *Stream) selected(x *Selection) (watches []*watch) {
-	for _, c := range x.copies.all() {
-		w := s.watches[c.id]
-		if w != nil && w.serial == c.serial && w.in == &s.behind && w.next == x.revision {
+// selected returns the stream's watches of which sel has copies, if they still need its revision.
+func (s *Stream) selected(sel *Selection) (watches []*watch) {
+	for _, copied := range sel.copies.all() {
+		w := s.watches[copied.id]
+		if w != nil && w.serial == copied.serial && w.in == &s.behind && w.next == sel.revision {
 			watches = append(watches, w)
 		}
 	}
 	return watches
 }
 
-// Pass moves the watches of x past its revision. It queues events for them: all that x wants, or
-// none if the caller has sent them.
-func (s *Stream) Pass(x *Selection, events []Event) {
+// Pass moves the selected watches past the selection's revision. events must be all that the
+// selection wants, which Pass then queues, or nil if the caller has sent them itself.
+func (s *Stream) Pass(sel *Selection, events []Event) {
 	for _, e := range events {
 		shared := e.clone()
-		for _, c := range x.copies.root.appendMatches(nil, e.Key) {
-			w := s.watches[c.id]
-			if w != nil && w.serial == c.serial && w.in == &s.behind && w.wants(shared) {
+		for _, copied := range sel.copies.root.appendMatches(nil, e.Key) {
+			w := s.watches[copied.id]
+			if w != nil && w.serial == copied.serial && w.in == &s.behind && w.wants(shared) {
 				s.deliver(w, shared)
 			}
 		}
 	}
 
 	s.reserveExisting()
-	for _, w := range s.selected(x) {
-		w.busy, w.walks = w.busy || events == nil, false
+	for _, w := range s.selected(sel) {
+		w.busy = w.busy || events == nil
+		w.walks = false
 		w.next++
 		if w.next > s.hub.revision {
 			w.moveTo(&s.hub.live)
@@ -183,10 +188,10 @@ func (s *Stream) Pass(x *Selection, events []Event) {
 	}
 }
 
-// Drop cancels the watches of x, because a compaction has taken their revision or for
+// Drop cancels the selected watches, because a compaction has taken their revision or for
 // another reason.
-func (s *Stream) Drop(x *Selection, compacted int64, reason string) {
-	for _, w := range s.selected(x) {
+func (s *Stream) Drop(sel *Selection, compacted int64, reason string) {
+	for _, w := range s.selected(sel) {
 		w.moveTo(nil)
 		s.push(Response{ID: w.id, Canceled: true, Compacted: compacted, Reason: reason})
 	}

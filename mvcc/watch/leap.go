@@ -1,8 +1,8 @@
 package watch
 
 const (
-	// MaxLeapRanges bounds the watches of one leap, and maxLeapKeyBytes their keys. Further watches
-	// wait for the next.
+	// MaxLeapRanges bounds the watches of one leap, and maxLeapKeyBytes the bytes of their keys.
+	// Further watches wait for the next leap.
 	MaxLeapRanges   = 1024
 	maxLeapKeyBytes = 64 << 10
 )
@@ -14,8 +14,9 @@ type Range struct {
 	From     int64
 }
 
-// Leap names the events that some watches of a stream need. A replica can find those in its index,
-// and pass over all others.
+// Leap is a plan with which some watches of a stream catch up. It names the events that they need,
+// so that a replica can find those in its index and skip all others. The alternative is to walk: to
+// read all events of the keyspace, and filter them.
 type Leap struct {
 	// From is the lowest revision of the ranges.
 	From   int64
@@ -23,12 +24,12 @@ type Leap struct {
 	serial uint64
 }
 
-// has reports whether l has the range of w. Other watches may have fallen behind since l was
-// planned. A nil leap has all.
+// has reports whether l was planned with the range of w. Other watches may have fallen behind
+// since. A nil leap has all watches.
 func (l *Leap) has(w *watch) bool { return l == nil || w.leap == l.serial }
 
-// PlanLeap returns a leap for watches that are behind, or nil if they must all walk. It ends the
-// stream's earlier plans.
+// PlanLeap returns a leap for the watches that are behind, or nil if they must all walk. It
+// replaces the stream's earlier plans.
 func (s *Stream) PlanLeap() *Leap {
 	s.hub.serial++
 	l, keyBytes := Leap{serial: s.hub.serial}, 0
@@ -41,7 +42,8 @@ func (s *Stream) PlanLeap() *Leap {
 			l.From = w.next
 		}
 		l.Ranges = append(l.Ranges, Range{w.key, string(w.end), w.next})
-		w.leap, keyBytes = l.serial, keyBytes+size
+		w.leap = l.serial
+		keyBytes += size
 	}
 	if len(l.Ranges) == 0 {
 		return nil

@@ -39,35 +39,41 @@ func (w *watch) isCurrent() bool {
 	return w.in == &h.live && w.next-1 <= h.revision && w.start <= h.revision
 }
 
+// answerProgress answers the pending progress requests if all watches are current. It drops the
+// requests if etcd would not answer them, and otherwise has the hub wake the stream with its next
+// revision.
 func (s *Stream) answerProgress() {
 	if s.pendingProgress == 0 {
 		return
 	}
-	some := false
-	future := false
-	isCurrent := s.hub.revision >= s.wanted
+	hasWatch := false
+	startsInFuture := false
+	allCurrent := s.hub.revision >= s.wanted
 	for _, w := range s.watches {
 		if w.in != nil {
-			some, isCurrent = true, isCurrent && w.isCurrent()
-			future = future || w.start > max(s.wanted, s.hub.revision)
+			hasWatch = true
+			allCurrent = allCurrent && w.isCurrent()
+			startsInFuture = startsInFuture || w.start > max(s.wanted, s.hub.revision)
 		}
 	}
 
 	switch {
-	case !some || future:
+	case !hasWatch || startsInFuture:
 		s.pendingProgress = 0
-	case isCurrent:
+	case allCurrent:
 		for ; s.pendingProgress > 0; s.pendingProgress-- {
 			s.pushProgress(NoID, s.hub.revision)
 		}
 	case !s.waits:
-		s.waits, s.hub.waiting = true, append(s.hub.waiting, s)
+		s.waits = true
+		s.hub.waiting = append(s.hub.waiting, s)
 	}
 }
 
 func (s *Stream) stopWaiting() {
 	if s.waits {
-		s.waits, s.hub.waiting = false, slices.DeleteFunc(s.hub.waiting, func(o *Stream) bool {
+		s.waits = false
+		s.hub.waiting = slices.DeleteFunc(s.hub.waiting, func(o *Stream) bool {
 			return o == s
 		})
 	}

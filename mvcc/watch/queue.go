@@ -3,7 +3,7 @@ package watch
 const (
 	// responseBytes is the size from which a response takes no further revision.
 	responseBytes = 256 << 10
-	// maxReserved bounds the responses for which an empty queue allocates at once.
+	// maxReserved bounds the responses for which an empty queue allocates space in advance.
 	maxReserved = 1024
 
 	// minMeteredBytes is the size from which a queue's memory is reserved. A shorter one costs less
@@ -16,19 +16,24 @@ const (
 	runCost      = 16
 )
 
-// queue holds the responses of a stream. It holds an event once, however many watches get it.
+// queue holds the responses of a stream until the caller takes them.
+//
+// It holds an event once, in events, however many watches get it. A response refers to its events
+// by runs, which are ranges of that list. Responses are numbered from 1 over the life of the
+// stream, so responses[i] has the number taken+i+1. A watch remembers the number of its last
+// response, and adds further events to it until that is sealed.
 type queue struct {
 	maxBytes int
 	wake     func()
 	reserve  func(bytes int, exist bool) bool // nil, or see Stream.Meter
-	// how many bytes reserve has counted since the queue was empty
+	// reserved is how many bytes reserve has counted since the queue was last empty.
 	reserved  int
 	responses []Response
 	events    []*Event
-	firstRuns []run // space for the first run of responses to come
+	firstRuns []run // preallocated space for the first run of each coming response
 	bytes     int
-	taken     int64 // how many responses have left
-	lastCount int   // how many left last time, up to maxReserved
+	taken     int64 // how many responses were taken so far
+	lastCount int   // how many were taken last time, up to maxReserved
 	sealed    int64 // the responses up to this number take no more events
 	admitted  int64 // the last revision that Publish began to queue
 }
@@ -42,8 +47,9 @@ func (q *queue) admit(revision int64, bytes int) bool {
 	return q.admitted == revision
 }
 
-// tryReserve reserves at least that many bytes for the queue, and reports whether it could. A short
-// queue needs no reservation.
+// tryReserve makes sure that bytes are reserved for the queue in all, and reports whether it could.
+// exist says that the memory is in use already, and so cannot be refused. A short queue needs no
+// reservation.
 func (q *queue) tryReserve(bytes int, exist bool) bool {
 	if q.reserve == nil || bytes < minMeteredBytes || bytes <= q.reserved {
 		return true
@@ -93,6 +99,8 @@ func (q *queue) openResponse(w *watch) *Response {
 	return &q.responses[w.open-q.taken-1]
 }
 
+// deliver queues e for w. It adds e to the watch's open response, and begins a new one if there is
+// none, or if that is full and e begins another revision.
 func (q *queue) deliver(w *watch, e *Event) {
 	if n := len(q.events); n == 0 || q.events[n-1] != e {
 		q.events = append(q.events, e)
@@ -120,7 +128,8 @@ func (q *queue) deliver(w *watch, e *Event) {
 	}
 }
 
-// allocRun saves most responses an allocation.
+// allocRun returns an empty list with space for one run. Most responses need no more, so this saves
+// them an allocation each.
 func (q *queue) allocRun() (capacity []run) {
 	if len(q.firstRuns) == 0 {
 		q.firstRuns = make([]run, max(q.lastCount, 1))
@@ -130,6 +139,7 @@ func (q *queue) allocRun() (capacity []run) {
 	return capacity
 }
 
+// take empties the queue, and returns its responses.
 func (q *queue) take() []Response {
 	responses := q.responses
 	if responses == nil {

@@ -19,11 +19,12 @@ type Response struct {
 	Reason            string
 
 	prevKV, fragment bool
-	events           []*Event // of the whole queue
+	events           []*Event // the events of the whole queue
 	runs             []run    // the parts of events that belong to this response
 	bytes            int
 }
 
+// run is the range events[begin:end] of a Response.
 type run struct{ begin, end int }
 
 // Progress reports whether r is a progress notification.
@@ -78,6 +79,9 @@ func (enc *Encoder) Encode(responses []Response) error {
 		if i == 0 || r.Revision != responses[i-1].Revision {
 			enc.header = enc.AppendHeader(enc.header[:0], r.Revision)
 		}
+
+		// Estimate the bytes that are copied for r, with 16 for the small fields of the response
+		// and of each event. Allocate for several responses at a time.
 		capacity := len(enc.header) + 16
 		for e := range r.Events() {
 			capacity += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
@@ -92,18 +96,21 @@ func (enc *Encoder) Encode(responses []Response) error {
 	return nil
 }
 
+// encode sends r as one message, or as several fragments if its watch allows that and it is
+// too large.
 func (enc *Encoder) encode(m *message, r *Response) error {
 	m.parts, m.tail = m.parts[:0], r.appendHead(m.tail, enc.header)
-	bare := len(m.tail)
-	size := bare
+	headSize := len(m.tail)
+	size := headSize
 	for e := range r.Events() {
 		n := e.messageSize()
-		if r.fragment && size > bare && size+fieldSize(n)+flagBytes >= enc.FragmentBytes {
+		if r.fragment && size > headSize && size+fieldSize(n)+flagBytes >= enc.FragmentBytes {
 			m.tail = mvccwire.AppendBool(m.tail, etcdfield.WatchResponseFragment, true)
 			if err := enc.Send(m.cut()); err != nil {
 				return err
 			}
-			m.parts, m.tail, size = m.parts[:0], r.appendHead(m.tail, enc.header), bare
+			m.parts, m.tail = m.parts[:0], r.appendHead(m.tail, enc.header)
+			size = headSize
 		}
 		size += fieldSize(n)
 		m.tail = mvccwire.AppendLength(m.tail, etcdfield.WatchResponseEvents, n)
@@ -133,6 +140,7 @@ type message struct {
 	tail  []byte
 }
 
+// add appends a record as a field. A large record becomes a part of its own, and is not copied.
 func (m *message) add(field int, record []byte) {
 	switch {
 	case len(record) >= sharedBytes:
@@ -152,6 +160,7 @@ func (m *message) cut() [][]byte {
 	return m.parts
 }
 
+// copiedSize returns how many bytes of a record message.add copies.
 func copiedSize(record []byte) int {
 	if len(record) >= sharedBytes {
 		return 0

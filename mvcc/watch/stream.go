@@ -16,12 +16,14 @@ const (
 // knows them. It may be ahead of the hub or lag.
 type Position struct{ Revision, Compacted int64 }
 
-// Stream holds the watches of one client's stream and the responses that wait to be sent.
+// Stream holds the watches of one client's stream, and the responses that wait to be sent. Each
+// watch is either live, so that Hub.Publish feeds it, or behind, so that the caller must read its
+// history and pass that to CatchUp.
 type Stream struct {
 	queue
 	hub             *Hub
 	watches         map[int64]*watch
-	peak            int // the most entries that this map has had
+	peak            int // the most entries that the map watches has had
 	behind          index
 	nextID          int64
 	weight          int
@@ -41,11 +43,13 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	}
 }
 
-// Meter has the stream report the bytes of its queue to reserve, until the next Take. Before it
-// queues a revision it asks for them, and if reserve returns false, the queue counts as full. For
-// bytes that exist already, reserve must count them and return true. Those are the first revision
-// of a CatchUp and the events of a Pass, for which their caller must have memory. reserve must not
-// call the hub.
+// Meter makes the stream report the memory of its queue to reserve. The bytes stay reserved until
+// the next Take.
+//
+// Before the stream queues a revision, it calls reserve with exist false. If that returns false,
+// the queue counts as full. It calls reserve with exist true for bytes that are queued already, and
+// reserve must then count them and return true. Such bytes are the first revision of a CatchUp and
+// the events of a Pass, for which the caller must have had memory. reserve must not call the hub.
 func (s *Stream) Meter(reserve func(bytes int, exist bool) (counted bool)) { s.reserve = reserve }
 
 // Close ends all watches without a response.
@@ -133,7 +137,9 @@ func (s *Stream) Cancel(id int64, now Position) {
 	if w := s.watches[id]; w != nil {
 		w.moveTo(nil)
 		delete(s.watches, id)
-		// a map keeps the memory of deleted entries, which is not accounted for
+
+		// A map keeps the memory of deleted entries, which nothing accounts for, so rebuild it when
+		// it has shrunk much.
 		if len(s.watches) < s.peak/8 {
 			s.watches, s.peak = maps.Collect(maps.All(s.watches)), len(s.watches)
 		}
@@ -167,7 +173,7 @@ func (s *Stream) Behind() (from int64, behind bool) {
 // revision is canceled.
 func (s *Stream) CatchUp(b Batch) { s.catchUp(b, nil) }
 
-// catchUp advances the watches of l.
+// catchUp is CatchUp for the watches of l, or for all that are behind if l is nil.
 func (s *Stream) catchUp(b Batch, l *Leap) {
 	if b.NoPrev && s.hub.WantsPrev() {
 		return
@@ -178,6 +184,7 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 		}
 	}
 
+	// Queue whole revisions until the queue is full. The first is always taken.
 	through, before := b.Through, s.bytes
 	for rest := b.Events; len(rest) > 0; {
 		var events []Event
@@ -195,6 +202,8 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 	}
 
 	s.reserveExisting()
+
+	// Advance the watches that were served.
 	for _, w := range s.behind.all() {
 		if w.next < b.From || w.next > through || !l.has(w) {
 			continue
@@ -209,7 +218,8 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 	}
 }
 
-// replay queues e for those of the hub's matches that belong to l and need nothing before b.
+// replay queues e, an event of b, for the watches in s.hub.matches. It skips those that do not
+// belong to l, and those that still need revisions before b.
 func (s *Stream) replay(e *Event, b Batch, l *Leap) {
 	var shared, bare *Event
 	defer clear(s.hub.matches)
@@ -217,7 +227,8 @@ func (s *Stream) replay(e *Event, b Batch, l *Leap) {
 		switch {
 		case w.next < b.From || !w.wants(e) || !l.has(w):
 		case e.Revision <= b.Compacted && !w.wasLive:
-			// the answer must not depend on what a replica still has in memory
+			// Leave Prev out. It is compacted, and the answer must not depend on whether a replica
+			// happens to have it still.
 			if bare == nil {
 				bare = (&Event{
 					Key:      e.Key,

@@ -39,6 +39,8 @@ func (r Request) keys() (key string, end bound) {
 	return key, bound(r.End)
 }
 
+// watch is one watch of a stream. It is live while Hub.Publish feeds it, and behind while its
+// stream must read the history for it.
 type watch struct {
 	Options
 	stream *Stream
@@ -52,7 +54,7 @@ type watch struct {
 	// next is the lowest revision that the watch still takes. A live watch also has all up to the
 	// hub's revision.
 	next int64
-	// in is the hub's live watches or the stream's that are behind. It is nil once the watch is
+	// in is the index that holds the watch: Hub.live or Stream.behind. It is nil once the watch is
 	// canceled.
 	in *index
 	// open is the number of the watch's last response with events, counted from 1 on its stream.
@@ -64,8 +66,7 @@ type watch struct {
 	wasLive bool
 	// walks is set while the watch is left out of leaps.
 	walks bool
-	// leap and sieve are the serial numbers of the last Leap and Sieve that have taken the
-	// watch in.
+	// leap and sieve are the serial numbers of the last Leap and Sieve that included the watch.
 	leap, sieve uint64
 }
 
@@ -77,6 +78,7 @@ func (w *watch) wants(e *Event) bool {
 	return e.Revision >= w.next && !filtered
 }
 
+// moveTo moves the watch to another index, or takes it out of all if to is nil.
 func (w *watch) moveTo(to *index) {
 	if w.in != nil {
 		w.in.remove(w)
@@ -89,7 +91,8 @@ func (w *watch) moveTo(to *index) {
 	}
 }
 
-// fallBehind has a live watch read the history by itself, from a revision on.
+// fallBehind takes a live watch off the hub. Its stream must then read the history for it, from
+// revision on.
 func (w *watch) fallBehind(revision int64) {
 	w.next, w.wasLive = revision, true
 	w.moveTo(&w.stream.behind)

@@ -47,8 +47,8 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	return results, err
 }
 
-// applyBatch applies batch to a draft, publishes that as the next view, and then notifies the
-// observers. Only applyLarge may set large.
+// applyBatch applies batch to a draft, publishes the draft as the next view, and then notifies the
+// observers. If large is set, the changes go straight to the file. Only applyLarge may set it.
 func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
@@ -79,19 +79,22 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	if err := m.publish(&view{head: d.head, data: d.data.Map, sweep: d.sweep}); err != nil {
 		return nil, err
 	}
-	// wakes the watches; see Observer
+
+	// This wakes the watches; see Observer.
 	m.store.notifyApplied(m.group, before, d.Revision, d.leaseEvents)
 	return results, nil
 }
 
-// forgetDraft frees the memory of a dropped draft's changes, which no view shows and which are
-// therefore not accounted for. The caller holds m.writeMu.
+// forgetDraft frees the memory that the changes of a dropped draft take in the recent layer. No
+// view shows those changes, so no limit accounts for them. The caller holds m.writeMu.
 func (m *Machine) forgetDraft() {
 	v := *m.view.Load()
 	v.data.Recent.Trim()
 	_ = m.publish(&v) // a machine that has failed holds no changes
 }
 
+// applyAll applies the commands in order, and returns a response for each. maxResponses bounds the
+// bytes of all responses together. If the file fails, it returns nil and d.data.Err says why.
 func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 	results := make([][]byte, len(batch))
 	d.out = make([]byte, 0, 24*len(batch))
@@ -102,10 +105,11 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 		if d.data.Err != nil {
 			return nil
 		}
+
+		// In these two cases the command keeps its effect, and only its response is replaced.
 		if err == nil && d.refusesRenewal(c.Data) {
 			err = mvccwire.ErrCorrupt
-		} else if err == nil &&
-			(d.skipped > 0 || len(d.out) > smallResponse && d.kept+int64(len(d.out)) > int64(maxResponses)) {
+		} else if err == nil && d.dropsResponse(maxResponses) {
 			err = mvccwire.ErrAnswerDropped
 		}
 		results[i] = d.endResponse(err)
@@ -113,6 +117,13 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 		d.applied, d.term = int64(c.Index), int64(c.Term)
 	}
 	return results
+}
+
+// dropsResponse reports whether the current response cannot be returned: either a part of it got no
+// memory, or it would take the responses of the batch beyond maxResponses bytes.
+func (d *draft) dropsResponse(maxResponses int) bool {
+	overLimit := d.kept+int64(len(d.out)) > int64(maxResponses)
+	return d.skipped > 0 || overLimit && len(d.out) > smallResponse
 }
 
 // apply carries out all of a command or nothing. Its error is a Refusal.
@@ -139,6 +150,8 @@ func (d *draft) apply(c flotilla.Command) error {
 	return err
 }
 
+// command checks whether the caller and the keyspace's condition (retired, linked, corrupt) allow
+// c, and carries it out. After an error it may leave changes behind, which apply reverts.
 func (d *draft) command(c flotilla.Command) error {
 	op, message := split(c.Data)
 	if !isCommand(op) {
@@ -162,7 +175,7 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpLink || op == mvccwire.OpReplay {
 		return d.linkCommand(c)
 	}
-	if op == mvccwire.OpAuth { // neither an alarm nor the quota keeps anybody from changing rights
+	if op == mvccwire.OpAuth { // Neither an alarm nor the quota keeps anybody from changing rights.
 		return d.serveAuth(message)
 	}
 	if d.alarmed(alarmCorrupt) &&
@@ -178,44 +191,49 @@ func (d *draft) command(c flotilla.Command) error {
 		return d.writeKeys(op, message)
 	}
 
-	n, err := parseNumbers(message)
+	// The requests of all other commands consist of numbers only.
+	fields, err := parseNumbers(message)
 	if err != nil {
 		return err
 	}
-	if err := d.permitOther(op, n); err != nil {
+	if err := d.permitOther(op, fields); err != nil {
 		return err
 	}
 
 	switch op {
 	case mvccwire.OpCompact:
-		return d.compact(n[etcdfield.CompactionRequestRevision])
+		return d.compact(fields[etcdfield.CompactionRequestRevision])
 	case mvccwire.OpLeaseGrant:
-		return d.grant(n[etcdfield.LeaseGrantRequestID], n[etcdfield.LeaseGrantRequestTTL])
+		return d.grant(fields[etcdfield.LeaseGrantRequestID], fields[etcdfield.LeaseGrantRequestTTL])
 	case mvccwire.OpLeaseRevoke:
-		return d.revoke(n[etcdfield.LeaseRevokeRequestID])
+		return d.revoke(fields[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseRenew:
-		d.renew(n[etcdfield.LeaseKeepAliveRequestID])
+		d.renew(fields[etcdfield.LeaseKeepAliveRequestID])
 	case mvccwire.OpLeaseExpire:
-		if term := flotilla.Term(n[ownfield.ExpireTerm]); term != 0 && term != c.Term {
+		if term := flotilla.Term(fields[ownfield.ExpireTerm]); term != 0 && term != c.Term {
 			return mvccwire.ErrLeaseNotFound
 		}
-		return d.expire(n[ownfield.ExpireLease], uint64(n[ownfield.ExpireStamp]))
+		return d.expire(fields[ownfield.ExpireLease], uint64(fields[ownfield.ExpireStamp]))
 	case mvccwire.OpAlarm:
-		a := state.Alarm{Member: uint64(n[etcdfield.AlarmRequestMemberID]), Type: int32(n[etcdfield.AlarmRequestAlarm])}
-		return d.alarm(n[etcdfield.AlarmRequestAction], a)
+		a := state.Alarm{
+			Member: uint64(fields[etcdfield.AlarmRequestMemberID]),
+			Type:   int32(fields[etcdfield.AlarmRequestAlarm]),
+		}
+		return d.alarm(fields[etcdfield.AlarmRequestAction], a)
 	case mvccwire.OpSetQuota:
-		if n[ownfield.SetQuotaBytes] < 0 {
+		if fields[ownfield.SetQuotaBytes] < 0 {
 			return mvccwire.ErrMalformed
 		}
-		d.Quota = n[ownfield.SetQuotaBytes]
+		d.Quota = fields[ownfield.SetQuotaBytes]
 	case mvccwire.OpRetire:
-		d.Retired = n[ownfield.RetireOn] != 0
+		d.Retired = fields[ownfield.RetireOn] != 0
 	}
 	return nil
 }
 
-// isClientWrite reports whether a client relies on the effect of a command. The nodes propose the
-// others by themselves too, among them an empty lease renewal, which marks a place in the log.
+// isClientWrite reports whether a client relies on the effect of a command. Nodes also propose the
+// other commands on their own. One of those is a renewal of lease 0, which only marks a place in
+// the log.
 func isClientWrite(op mvccwire.Op, message []byte) bool {
 	switch op {
 	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpLeaseGrant,
@@ -228,6 +246,7 @@ func isClientWrite(op mvccwire.Op, message []byte) bool {
 	return false
 }
 
+// writeKeys carries out a Put, DeleteRange or Txn.
 func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
 	switch op {
 	case mvccwire.OpPut:

@@ -16,11 +16,11 @@ import (
 // authRequest is a request of etcd's Auth service.
 type authRequest struct {
 	call       mvccwire.AuthCall
-	name       string            // of the user or role that it is about
-	role       string            // that a user gets or loses
-	hash       []byte            // in base64
+	name       string            // the user or role that the call is about
+	role       string            // the role that a user gets or loses
+	hash       []byte            // the password's hash, in base64
 	noPassword bool              // for a new user
-	permission *state.Permission // that a role gets or loses
+	permission *state.Permission // the permission that a role gets or loses
 }
 
 // parseAuth decodes the message of OpAuth, which must have exactly one call.
@@ -28,42 +28,42 @@ func parseAuth(message []byte) (r authRequest, err error) {
 	message, _ = mvccwire.CutDespiteRetirement(message)
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
-	var b [etcdfield.AuthUserAddRequestHashedPassword + 1][]byte // no call has a higher field
-	if !f.Next() || f.Bytes == nil || mvccwire.Decode(f.Bytes, nil, b[:]) != nil {
+	var fields [etcdfield.AuthUserAddRequestHashedPassword + 1][]byte // no call has a higher field
+	if !f.Next() || f.Bytes == nil || mvccwire.Decode(f.Bytes, nil, fields[:]) != nil {
 		return r, mvccwire.ErrMalformed
 	}
 
-	// only the leader's time may follow, which Next skips
+	// Only the leader's time may follow the call, and Next skips that field.
 	if after := f; after.Next() || after.Err != nil {
 		return r, mvccwire.ErrMalformed
 	}
 
 	r.call = mvccwire.AuthCall(f.Number)
-	r.name = string(b[etcdfield.AnyAuthRequestName])
+	r.name = string(fields[etcdfield.AnyAuthRequestName])
 	var password []byte
 	switch r.call {
 	case mvccwire.UserAdd:
 		var options [etcdfield.UserAddOptionsNoPassword + 1]int64
-		err = mvccwire.Decode(b[etcdfield.AuthUserAddRequestOptions], options[:], nil)
-		password = b[etcdfield.AuthUserAddRequestPassword]
-		r.hash = b[etcdfield.AuthUserAddRequestHashedPassword]
+		err = mvccwire.Decode(fields[etcdfield.AuthUserAddRequestOptions], options[:], nil)
+		password = fields[etcdfield.AuthUserAddRequestPassword]
+		r.hash = fields[etcdfield.AuthUserAddRequestHashedPassword]
 		r.noPassword = options[etcdfield.UserAddOptionsNoPassword] != 0
 	case mvccwire.UserChangePassword:
-		password = b[etcdfield.AuthUserChangePasswordRequestPassword]
-		r.hash = b[etcdfield.AuthUserChangePasswordRequestHashedPassword]
+		password = fields[etcdfield.AuthUserChangePasswordRequestPassword]
+		r.hash = fields[etcdfield.AuthUserChangePasswordRequestHashedPassword]
 	case mvccwire.UserGrantRole:
-		r.role = string(b[etcdfield.AuthUserGrantRoleRequestRole])
+		r.role = string(fields[etcdfield.AuthUserGrantRoleRequestRole])
 	case mvccwire.UserRevokeRole:
-		r.role = string(b[etcdfield.AuthUserRevokeRoleRequestRole])
+		r.role = string(fields[etcdfield.AuthUserRevokeRoleRequestRole])
 	case mvccwire.RoleGrantPermission:
-		if permission := b[etcdfield.AuthRoleGrantPermissionRequestPerm]; permission != nil {
+		if permission := fields[etcdfield.AuthRoleGrantPermissionRequestPerm]; permission != nil {
 			r.permission = new(state.Permission)
 			*r.permission, err = state.ReadPermission(permission)
 		}
 	case mvccwire.RoleRevokePermission:
 		r.permission = &state.Permission{
-			Key: b[etcdfield.AuthRoleRevokePermissionRequestKey],
-			End: b[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
+			Key: fields[etcdfield.AuthRoleRevokePermissionRequestKey],
+			End: fields[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
 		}
 	case mvccwire.AuthEnable, mvccwire.AuthDisable, mvccwire.UserDelete, mvccwire.RoleAdd, mvccwire.RoleDelete:
 	default:
@@ -74,7 +74,8 @@ func parseAuth(message []byte) (r authRequest, err error) {
 
 	// A password must stay out of the log. A name that is not UTF-8 would make the list of names
 	// unreadable for clients.
-	if len(password) > 0 || (r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd) && !utf8.ValidString(r.name) {
+	addsName := r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd
+	if len(password) > 0 || addsName && !utf8.ValidString(r.name) {
 		err = mvccwire.ErrMalformed
 	}
 	return r, err
@@ -111,7 +112,7 @@ func (d *draft) serveAuth(message []byte) error {
 	case mvccwire.AuthDisable:
 		if d.Auth.Enabled {
 			d.Auth.Enabled = false
-			d.Auth.Revision = d.Auth.Revision + 1
+			d.Auth.Revision++
 		}
 		return nil
 	case mvccwire.UserAdd, mvccwire.UserDelete, mvccwire.UserChangePassword, mvccwire.UserGrantRole,
@@ -148,8 +149,9 @@ func (d *draft) enableAuth() error {
 	return nil
 }
 
-// changeUser and changeRole raise the Auth revision first. A refusal undoes that, with the rest of
-// the head.
+// changeUser carries out a call that adds, deletes or changes a user. It raises the Auth revision
+// before its checks. If it then refuses the call, draft.apply restores the whole head, and so the
+// revision too.
 func (d *draft) changeUser(r *authRequest) error {
 	u, found := d.user(r.name)
 	at, isMember := slices.BinarySearch(u.Roles, r.role)
@@ -158,7 +160,8 @@ func (d *draft) changeUser(r *authRequest) error {
 	}
 
 	d.Auth.Revision = d.authRevision() + 1
-	switch keepsRoot := d.Auth.Enabled && r.name == state.Root; {
+	keepsRoot := d.Auth.Enabled && r.name == state.Root // with Auth on, root must stay root
+	switch {
 	case r.call == mvccwire.UserAdd && r.name == "":
 		return mvccwire.ErrUserEmpty
 	case r.call == mvccwire.UserAdd && found:
@@ -174,13 +177,13 @@ func (d *draft) changeUser(r *authRequest) error {
 	case r.call == mvccwire.UserChangePassword:
 		return d.setPassword(&u, r.hash)
 	case r.call == mvccwire.UserGrantRole && r.role != state.Root && !d.hasRole(r.role):
-		// root can be granted without being added
+		// The role root can be granted without having been added.
 		return mvccwire.ErrRoleNotFound
 	case r.call == mvccwire.UserGrantRole:
 		u.Roles = slices.Insert(u.Roles, at, r.role)
 	case !isMember:
 		return mvccwire.ErrRoleNotGranted
-	default:
+	default: // UserRevokeRole
 		u.Roles = slices.Delete(u.Roles, at, at+1)
 	}
 	return d.setUser(r.name, &u)
@@ -188,8 +191,8 @@ func (d *draft) changeUser(r *authRequest) error {
 
 func (d *draft) hasRole(name string) bool { return d.get(roleKey(d.key[:0], name)) != nil }
 
-// setPassword stores u with a new password, which ends its logins. A user without a password
-// stays so.
+// setPassword stores u with a new password, which ends its logins. A user that was created with
+// NoPassword gets none.
 func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 	u.Hash, u.Since = nil, d.Auth.Revision
 	if !u.NoPassword {
@@ -201,6 +204,8 @@ func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 	return d.setUser(u.Name, u)
 }
 
+// changeRole carries out a call that adds, deletes or changes a role. Like changeUser, it raises
+// the Auth revision first.
 func (d *draft) changeRole(r *authRequest) error {
 	role, found := d.role(r.name)
 	d.Auth.Revision = d.authRevision() + 1
@@ -221,7 +226,7 @@ func (d *draft) changeRole(r *authRequest) error {
 		return cmp.Or(d.setRole(r.name, nil), d.revokeFromAll(r.name))
 	case grants:
 		role.Permissions = withPermission(role.Permissions, *r.permission)
-	default:
+	default: // RoleRevokePermission
 		count := len(role.Permissions)
 		role.Permissions = slices.DeleteFunc(role.Permissions, func(p state.Permission) bool {
 			return sameRange(p, *r.permission)
@@ -281,7 +286,7 @@ func (d *draft) revokeFromAll(role string) error {
 // describeAuth answers a query of the Auth service.
 func (d *draft) describeAuth(r *authRequest) error {
 	var items [][]byte
-	var field int // of the response, for items
+	var field int // the field of the response that gets the items
 	switch r.call {
 	case mvccwire.AuthStatus:
 		d.out = mvccwire.AppendBool(d.out, etcdfield.AuthStatusResponseEnabled, d.Auth.Enabled)

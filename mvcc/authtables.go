@@ -29,13 +29,16 @@ const (
 // stores the SHA-256 of a longer one.
 const maxUnhashedRole = 64
 
-// What follows the role and the access in a key of the table of intervals.
+// A key in the table of intervals consists of a role, an access, and one of these markers for the
+// interval's end. The value is the interval's first key. So a seek finds the first interval that
+// ends after a given key.
 const (
-	endsAt = iota // and then the end
+	endsAt = iota // followed by the end
 	endless
 )
 
-// interval has the keys from begin on and below end. An empty end is above all keys.
+// interval is the keys with begin <= key < end. An empty end is above all keys. The zero interval
+// has no keys.
 type interval struct{ begin, end []byte }
 
 func (i interval) has(key []byte) bool {
@@ -45,7 +48,7 @@ func (i interval) has(key []byte) bool {
 func userKey(b []byte, name string) []byte { return append(append(b, tableUsers), name...) }
 func roleKey(b []byte, name string) []byte { return append(append(b, tableRoles), name...) }
 
-// intervalsKey returns what the keys of a role's intervals for one access begin with.
+// intervalsKey appends to b the common prefix of the keys of a role's intervals for one access.
 func intervalsKey(b, role []byte, a access) []byte {
 	if len(role) > maxUnhashedRole {
 		sum := sha256.Sum256(role)
@@ -59,25 +62,27 @@ func intervalsKey(b, role []byte, a access) []byte {
 func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	var all []interval
 	for _, p := range permissions {
-		i := interval{p.Key, p.End}
+		next := interval{p.Key, p.End}
 		if len(p.End) == 0 {
-			i.end = append(slices.Clip(p.Key), 0)
+			next.end = append(slices.Clip(p.Key), 0)
 		} else if string(p.End) == "\x00" {
-			i.end = nil
+			next.end = nil
 		}
-		// an old etcd has stored ranges that are not valid
+
+		// An old etcd may have stored ranges that are not valid.
 		if (p.Type == int32(a) || p.Type == readWrite) && validRange(p) {
-			all = append(all, i)
+			all = append(all, next)
 		}
 	}
 
 	slices.SortFunc(all, func(a, b interval) int { return bytes.Compare(a.begin, b.begin) })
-	for _, i := range all {
-		switch last := len(merged) - 1; {
-		case last < 0 || !merged[last].has(i.begin) && !bytes.Equal(merged[last].end, i.begin):
-			merged = append(merged, i)
-		case merged[last].end != nil && (i.end == nil || bytes.Compare(i.end, merged[last].end) > 0):
-			merged[last].end = i.end
+	for _, next := range all {
+		last := len(merged) - 1
+		switch {
+		case last < 0 || !merged[last].has(next.begin) && !bytes.Equal(merged[last].end, next.begin):
+			merged = append(merged, next)
+		case merged[last].end != nil && (next.end == nil || bytes.Compare(next.end, merged[last].end) > 0):
+			merged[last].end = next.end
 		}
 	}
 	return merged
@@ -89,13 +94,14 @@ func validRange(p state.Permission) bool {
 
 // intervalAt returns the interval in which a role allows an access to key, or the zero interval.
 func (d *draft) intervalAt(role []byte, a access, key []byte) (found interval) {
+	// Seek the first interval that ends above key. d.key and d.value serve as the scan's bounds.
 	d.key = intervalsKey(d.key[:0], role, a)
-	n := len(d.key)
+	prefixLen := len(d.key)
 	d.value = append(append(d.value[:0], d.key...), endless+1)
 	d.key = append(append(append(d.key, endsAt), key...), 0)
 	d.data.Scan(d.key, d.value, func(end, begin []byte) bool {
 		if bytes.Compare(begin, key) <= 0 {
-			found = interval{begin, end[n+1:]}
+			found = interval{begin, end[prefixLen+1:]}
 		}
 		return false
 	})
@@ -168,7 +174,8 @@ func (d *draft) setRole(name string, r *state.Role) error {
 	return nil
 }
 
-// replaceIntervals writes only the difference, because a grant changes few of a role's intervals.
+// replaceIntervals replaces the intervals old with next, under a prefix from intervalsKey. It
+// writes only the difference, because a grant changes few of a role's intervals.
 func (d *draft) replaceIntervals(prefix []byte, old, next []interval) {
 	key := func(i interval) []byte {
 		if i.end == nil {
@@ -207,7 +214,7 @@ func (d *draft) writeAuth(w *state.Writer) (err error) {
 	})
 	d.eachEntry(tableRoles, "", func(_, value []byte) bool {
 		r, _ := state.ReadRole(value)
-		err = w.Role(r) // after an error, that error
+		err = w.Role(r) // the Writer repeats an earlier error
 		return err == nil
 	})
 	return err

@@ -1,41 +1,54 @@
 package mvcc
 
-// Changes stay in memory until a flush has ended, and a flush waits for the sweep and the rewrite
-// to do their share of the last one. In a large keyspace such a round takes seconds. This file
-// bounds the changes that may pile up meanwhile. Machine.Pace (pace.go) slows the writes down so
-// that they do not reach that bound.
+// Changes stay in memory until a flush has written them. A flush in turn waits until the sweep
+// (which removes compacted history) and the rewrite (which copies a file that is mostly garbage)
+// have done the work that the last flush has caused. In a large keyspace such a round takes
+// seconds. This file bounds the changes that may pile up meanwhile. Machine.Pace (pace.go) slows
+// the writes down so that they do not reach that bound.
 
-// overfullShare is how many times Options.FlushBytes a machine with flushes of that size may hold
-// before Apply waits for the disk.
+// overfullShare bounds a machine's changes in memory, as a multiple of Options.FlushBytes. Beyond
+// it, Apply waits for the disk. A machine that makes larger flushes gets more; see room.
 const overfullShare = 4
 
-// room returns how many more bytes of changes the machine may hold. Larger flushes (flushsize.go)
-// take longer, and so get more room on top. A keyspace with few changes is exempt from the node's
-// limit until the node has twice as much.
+// room returns how many more bytes of changes the machine may hold before Apply must wait for
+// a flush.
 func (m *Machine) room() int64 {
-	o, own, all := &m.store.options, m.view.Load().dirty(), m.store.dirty.Load()
+	o := &m.store.options
+	own := m.view.Load().dirty()
+	all := m.store.dirty.Load()
+
+	// The machine's own limit. Larger flushes (flushsize.go) take longer, and so get more room.
 	gathered := m.flushBytes()
 	limit := gathered + o.FlushBytes + max((overfullShare-2)*o.FlushBytes, gathered*2/3)
-	return min(limit-own, max(o.MaxDirtyBytes-all, o.FlushBytes/smallFlushPart-own), 2*o.MaxDirtyBytes-all)
+
+	// The node's limit. A keyspace with few changes is exempt from it, until the node holds twice
+	// as much.
+	nodeRoom := max(o.MaxDirtyBytes-all, o.FlushBytes/smallFlushPart-own)
+	return min(limit-own, nodeRoom, 2*o.MaxDirtyBytes-all)
 }
 
-// behind reports whether a flush should have begun long ago, as when Tick is busy with other
-// keyspaces.
+// behind reports whether the machine's flush is long overdue, as happens when Tick is busy with
+// other keyspaces.
 func (m *Machine) behind() bool {
 	o, own := &m.store.options, m.view.Load().dirty()
-	return own >= m.flushBytes()+o.FlushBytes ||
-		own >= o.FlushBytes/smallFlushPart && m.store.dirty.Load() > o.MaxDirtyBytes-o.MaxDirtyBytes/8
+	if own >= m.flushBytes()+o.FlushBytes {
+		return true
+	}
+	nodeNearlyFull := m.store.dirty.Load() > o.MaxDirtyBytes-o.MaxDirtyBytes/8
+	return nodeNearlyFull && own >= o.FlushBytes/smallFlushPart
 }
 
-// startMaintenance does in a goroutine what Tick would do for an urgent machine, and reports
-// whether anybody works on the file now. Machine.stop waits for that goroutine, because it holds
-// m.fileMu.
+// startMaintenance starts a goroutine that does what Tick would do for a machine that urgently
+// needs a flush. It reports whether that goroutine or another is working on the file. The goroutine
+// holds m.fileMu, so Machine.stop waits for it.
 func (m *Machine) startMaintenance() bool {
 	if !m.fileMu.TryLock() {
 		return true
 	}
 	now, isDue := max(m.store.ticks.Load(), 1), false
-	// as in Tick, parallel maintenance would count on the same free space
+
+	// Start nothing on a full disk. As in Tick, parallel tasks would each count on the same
+	// free space.
 	if !m.store.lowSpace.Load() {
 		m.runGuarded(func() { isDue = m.failure() == nil && m.schedule(now, true) })
 	}
@@ -51,6 +64,7 @@ func (m *Machine) startMaintenance() bool {
 	return true
 }
 
+// flushBacklog is catchUp for a caller that does not hold m.fileMu.
 func (m *Machine) flushBacklog() error {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()

@@ -13,7 +13,8 @@ type Event struct {
 	Revision int64
 	Deleted  bool
 	KV       []byte // an mvccpb.KeyValue; for a deletion, key and revision
-	// the pair at the revision before; nil if there was none, it is compacted, or nobody asked
+	// Prev is the pair as it was at the revision before. It is nil if the key did not exist, if
+	// that revision is compacted, or if the reader did not ask for it.
 	Prev []byte
 }
 
@@ -28,8 +29,9 @@ type Changes struct {
 	Compacted int64   // if not 0, the history begins only here, and there are no Events
 }
 
-// Changes returns the events at revision from and later. It ends with the revision that reaches
-// maxBytes, however large that is. If from is in the future, it leaves the file closed.
+// Changes returns the events at revision from and later. It stops after the revision with which the
+// events reach maxBytes, however large that revision is. If from is in the future, it does not open
+// the file.
 func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, func(d *draft) int64 { return d.Compacted })
 }
@@ -44,11 +46,13 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 // oldestWatchable returns the oldest revision that a watch can resume from.
 func (d *draft) oldestWatchable() int64 { return d.sweep.goal }
 
-// eachChange is eachRecord for a reader of the history from oldest on. It ends s before the
-// revisions that a recovery or a promotion has skipped, and reports those as compacted: a watcher
-// may have seen them at the lost replicas, or at the source.
+// eachChange is eachRecord for a reader whose history begins at oldest.
+//
+// A recovery or a promotion skips many revisions and compacts at the new one. eachChange ends s
+// before such a jump, and reports the skipped revisions as compacted: a watcher may have seen
+// events with those revisions at the lost replicas, or at the source.
 func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield func(record) bool) {
-	// no revision up to whole is missing
+	// No revision up to and including whole is missing.
 	whole := max(from.revision-boolToInt(from.sub == 0), oldest, 1)
 	wanted := true
 	d.eachRecord(from, through, func(r record) bool {
@@ -66,6 +70,8 @@ func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield
 	}
 }
 
+// wholeRevisions implements Changes and Tail, which differ only in the oldest revision that
+// they return.
 func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest func(*draft) int64) (Changes, error) {
 	s, err := m.readHistory(from, oldest, func(d *draft, s *Slice, from, oldest int64) {
 		d.eachChange(s, position{from, 0}, oldest, d.Revision, func(r record) bool {
@@ -94,9 +100,9 @@ type SliceQuery struct {
 	// Wants says whether a change belongs in the slice, and whether with its previous pair. It must
 	// not keep key.
 	Wants func(key []byte, deleted bool) (event, prev bool)
-	// With Ranges, the slice may leave out all other changes, which takes no time for them. If
-	// finding those of the ranges would take too long, the answer is an ordinary slice of a few KiB
-	// at most. Slice.Leapt tells which it is.
+	// If Ranges is set, the slice may skip the changes of all other keys, and spends no time on
+	// them (leap.go). If finding the changes of the ranges would take too long, the answer is an
+	// ordinary slice of a few KiB at most. Slice.Leapt tells which of the two it is.
 	Ranges []KeyRange
 }
 
@@ -115,8 +121,8 @@ type Slice struct {
 	Leapt bool
 }
 
-// scanFactor is how many times MaxBytes of records a slice passes at most. That bounds its time if
-// few changes are wanted.
+// A slice scans at most scanFactor times MaxBytes of records. That bounds its time if few changes
+// are wanted.
 const scanFactor = 2
 
 // Slice is Tail within strict bounds of memory and time, because one revision can delete millions
@@ -129,6 +135,8 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 		}
 
 		s.Through = through
+
+		// Try to find the changes of the ranges in the index, instead of scanning all records.
 		var found []position
 		if len(q.Ranges) > 0 && q.Skip == 0 {
 			found, s.Leapt = d.findChanges(q.Ranges, from, q.MaxBytes)
@@ -138,11 +146,13 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 		}
 
 		bytesLeft := q.MaxBytes
-		scan := scanFactor * min(q.MaxBytes, math.MaxInt/scanFactor)
+		scanLeft := scanFactor * min(q.MaxBytes, math.MaxInt/scanFactor)
+
+		// add takes one record into the slice, and reports whether the slice has room for more.
 		add := func(r record) bool {
 			first := r.position == position{from, q.Skip}
-			scan -= len(r.pair) + int(recordOverhead)
-			if scan < 0 && !first {
+			scanLeft -= len(r.pair) + int(recordOverhead)
+			if scanLeft < 0 && !first {
 				s.cutBefore(r.position, from)
 				return false
 			}
@@ -174,8 +184,9 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 	})
 }
 
-// cutBefore ends a slice that began in revision from. Only that revision may be cut, so a later one
-// is left to the next slice.
+// cutBefore ends the slice before the change at p. from is the revision in which the slice began.
+// Only that revision may be split, so if p lies in a later one, all of that revision is left to the
+// next slice.
 func (s *Slice) cutBefore(p position, from int64) {
 	s.Through = p.revision - 1
 	if p.revision == from {
@@ -190,8 +201,8 @@ func (s *Slice) cutBefore(p position, from int64) {
 	s.Events = s.Events[:n]
 }
 
-// readHistory has fill read the events, unless revision from is in the future or before the
-// oldest one.
+// readHistory calls fill to read the events from revision from on. If that revision is in the
+// future, or before the one that oldest returns, it returns a slice without events instead.
 func (m *Machine) readHistory(
 	from int64,
 	oldest func(*draft) int64,
@@ -207,7 +218,9 @@ func (m *Machine) readHistory(
 			s.Through, s.Compacted = from-1, d.Compacted
 			return nil
 		}
-		d.data.Once = true // a long history would push the keys of all keyspaces out of the cache
+
+		// Bypass the cache: a long history would push the keys of all keyspaces out of it.
+		d.data.Once = true
 		fill(d, &s, from, oldest(d))
 		return nil
 	})
@@ -228,6 +241,7 @@ func (d *draft) peekEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
 		return e
 	}
 
+	// A transaction may change a key several times. Go back to its first change in this revision.
 	for r.previous.revision == e.Revision {
 		r = d.peekRecord(r.previous)
 	}

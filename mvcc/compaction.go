@@ -6,8 +6,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compact hides the history before revision and takes it off the size, with one lookup. The sweep,
-// a garbage collection in the background, removes it from the file later.
+// compact carries out etcd's Compact. It hides the history before revision, and subtracts that
+// history from the keyspace's size. One lookup is enough for that, because each record stores how
+// many bytes were obsolete before it. The sweep, a garbage collection in the background, removes
+// the history from the file later.
 func (d *draft) compact(revision int64) error {
 	if revision == d.Compacted {
 		return mvccwire.ErrCompacted
@@ -26,7 +28,8 @@ func (d *draft) compact(revision int64) error {
 // sweep records how far compacted history has been removed from the file. It differs between
 // replicas, and affects no response.
 type sweep struct {
-	// the compact revision that it works towards or has reached; the history after it is whole
+	// goal is the compact revision that the sweep works towards or has reached. The history after
+	// it is complete.
 	goal    int64
 	next    position // the first record that it has not dealt with
 	running bool
@@ -45,14 +48,14 @@ func (m *Machine) addSweepWork(written int64) {
 	}
 }
 
-// sweepShare is how many ticks' worth of work one slice of a sweep may do. The keys of a slice are
-// scattered, so it rewrites most of the history table however few they are. Fewer and larger slices
-// therefore write less.
+// sweepShare bounds the work of one slice of a sweep, as a multiple of Options.FlushBytes. The keys
+// of a slice are scattered, so it rewrites most of the history table however few they are. Fewer
+// and larger slices therefore write less.
 const sweepShare = 4
 
-// advanceSweep adds Options.FlushBytes to the bytes that the planned sweep must process, and runs
-// the slices that are then due. After a slice that has done more than was due, it runs none until
-// the excess is used up.
+// advanceSweep does one tick's share of the planned sweep. It adds Options.FlushBytes to the bytes
+// that the sweep owes, and runs slices until it owes nothing. After a slice that has done more than
+// was owed, later calls run none until the excess is used up.
 func (m *Machine) advanceSweep() error {
 	defer m.busyWith(choreSweep)()
 	p, perTick := &m.plan, m.store.options.FlushBytes
@@ -71,9 +74,12 @@ func (m *Machine) advanceSweep() error {
 	return nil
 }
 
-// sweepSlice removes some of what a compaction at goal has made obsolete, and returns the bytes
-// that it has passed and gathered. The file must have that compaction. It works on the file alone,
-// because the layers refer to nothing that it removes but deletions. The caller holds m.fileMu.
+// sweepSlice removes from the file some of the entries that a compaction at goal has made obsolete.
+// It returns its work: the bytes of the records that it has scanned, and of the removals that it
+// has gathered.
+//
+// The compaction must have been flushed. The slice ignores the layers in memory, because of all
+// that it removes, they can refer only to deletions. The caller holds m.fileMu.
 func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 	err = m.withFile(func(d *draft) error {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
@@ -82,7 +88,8 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			d.key = key
 			removed.Set(key, nil)
 		}
-		// The deletions at goal stay for now, so the next sweep begins with them.
+
+		// The deletions at goal stay in the file, for watches, so the next sweep begins with them.
 		after := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}
 		maxBytes := m.store.options.FlushBytes
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
@@ -94,10 +101,14 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			work += int64(len(r.pair)) + recordOverhead
 			after.removed = r.obsolete
 			key := r.decode().Key
+
+			// This change has made the key's previous version obsolete.
 			if r.previous.revision != 0 {
 				remove(recordKey(d.key[:0], r.previous))
 				remove(historyKey(d.key[:0], key, r.previous))
 			}
+
+			// A deletion is obsolete itself, and so is the key's index entry if it points here.
 			if r.deleted && r.revision < goal {
 				remove(recordKey(d.key[:0], r.position))
 				if d.latest(key).position == r.position {
@@ -108,7 +119,7 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		})
 		work += removed.Bytes
 		if d.data.Err != nil {
-			return nil // read reports it
+			return nil // Machine.read reports the error
 		}
 
 		if !after.running && goal == m.stored.Compacted {

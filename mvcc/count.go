@@ -22,13 +22,20 @@ const (
 // rangeCount is a cached count of a range at one revision. It has a sample of the keys, called
 // milestones, and for each the number of keys from there to the end of the range. It never changes.
 //
-// Each page of a list has the count of all keys after it. With a rangeCount, a page counts only up
-// to the next milestone. A rangeCount is a fact about the keyspace's history, and not about the
-// file or the layers. So no write, flush, sweep or rewrite makes it wrong.
+// etcd returns with each page of a list the count of all remaining keys, so a paged list would scan
+// its range once for each page. With a rangeCount, a page scans only up to the next milestone:
+//
+//	keys:        a  b  c  d  e  f  g  h
+//	milestones:           d:5      g:2
+//	count from b = 2 (scanned: b, c) + 5
+//
+// A rangeCount is a fact about the keyspace's history, and not about the file or the layers. So no
+// write, flush, sweep or rewrite makes it wrong.
 type rangeCount struct {
-	end      string // as in a span
+	end      string // the end of the range, as in a span
 	revision int64
-	// it has served a read at an older revision than the newest, as the later pages of a list are
+	// past says that the count has served a read at an older revision than the newest, as the later
+	// pages of a list are.
 	past bool
 	milestones
 }
@@ -36,7 +43,7 @@ type rangeCount struct {
 // milestones uses parallel slices, so that the cached counts of several revisions can share keys.
 type milestones struct {
 	keys [][]byte // in order; they need not exist
-	left []int64  // how many keys the range has from each on
+	left []int64  // for each key, the number of keys from it to the end of the range
 }
 
 func (m *milestones) add(key []byte, left int64) {
@@ -45,60 +52,60 @@ func (m *milestones) add(key []byte, left int64) {
 }
 
 // next returns the position of the first milestone after key.
-func (t *rangeCount) next(key []byte) int {
-	i, found := slices.BinarySearchFunc(t.keys, key, bytes.Compare)
+func (c *rangeCount) next(key []byte) int {
+	i, found := slices.BinarySearchFunc(c.keys, key, bytes.Compare)
 	return i + int(boolToInt(found))
 }
 
-// memory includes the keys that t shares with other cached counts.
-func (t *rangeCount) memory() int64 {
-	size := int(unsafe.Sizeof(cachedCount{})) + len(t.end) + cap(t.keys)*int(unsafe.Sizeof(t.keys[0])) + cap(t.left)*8
-	for _, key := range t.keys {
+// memory returns the bytes that c takes, including the keys that it shares with other
+// cached counts.
+func (c *rangeCount) memory() int64 {
+	size := int(unsafe.Sizeof(cachedCount{})) + len(c.end) + cap(c.keys)*int(unsafe.Sizeof(c.keys[0])) + cap(c.left)*8
+	for _, key := range c.keys {
 		size += cap(key)
 	}
 	return int64(size)
 }
 
-// thinned returns t without those milestones that are fewer than gap keys from the one before.
-func (t rangeCount) thinned(gap int64) rangeCount {
+// thinned returns c without the milestones that are fewer than gap keys from the one before.
+func (c rangeCount) thinned(gap int64) rangeCount {
 	n := 1
-	for n < len(t.left) && t.left[n-1]-t.left[n] >= gap {
+	for n < len(c.left) && c.left[n-1]-c.left[n] >= gap {
 		n++
 	}
-	if n == len(t.left) {
-		return t
+	if n == len(c.left) {
+		return c
 	}
 	var kept milestones
-	for i, left := range t.left {
+	for i, left := range c.left {
 		if i == 0 || kept.left[len(kept.left)-1]-left >= gap {
-			kept.add(t.keys[i], left)
+			kept.add(c.keys[i], left)
 		}
 	}
-	t.milestones = kept
-	return t
+	c.milestones = kept
+	return c
 }
 
-// countCached returns what countKeys does, but scans only up to the next milestone. It is for
-// queries alone: the draft must have no changes, and d.work is not raised, because the cost depends
-// on what this replica has cached.
+// countCached is countKeys with the help of the cache: it scans only up to the next milestone, and
+// caches the new milestones that it passes. It is for queries only. The draft must have no changes,
+// and d.work is not raised, because the cost depends on what this replica has cached.
 func (d *draft) countCached(s span, revision int64) int64 {
-	t, known := d.rangeCountAt(s.end, revision)
-	i, beyond := t.next(s.key), int64(0)
-	if i < len(t.keys) {
-		s.end, beyond = t.keys[i], t.left[i]
+	cached, known := d.rangeCountAt(s.end, revision)
+	i, beyond := cached.next(s.key), int64(0)
+	if i < len(cached.keys) {
+		s.end, beyond = cached.keys[i], cached.left[i]
 	}
 
 	count, added := d.sampleMilestones(s, revision, beyond)
 	if len(added.keys) > 0 {
-		t.keys, t.left = slices.Concat(
-			t.keys[:i], added.keys, t.keys[i:],
-		), slices.Concat(t.left[:i], added.left, t.left[i:])
+		cached.keys = slices.Concat(cached.keys[:i], added.keys, cached.keys[i:])
+		cached.left = slices.Concat(cached.left[:i], added.left, cached.left[i:])
 		known = nil
 	}
 
-	t.past = revision < d.Revision
-	if len(t.keys) > 0 && d.data.Err == nil {
-		d.counts.keep(t, known)
+	cached.past = revision < d.Revision
+	if len(cached.keys) > 0 && d.data.Err == nil {
+		d.counts.keep(cached, known)
 	}
 	return count
 }
@@ -114,7 +121,7 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 			if count-last >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
 				sampled.add(bytes.Clone(key[1:]), -count) // the total is added below
 				last = count
-				if !keys.Once { // the second scan goes on from here
+				if !keys.Once { // the second scan, below, goes on from here
 					return false
 				}
 			}
@@ -122,8 +129,9 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 		}
 		return d.data.Err == nil
 	}
-	// The keys up to the first milestone will be counted again. The others will not, so they stay
-	// out of the cache of nodes.
+
+	// Scan in two parts. Later pages will count the keys up to the first milestone again, so their
+	// tree nodes are cached. The keys after it will not be counted again, so they bypass the cache.
 	keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit)
 	if len(sampled.keys) > 0 {
 		keys.Once = true
@@ -142,13 +150,14 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 // rangeCountAt returns the cached count for end and revision, together with its entry. Failing
 // that, it derives one from the count of the nearest revision, or returns one without milestones;
 // known is then nil.
-func (d *draft) rangeCountAt(end []byte, revision int64) (t rangeCount, known *cachedCount) {
+func (d *draft) rangeCountAt(end []byte, revision int64) (count rangeCount, known *cachedCount) {
 	var nearest *cachedCount
-	for _, k := range d.counts.kept {
-		if k.end == string(end) &&
-			k.revision >= d.Compacted &&
-			(nearest == nil || k.distance(revision) < nearest.distance(revision)) {
-			nearest = k
+	for _, entry := range d.counts.kept {
+		if entry.end != string(end) || entry.revision < d.Compacted {
+			continue
+		}
+		if nearest == nil || entry.distance(revision) < nearest.distance(revision) {
+			nearest = entry
 		}
 	}
 
@@ -166,22 +175,26 @@ func (d *draft) rangeCountAt(end []byte, revision int64) (t rangeCount, known *c
 	}, nil
 }
 
-func (t *rangeCount) distance(revision int64) int64 {
-	return max(t.revision-revision, revision-t.revision)
+func (c *rangeCount) distance(revision int64) int64 {
+	return max(c.revision-revision, revision-c.revision)
 }
 
-// milestonesAt returns the milestones of t as they are at another revision. It returns none if the
-// changes in between take longer to read than the keys take to count.
-func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
-	steps := t.left[0]
-	if t.distance(revision) > steps/recordSteps {
+// milestonesAt returns the milestones of base with their counts as they are at another revision. It
+// reads the records between the two revisions, and adjusts each count by the keys that were created
+// and deleted. It returns no milestones if reading those records takes longer than counting the
+// keys again.
+func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
+	stepsLeft := base.left[0]
+	if base.distance(revision) > stepsLeft/recordSteps {
 		return milestones{}
 	}
 
-	// net new keys between milestones, indexed by rangeCount.next; gains[0] is ignored
-	gains := make([]int64, 1+len(t.keys))
+	// gains[i] is the net number of keys that were created between milestone i-1 and milestone i.
+	// gains[0], for the keys before the first milestone, is ignored.
+	gains := make([]int64, 1+len(base.keys))
 	var slot int // the index in gains of the last record's key
-	// head.obsolete after the last record, if that has replaced no pair
+	// obsolete is the value that head.obsolete has after the last record, provided that the record
+	// replaced no pair.
 	var obsolete int64
 	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed
 	// before. The pair's version does not show the latter, because an imported history may have
@@ -189,36 +202,46 @@ func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 	// value from before its change. So subtractReplaced makes the subtraction one record late, when
 	// that value is known.
 	subtractReplaced := func(after int64) {
-		gains[slot], slot = gains[slot]-boolToInt(after > obsolete), 0
+		if after > obsolete {
+			gains[slot]--
+		}
+		slot = 0
 	}
 	defer func(once bool) { d.data.Once = once }(d.data.Once)
 
 	d.data.Once = true
-	d.eachRecord(position{min(t.revision, revision) + 1, 0}, d.Revision, func(r record) bool {
+	d.eachRecord(position{min(base.revision, revision) + 1, 0}, d.Revision, func(r record) bool {
 		subtractReplaced(r.obsolete)
-		if r.revision > max(t.revision, revision) {
+		if r.revision > max(base.revision, revision) {
 			return false
 		}
-		if key := r.decode().Key; t.end == "\x00" || string(key) < t.end {
-			slot, obsolete = t.next(key), r.obsolete+boolToInt(r.deleted)*int64(len(r.pair)+recordOverhead)
-			gains[slot] += boolToInt(!r.deleted)
+		if key := r.decode().Key; base.end == "\x00" || string(key) < base.end {
+			slot = base.next(key)
+			obsolete = r.obsolete
+			if r.deleted {
+				obsolete += int64(len(r.pair) + recordOverhead)
+			} else {
+				gains[slot]++
+			}
 		}
-		steps -= recordSteps + int64(len(r.pair)/(recordSteps*stepBytes))
-		return steps >= 0 && d.data.Err == nil
+		stepsLeft -= recordSteps + int64(len(r.pair)/(recordSteps*stepBytes))
+		return stepsLeft >= 0 && d.data.Err == nil
 	})
 	subtractReplaced(d.obsolete)
-	if steps < 0 {
+	if stepsLeft < 0 {
 		return milestones{}
 	}
 
-	left, gain := gains[1:], int64(0) // each gain is read before a count takes its place
+	// Sum the gains from the end of the range backwards. The new counts reuse the memory of gains,
+	// each of which is read before it is overwritten.
+	left, gain := gains[1:], int64(0)
 	for i := range slices.Backward(left) {
-		if revision > t.revision {
+		if revision > base.revision {
 			gain += gains[1+i]
 		} else {
 			gain -= gains[1+i]
 		}
-		left[i] = t.left[i] + gain
+		left[i] = base.left[i] + gain
 	}
-	return milestones{t.keys, left}
+	return milestones{base.keys, left}
 }

@@ -16,8 +16,10 @@ const (
 	maxCachedCounts = 64
 )
 
-// countCache bounds the cached counts of a node. Unlike the nodes of a file, they stay while a
-// keyspace is idle: they are a thousand times smaller, and a client may take long over a page.
+// countCache bounds the memory of a node's cached range counts (count.go), which let a paged list
+// avoid counting its whole range for each page. Each machine keeps its own in a countList. Unlike
+// cached tree nodes, they stay while a keyspace is idle: they are a thousand times smaller, and a
+// client may take long over a page.
 type countCache struct {
 	maxBytes int64
 	gap      int64        // milestoneKeys, except in tests
@@ -28,18 +30,21 @@ type countCache struct {
 	lists map[*countList]bool // those that are not empty
 }
 
-// countList has the cached counts of one machine. They are those of published views since its last
-// Restore.
+// countList has the cached counts of one machine. All of them come from views that were published
+// since its last Restore.
 type countList struct {
-	kept       atomic.Pointer[[]*cachedCount] // replaced, never changed in place
-	bytes      int64
-	generation int64 // counts the calls of clear; a change needs both Machine.mu and countCache.mu
+	kept  atomic.Pointer[[]*cachedCount] // replaced, never changed in place
+	bytes int64
+	// generation counts the calls of clear. Changing it needs both Machine.mu and countCache.mu.
+	generation int64
 }
 
+// cachedCount is an entry of a countList.
 type cachedCount struct {
 	rangeCount
 	bytes int64
-	used  atomic.Int64
+	// used is the value of countCache.uses at the entry's last use.
+	used atomic.Int64
 }
 
 // countSnapshot is a countList as it was when a draft began. So it has no cached count of a
@@ -51,105 +56,111 @@ type countSnapshot struct {
 	kept       []*cachedCount
 }
 
-func (s *countList) list() []*cachedCount {
-	if kept := s.kept.Load(); kept != nil {
+func (l *countList) entries() []*cachedCount {
+	if kept := l.kept.Load(); kept != nil {
 		return *kept
 	}
 	return nil
 }
 
-// open returns what s has now. The caller holds Machine.mu.
-func (c *countCache) open(s *countList) countSnapshot {
-	return countSnapshot{c, s, s.generation, s.list()}
+// open returns a snapshot of list. The caller holds Machine.mu.
+func (c *countCache) open(list *countList) countSnapshot {
+	return countSnapshot{c, list, list.generation, list.entries()}
 }
 
-// clear empties s, and keeps drafts that began earlier from adding to it. The caller holds
+// clear empties list, and keeps drafts that began earlier from adding to it. The caller holds
 // Machine.mu.
-func (c *countCache) clear(s *countList) {
+func (c *countCache) clear(list *countList) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.generation++
-	c.setLocked(s, nil)
+	list.generation++
+	c.setLocked(list, nil)
 }
 
-// keep stores t. If t's milestones are in the cache already, known is their entry.
-func (ts *countSnapshot) keep(t rangeCount, known *cachedCount) {
-	c, s := ts.cache, ts.countList
-	if known != nil && known.past == t.past {
+// keep caches count, and evicts others if the cache is then too full. If count's milestones are in
+// the cache already, known is their entry.
+func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
+	c, list := snap.cache, snap.countList
+	if known != nil && known.past == count.past {
 		known.used.Store(c.uses.Add(1))
 		return
 	}
 
-	k := c.fit(t)
+	entry := c.fit(count)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if k == nil || s.generation != ts.generation {
+	if entry == nil || list.generation != snap.generation {
 		return
 	}
 
 	// A count at the newest revision replaces the last such count of its range. Otherwise a client
 	// that counts after each write would push out the cached counts of paged lists that are
 	// under way.
-	c.setLocked(s, append(slices.DeleteFunc(slices.Clone(s.list()), func(old *cachedCount) bool {
-		return old.end == k.end && (old.revision == k.revision || !old.past && !k.past)
-	}), k))
-	if len(s.list()) > maxCachedCounts {
-		c.evictLocked(s)
+	others := slices.DeleteFunc(slices.Clone(list.entries()), func(old *cachedCount) bool {
+		return old.end == entry.end && (old.revision == entry.revision || !old.past && !entry.past)
+	})
+	c.setLocked(list, append(others, entry))
+	if len(list.entries()) > maxCachedCounts {
+		c.evictLocked(list)
 	}
 	for c.bytes > c.maxBytes {
-		c.evictLocked(c.victimLocked(s))
+		c.evictLocked(c.victimLocked(list))
 	}
 }
 
-// fit returns an entry with as many of t's milestones as are useful and allowed, or nil.
-func (c *countCache) fit(t rangeCount) *cachedCount {
+// fit returns an entry for count, with its milestones thinned until it is small enough. It returns
+// nil if even a single milestone is too large.
+func (c *countCache) fit(count rangeCount) *cachedCount {
 	for gap := c.gap / 2; ; gap *= 2 {
-		t = t.thinned(gap)
-		if size := t.memory(); size <= c.maxBytes/countCacheShare {
-			k := &cachedCount{rangeCount: t, bytes: size}
-			k.used.Store(c.uses.Add(1))
-			return k
-		} else if len(t.keys) == 1 {
+		count = count.thinned(gap)
+		if size := count.memory(); size <= c.maxBytes/countCacheShare {
+			entry := &cachedCount{rangeCount: count, bytes: size}
+			entry.used.Store(c.uses.Add(1))
+			return entry
+		} else if len(count.keys) == 1 {
 			return nil
 		}
 	}
 }
 
-// victimLocked returns the larger of s and a random list, so that one keyspace cannot push out all
-// others. It skips s if that has no more than a few paged reads need, because the others may be of
-// keyspaces that nobody lists any more.
-func (c *countCache) victimLocked(s *countList) *countList {
+// victimLocked chooses the list to evict from: the larger of list and a random one, so that one
+// keyspace cannot push out all others. It spares list if that has only the few entries that paged
+// reads need, because the other lists may belong to keyspaces that nobody reads any more.
+func (c *countCache) victimLocked(list *countList) *countList {
 	const few = 4
 	for random := range c.lists {
-		if len(s.list()) > few && s.bytes >= random.bytes {
+		if len(list.entries()) > few && list.bytes >= random.bytes {
 			break
-		} else if random != s {
+		} else if random != list {
 			return random
 		}
 	}
-	return s
+	return list
 }
 
-// evictLocked drops the cached count of s that has been unused for longest.
-func (c *countCache) evictLocked(s *countList) {
-	oldest := slices.MinFunc(s.list(), func(a, b *cachedCount) int {
+// evictLocked drops the entry of list that has been unused for longest.
+func (c *countCache) evictLocked(list *countList) {
+	oldest := slices.MinFunc(list.entries(), func(a, b *cachedCount) int {
 		return cmp.Compare(a.used.Load(), b.used.Load())
 	})
-	c.setLocked(s, slices.DeleteFunc(slices.Clone(s.list()), func(k *cachedCount) bool {
-		return k == oldest
+	c.setLocked(list, slices.DeleteFunc(slices.Clone(list.entries()), func(entry *cachedCount) bool {
+		return entry == oldest
 	}))
 }
 
-func (c *countCache) setLocked(s *countList, kept []*cachedCount) {
-	c.bytes, s.bytes = c.bytes-s.bytes, 0
+// setLocked replaces the entries of list, and updates the byte counts.
+func (c *countCache) setLocked(list *countList, kept []*cachedCount) {
+	c.bytes -= list.bytes
+	list.bytes = 0
 	if len(kept) == 0 {
-		s.kept.Store(nil)
-		delete(c.lists, s)
+		list.kept.Store(nil)
+		delete(c.lists, list)
 		return
 	}
-	for _, k := range kept {
-		s.bytes += k.bytes
+	for _, entry := range kept {
+		list.bytes += entry.bytes
 	}
-	s.kept.Store(&kept)
-	c.bytes, c.lists[s] = c.bytes+s.bytes, true
+	list.kept.Store(&kept)
+	c.bytes += list.bytes
+	c.lists[list] = true
 }

@@ -10,19 +10,19 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// DeleteCost returns about how many bytes the file would grow by, at most, if the ranges and leases
-// that command deletes were deleted now. It stops counting above limit. A command must be applied
-// once it is committed, so one that does not fit must be kept out of the log.
+// DeleteCost estimates by how many bytes the file would grow, at most, if the ranges or the lease
+// that command deletes were deleted now. It stops counting above limit. A committed command must be
+// applied, so the caller uses this to keep a command that does not fit on the disk out of the log.
 func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (cost int64, err error) {
-	t := deletions{index: m.Footprint().Index, spill: overfullShare * m.store.options.FlushBytes}
+	tally := deletions{index: m.Footprint().Index, spill: overfullShare * m.store.options.FlushBytes}
 	err = m.read(func(d *draft) error {
 		d.data.Once = true
 		count := func(key []byte, leased bool) bool {
-			t.add(key, leased)
-			return t.cost() <= limit && ctx.Err() == nil
+			tally.add(key, leased)
+			return tally.cost() <= limit && ctx.Err() == nil
 		}
 		spans, lease := deleteTargets(command)
-		for i := 0; i < len(spans) && t.cost() <= limit && ctx.Err() == nil; i++ {
+		for i := 0; i < len(spans) && tally.cost() <= limit && ctx.Err() == nil; i++ {
 			d.eachKey(spans[i], d.Revision, func(key []byte, v version) bool {
 				return count(key, v.lease != 0)
 			})
@@ -32,7 +32,7 @@ func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (
 		}
 		return ctx.Err()
 	})
-	return t.cost(), err
+	return tally.cost(), err
 }
 
 // deleteTargets returns the ranges that a command may delete, or the lease that it may end.
@@ -43,8 +43,8 @@ func deleteTargets(command []byte) (spans []span, lease int64) {
 			return deletedRanges(nil, &r), 0
 		}
 	case mvccwire.OpTxn:
-		if t, err := parseTxn(message, MaxTxnOps); err == nil {
-			return deletedRanges(nil, &t), 0
+		if txn, err := parseTxn(message, MaxTxnOps); err == nil {
+			return deletedRanges(nil, &txn), 0
 		}
 	case mvccwire.OpLeaseRevoke:
 		n, _ := parseNumbers(message) // the machine refuses a malformed one
@@ -56,7 +56,8 @@ func deleteTargets(command []byte) (spans []span, lease int64) {
 	return nil, 0
 }
 
-// deletedRanges leaves out single keys, whose cost the length of the command bounds.
+// deletedRanges appends to spans the ranges that op may delete, in either branch of a transaction.
+// It leaves out single keys, because the length of the command bounds their cost.
 func deletedRanges(spans []span, op any) []span {
 	switch op := op.(type) {
 	case *deleteRequest:
@@ -73,31 +74,40 @@ func deletedRanges(spans []span, op any) []span {
 	return spans
 }
 
-// deletions adds up what deleting keys writes.
+// deletions adds up the bytes that deleting keys writes to the file. The index is all tables that
+// lead from keys to their records.
 type deletions struct {
-	index, spill int64 // the size of the file's index, and of the changes that one merge takes
+	// index is the size of the file's index. spill is the size of the changes from which a large
+	// delete merges them into the file (largebatch.go).
+	index, spill int64
 
-	keys, hashed int64 // hashed counts those whose history is stored under a hash
+	keys, hashed int64 // hashed counts the keys whose history is stored under a hash
 	latest       int64 // bytes of their entries in the index
 	added        int64 // bytes of their new records and history
 	layer        int64 // bytes of their changes in memory
 }
 
-func (t *deletions) add(key []byte, leased bool) {
+func (d *deletions) add(key []byte, leased bool) {
 	const layerOverhead = 256
-	t.keys, t.hashed = t.keys+1, t.hashed+boolToInt(len(key) > maxHistoryKey)
-	t.latest += filesize.OfKey(key)
-	t.added += int64(len(key)) + filesize.Entry + filesize.OfHistory(key)
-	t.layer += (2+boolToInt(leased))*int64(len(key)) + layerOverhead
+	d.keys++
+	d.hashed += boolToInt(len(key) > maxHistoryKey)
+	d.latest += filesize.OfKey(key)
+	d.added += int64(len(key)) + filesize.Entry + filesize.OfHistory(key)
+	d.layer += (2+boolToInt(leased))*int64(len(key)) + layerOverhead
 }
 
-func (t *deletions) cost() int64 {
-	// Entries of other keys are written again if they share a node with a changed one.
-	neighbours := min(max(t.index-t.latest, 0), t.keys*filesize.Leaf)
-	// Hashes are in no order, so each merge writes again the history of those before it: half of
-	// the whole, on average.
-	scattered := t.hashed * min(t.layer/t.spill*filesize.Entry*5/4, filesize.Leaf*3/2)
+func (d *deletions) cost() int64 {
+	merges := d.layer / d.spill
+
+	// Entries of other keys are written again if they share a leaf with a deleted one.
+	neighbours := min(max(d.index-d.latest, 0), d.keys*filesize.Leaf)
+
+	// Hashes are in no order, so each merge rewrites the history entries of the earlier merges:
+	// half of them all, on average.
+	scattered := d.hashed * min(merges*filesize.Entry*5/4, filesize.Leaf*3/2)
 	// Each merge also writes the branches above its changes.
-	paths := t.layer / t.spill * int64(bits.Len64(uint64(t.keys))) * max(filesize.Leaf, t.latest/max(t.keys, 1))
-	return t.latest + t.added + neighbours + scattered + paths
+	depth := int64(bits.Len64(uint64(d.keys)))
+	nodeBytes := max(filesize.Leaf, d.latest/max(d.keys, 1))
+	paths := merges * depth * nodeBytes
+	return d.latest + d.added + neighbours + scattered + paths
 }

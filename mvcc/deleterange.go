@@ -10,6 +10,8 @@ import (
 // deleteSlice is how many keys a DeleteRange gathers at a time.
 const deleteSlice = 4096
 
+// deleteRange carries out etcd's DeleteRange. The draft must not change during a scan, so it
+// alternates between gathering up to deleteSlice keys and deleting them.
 func (d *draft) deleteRange(r *deleteRequest) error {
 	var hits []hit
 	start, count := len(d.out), 0
@@ -33,6 +35,8 @@ func (d *draft) deleteRange(r *deleteRequest) error {
 			d.change(h.version, mvccwire.KeyValue{Key: h.key})
 		}
 	}
+
+	// The count is known only here, but its field belongs before the previous pairs.
 	d.value = mvccwire.AppendInt(d.value[:0], etcdfield.DeleteRangeResponseDeleted, int64(count))
 	d.out = slices.Insert(d.out, start, d.value...)
 	return nil

@@ -9,6 +9,14 @@
 // a file. Each Apply publishes an immutable view of both, so readers and snapshots delay no write.
 // docs/internals/adr/0013-keyspace-storage.md gives the reasons.
 //
+// # Words
+//
+//   - A view is an immutable state of the keyspace, and a draft is a working copy of one.
+//   - A record is one change of one key. Its pair is the key and value, encoded as etcd's KeyValue.
+//   - The index is the tables that lead from keys to their records.
+//   - A flush writes the changes in memory to the file. A sweep removes compacted history from the
+//     file. A rewrite copies the file without its garbage.
+//
 // # A Put
 //
 // Machine.Apply (apply.go) copies the current view into a draft, and draft.applyPut (put.go)
@@ -55,7 +63,7 @@
 //	store.go        Store: the machines of a node, their directory and their shared limits
 //	machine.go      Machine: its views, its locks and its invariants
 //	layout.go       the tables of the ordered map, and how their keys and values are encoded
-//	draft.go        a working copy of a view: looking up keys, records and leases, and storing a change
+//	draft.go        a working copy of a view: reading keys, records and leases; storing a change
 //	observer.go     notifying others of new revisions, leases and machines
 //
 // Requests:
@@ -73,7 +81,7 @@
 //	txn.go          Txn, and the bound on its work
 //	lease.go        granting, renewing, revoking and listing leases
 //	compaction.go   Compact, and the sweep that later removes the history from the file
-//	recover.go      going on after the loss of the quorum, above all revisions and logins that may be lost
+//	recover.go      after a lost quorum: jumping past the revisions and logins that may be lost
 //	hash.go         Hash and HashKV
 //	changes.go      reading the history, for watches
 //	leap.go         finding the changes of some keys in the index, for watches that are far behind
@@ -116,10 +124,10 @@
 //	lowspace.go     freeing space on a disk that is nearly full
 //	freeze.go       freezing a state for a snapshot while Apply goes on
 //	snapshot.go     Freeze: writing the state as a snapshot, or to compare it with other replicas
-//	source.go       reading a frozen state from the file later, for a snapshot that only refers to it
+//	source.go       reading a frozen state from the file, for a snapshot that only refers to it
 //	restore.go      Restore: building a file from a snapshot
 //	scratchindex.go where Restore keeps a large index meanwhile
-//	ownership.go    the cluster and group in a file's header, which keep one tenant's file from serving another
+//	ownership.go    the cluster and group in a file's header, so that it serves no other tenant
 //	damage.go       what follows when a read or a write of the file fails
 //	scrub.go        reading all files in the background, to find damage early
 //	setaside.go     keeping a damaged or foreign file until it is no longer needed
@@ -128,7 +136,7 @@
 // Repairing a damaged file:
 //
 //	salvage.go      what a file that may be damaged can contribute to the state of another
-//	stitch.go       repairer: patching nodes, and putting a state together from several files
+//	stitch.go       repairer: patching nodes, and rebuilding a state from several files
 //	repair.go       doing that for a running node, and answering its peers
 //	rescue.go       doing that for stopped nodes, and naming what is gone
 //

@@ -9,8 +9,12 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// draft is one goroutine's copy of a view, to read or to build the next view from. After a failed
-// read its methods find nothing, and data.Err says why. So its user checks once, at the end.
+// draft is one goroutine's working copy of a view, which is an immutable state of the keyspace. A
+// query reads a draft, and Apply changes one and publishes it as the next view. layout.go describes
+// the tables that its methods use.
+//
+// After a failed read of the file, the methods find nothing, and data.Err says why. So a caller
+// checks for errors once, at the end.
 type draft struct {
 	// The state, as copied from a view. Nobody else sees a change before the draft is published.
 	head
@@ -20,11 +24,11 @@ type draft struct {
 	// The current request. A command that is refused reverts its changes with undo, so it has all
 	// of its effect or none.
 	caller  caller
-	exact   bool  // whether it is one of mvccwire.Exact
-	changes int64 // how many it has made
+	exact   bool  // whether the request is a command of mvccwire.Exact
+	changes int64 // how many changes of keys the request has made
 	undo    []tree.Undo
 	work    int64 // in steps; see maxTxnSteps
-	// metLease says that it has read a key that has a lease; see noteLease.
+	// metLease says that the request has read a key that has a lease; see noteLease.
 	metLease bool
 
 	// The whole batch or query.
@@ -33,7 +37,7 @@ type draft struct {
 	overflow    overflow
 	counts      countSnapshot
 	leaseEvents []leaseEvent // for the observers, once the draft is published
-	// the machine's while the draft applies commands, else nil
+	// progress is the machine's counter while the draft applies commands, and nil otherwise.
 	progress     *atomic.Uint64
 	lastReadable *atomic.Pointer[readableInterval] // the machine's during a query, else nil
 
@@ -46,7 +50,8 @@ type draft struct {
 // is "\x00".
 type span struct{ key, end []byte }
 
-// get, peek and set take a key that was appended to d.key[:0].
+// get returns the value of a key of the map, or nil. Callers build the key in d.key[:0], and get,
+// peek and set store it back in d.key, so that a buffer that has grown is reused.
 func (d *draft) get(key []byte) []byte {
 	d.key = key
 	return d.data.Get(key)
@@ -65,12 +70,14 @@ func (d *draft) reportProgress() {
 	}
 }
 
+// set changes a key of the map, and notes how to undo that. A nil value removes the key.
 func (d *draft) set(key, value []byte) {
 	d.reportProgress()
 	d.key = key
 	d.undo = append(d.undo, d.data.Recent.Set(key, value))
 }
 
+// latest returns the latest version of a client's key, or the zero version if it has none.
 func (d *draft) latest(key []byte) version { return readVersion(d.get(latestKey(d.key[:0], key))) }
 
 // versionAt returns the version that key had at revision, given its latest.
@@ -78,7 +85,10 @@ func (d *draft) versionAt(key []byte, latest version, revision int64) (v version
 	if latest.revision <= revision {
 		return latest
 	}
-	d.key, d.value = historyKey(d.key[:0], key, endOf(revision)), historyKey(d.value[:0], key, position{})
+
+	// The history of a key is sorted newest first, so the scan's first entry is the answer.
+	d.key = historyKey(d.key[:0], key, endOf(revision))
+	d.value = historyKey(d.value[:0], key, position{})
 	d.data.Scan(d.key, d.value, func(_, value []byte) bool {
 		v = readVersion(value)
 		return false
@@ -116,6 +126,7 @@ func (d *draft) countKeys(s span, revision int64) (count int64) {
 	return count
 }
 
+// tableEnd returns the key of the map at which a scan of s in tableKeys ends.
 func (s span) tableEnd() []byte {
 	if string(s.end) == "\x00" {
 		return []byte{tableKeys + 1}
@@ -123,8 +134,8 @@ func (s span) tableEnd() []byte {
 	return latestKey(nil, s.end)
 }
 
-// scanVersion is versionAt for a key that a scan passes, and counts the work. A compacted deletion
-// is free: not all replicas have it.
+// scanVersion is versionAt for a key that a scan passes, and adds to d.work. A compacted deletion
+// counts as no work, because some replicas have swept it already, and all must count alike.
 func (d *draft) scanVersion(key []byte, latest version, revision int64) version {
 	d.step()
 	d.work += boolToInt(latest.exists() || latest.revision > d.Compacted)
@@ -146,6 +157,8 @@ func (d *draft) peekRecord(p position) record {
 	return d.expectRecord(p, d.peek(recordKey(d.key[:0], p)))
 }
 
+// expectRecord decodes the record at p, whose key is in d.key. A missing record means that the file
+// is damaged.
 func (d *draft) expectRecord(p position, value []byte) record {
 	if value == nil && d.data.Err == nil {
 		d.data.Err = fmt.Errorf("%w: record %d.%d is missing", tree.ErrDamaged, p.revision, p.sub)
@@ -159,13 +172,16 @@ func (r record) decode() mvccwire.KeyValue {
 	return kv
 }
 
-// eachRecord yields the records from a position through a revision, with those that the sweep has
-// yet to remove.
+// eachRecord yields the records from a position through a revision. That includes compacted records
+// that the sweep has yet to remove.
 func (d *draft) eachRecord(from position, through int64, yield func(record) bool) {
 	var bounds [2][17]byte
 	first := recordKey(bounds[0][:0], from)
 	end := recordKey(bounds[1][:0], position{through + 1, 0})
-	source := &tree.Reader{Map: tree.Map{Recent: d.data.Recent}} // if it has the first, it has all
+
+	// Records are only appended. So if the recent layer has the first one, it has them all, and the
+	// file need not be read.
+	source := &tree.Reader{Map: tree.Map{Recent: d.data.Recent}}
 	if source.Get(first) == nil {
 		source = &d.data
 	}
@@ -190,8 +206,8 @@ func (d *draft) survives(r record, revision int64) bool {
 	return (!r.deleted || r.revision == revision) && d.isLatestAt(r, revision)
 }
 
-// index makes v the latest version of key in place of old, and returns the record that the caller
-// must store.
+// index makes v the latest version of key in place of old. It updates the head's counters and the
+// tables of keys, history and attached keys, and returns the record that the caller must store.
 func (d *draft) index(key []byte, old, v version, pair []byte) record {
 	r := record{
 		position: v.position,

@@ -23,7 +23,7 @@ func (s *Store) LimitCachedCounts(gap, bytes int64) { s.counts.gap, s.counts.max
 // CachedCountBytes adds up the memory of all cached counts.
 func (s *Store) CachedCountBytes() (sum int64) {
 	for list := range s.counts.lists {
-		for _, k := range list.list() {
+		for _, k := range list.entries() {
 			sum += k.memory()
 		}
 	}

@@ -5,13 +5,15 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A switch fences a keyspace when another takes over from it (state.Head.Fenced). That one ends the
-// leases whose holders do not come to it, and gives their locks to others. So besides refusing
-// writes, a fenced keyspace tells nobody that a lease still lasts.
+// In a switch, another keyspace takes over from this one, and fences it (state.Head.Fenced). The
+// new keyspace ends the leases whose holders do not renew them there, and gives their locks to
+// others. So besides refusing writes, a fenced keyspace must not tell any client that its lease
+// still lasts.
 
-// checkFencedQuery refuses a query, once it has run, if the holder of a lease could take the
-// response as a confirmation. A serializable range promises nothing about the present, and the link
-// that has raised the fence marks its queries with linkwire.Inspect.
+// checkFencedQuery is called after a query has run. In a fenced keyspace, it refuses the query if
+// the holder of a lease could take the response as a confirmation of that lease. Two kinds of query
+// pass: a serializable range, which promises nothing about the present, and a query of the link
+// that has raised the fence, which is marked with linkwire.Inspect.
 func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	switch {
 	case !d.Fenced():
@@ -19,11 +21,12 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	case op == mvccwire.OpMayRenew:
 		return mvccwire.ErrCorrupt
 	case op == mvccwire.OpLeaseInfo:
+		// It is about a lease even if it reads no key.
 	case !d.metLease:
 		return nil
 	case op != mvccwire.OpTxn:
-		// one that only compares counts as serializable, and is how a client asks whether it holds
-		// a lock
+		// Only a Range can pass as serializable. A Txn that only compares counts as serializable
+		// too, but it is how a client asks whether it holds a lock.
 		if r, _ := parseRange(message); r.serializable { // the query has run, so it is well-formed
 			return nil
 		}
@@ -35,8 +38,8 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	return mvccwire.ErrCorrupt
 }
 
-// noteLease records that a request has met the version v of a key. revision is the one that the
-// request names, or 0 for the present.
+// noteLease sets d.metLease if a request that reads the present state has met a key with a lease. v
+// is the key's version, and revision is the one that the request names, or 0 for the present.
 func (d *draft) noteLease(v version, revision int64) {
 	d.metLease = d.metLease || v.lease != 0 && revision <= 0
 }

@@ -20,8 +20,10 @@ func (m *Machine) Flush() error {
 	return m.flush()
 }
 
-// flush writes the layers to the file while Apply goes on. The comment on Machine has the
-// invariants that it keeps. Like all functions below, it needs m.fileMu.
+// flush writes the changes in memory to the file while Apply goes on. It seals the view's recent
+// layer, so that Apply adds to a new one, commits the sealed layer to the file, and then drops it
+// from the view. The comment on Machine has the invariants that it keeps. The caller of flush, and
+// of all functions below that write the file, holds m.fileMu.
 func (m *Machine) flush() error { return m.guardPanic(flushTask, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
@@ -32,8 +34,8 @@ func (m *Machine) flushLayers() error {
 	}
 }
 
-// flushNext commits the current view and reports true. If a freezeRequest waits, it commits that
-// request's view instead.
+// flushNext makes one commit. As a rule it commits the current view, and reports true for all. If a
+// freezeRequest waits, it commits that request's earlier view instead, and reports false.
 func (m *Machine) flushNext() (all bool, err error) {
 	if m.sealed != nil { // an earlier flush has failed
 		if err := m.commitSealed(); err != nil {
@@ -44,27 +46,32 @@ func (m *Machine) flushNext() (all bool, err error) {
 		return true, m.failure()
 	}
 
-	// The changes after a frozen view get a layer of their own. They can be many, so most are
-	// copied before Apply has to wait.
+	// The changes that came after a frozen view must stay in memory, so they get a layer of their
+	// own, later. They can be many, so most are copied here, before updateView makes Apply wait.
+	// copied is the recent layer as far as it has been dealt with.
 	var copied, later tree.Layer
-	early := m.pendingFreeze.Load()
-	if early != nil {
+	earlyFreeze := m.pendingFreeze.Load()
+	if earlyFreeze != nil {
 		copied = m.view.Load().data.Recent
-		later = copied.Since(early.at.data.Recent)
+		later = copied.Since(earlyFreeze.at.data.Recent)
 	}
 
+	// Seal the recent layer of the view that is to be committed.
 	var freeze *freezeRequest
 	err = m.updateView(func(v *view) {
-		at := *v
+		target := *v
 		freeze = m.pendingFreeze.Swap(nil)
 		if freeze != nil {
-			// its sealed layer, which is in the file by now, can be freed
-			at, freeze.at = *freeze.at, nil
+			// Drop the request's reference to its view, so that the view's sealed layer, which is
+			// in the file by now, can be freed.
+			target, freeze.at = *freeze.at, nil
 		}
-		if early == nil {
-			copied = at.data.Recent
+		if earlyFreeze == nil {
+			copied = target.data.Recent
 		}
-		m.sealed, v.data.Sealed, v.data.Recent = new(at.head), at.data.Recent, v.data.Recent.AddSince(copied, later)
+		m.sealed = new(target.head)
+		v.data.Sealed = target.data.Recent
+		v.data.Recent = v.data.Recent.AddSince(copied, later)
 	})
 	if err == nil {
 		err = m.commitSealed()
@@ -80,19 +87,21 @@ func (m *Machine) flushNext() (all bool, err error) {
 	return false, freeze.err
 }
 
+// unflushed reports whether a flush has anything to write.
 func (m *Machine) unflushed() bool {
 	v := m.view.Load()
 	return v.applied != m.stored.applied || v.dirty() > 0 || m.needsOwner()
 }
 
 // needsOwner reports whether the next flush must write the cluster and group into the file's
-// header. That waits for Attach, which says that the replica's log continues the file. Until then
-// the file may be another keyspace's, and with this owner in its header it would be refused when it
-// is put back where it belongs.
+// header. That waits for Attach, which confirms that the replica's log continues the file. Until
+// then the file may be another keyspace's. If it got this owner, it would be refused when it is put
+// back where it belongs.
 func (m *Machine) needsOwner() bool {
 	return m.view.Load().owner != m.stored.owner && m.attached.Load() != nil
 }
 
+// commitSealed commits the view's sealed layer to the file, and then drops it from the view.
 func (m *Machine) commitSealed() error {
 	defer m.busyWith(choreFlush)()
 	return m.withFile(func(d *draft) error {
@@ -132,10 +141,10 @@ func (m *Machine) updateView(change func(*view)) error {
 	return m.publish(&v)
 }
 
-// commit merges l into base and makes the result durable, with h and s in its header. It then
-// publishes a view that has this version of the file under its layers. Without a file yet, it makes
-// the first one.
-func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err error) {
+// commit merges layer into base and makes the result durable, with h and s in its header. It then
+// publishes a view that has this version of the file under its layers. If base has no file, commit
+// creates the machine's first one.
+func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (err error) {
 	first := base.File == nil
 	if first {
 		base, err = m.create()
@@ -145,10 +154,10 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 		defer m.discard(base.File)
 	}
 
-	changes := l.Changes()
-	next, err := m.store.merge(base, changes, l.Bytes)
+	changes := layer.Changes()
+	next, err := m.store.merge(base, changes, layer.Bytes)
 	if err != nil {
-		m.dropRewrite() // its disk space may be what is missing
+		m.dropRewrite() // the rewrite's copy may take the disk space that is missing
 		return err
 	}
 
@@ -161,7 +170,7 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 		return err
 	}
 	m.stored = h
-	m.mirror(changes, l.Bytes)
+	m.mirror(changes, layer.Bytes)
 	return m.updateView(update)
 }
 
@@ -233,6 +242,8 @@ func (m *Machine) install(next tree.Version, h head, s sweep, update func(*view)
 	return nil
 }
 
+// rename moves f to the machine's path and publishes the updated view. It does both under m.mu, so
+// that no reader opens the path with the view of another file.
 func (m *Machine) rename(f *tree.File, update func(*view)) error {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()

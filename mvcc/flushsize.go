@@ -1,26 +1,27 @@
 package mvcc
 
-// Records are appended, but the keys of a flush may be scattered over the index. Each then has a
-// leaf written again, and the old leaf becomes garbage, which a rewrite pays for a second time. The
-// more changes a flush has, the more of them share a leaf and its branches. So a machine whose
-// flushes leave much garbage gathers more changes first. docs/internals/adr/0042 has the figures.
+// Records are appended to the file, but the keys of a flush may be scattered over the index. The
+// flush then rewrites a leaf for each key, and the old leaf becomes garbage, which costs a second
+// time when the file is rewritten. The more changes a flush has, the more of them share a leaf and
+// its branches. So a machine whose flushes leave much garbage gathers more changes before it
+// flushes. docs/internals/adr/0042 has the figures.
 
 const (
 	// maxFlushFactor is how many times Options.FlushBytes a machine gathers at most. It bounds the
 	// log that is applied again after a crash.
 	maxFlushFactor = 6
-	// minKeyBytes turns that bound into one on the number of keys in the layer, since a small
-	// change takes as long to apply as a larger one.
+	// minKeyBytes is the least that a changed key counts towards that bound, since a small change
+	// takes as long to apply again as a larger one.
 	minKeyBytes = 192
 	// garbageFactor is how many times larger than its garbage a flush should be.
 	garbageFactor = 2
-	// smallFlushPart is the fraction of Options.FlushBytes below which a flush is short enough for
-	// Apply to wait for it.
+	// A flush of less than Options.FlushBytes/smallFlushPart is short enough for Apply to wait
+	// for it.
 	smallFlushPart = 8
 )
 
-// flushBytes returns the size of the changes that the machine gathers. A disk that is nearly full
-// gets small flushes, which still fit.
+// flushBytes returns how many bytes of changes the machine gathers before it flushes. A disk that
+// is nearly full gets small flushes, which still fit.
 func (m *Machine) flushBytes() int64 {
 	if m.store.lowSpace.Load() {
 		return m.store.options.FlushBytes

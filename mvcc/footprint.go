@@ -3,8 +3,9 @@ package mvcc
 import "flotilla/internal/tenant/filesize"
 
 const (
-	// maxKeyCopies is how often the tables beside the records may have a key: as the latest version
-	// and under its lease, each in a leaf and twice in branches.
+	// maxKeyCopies is how many copies of a key the index may hold. The key is in the table of
+	// latest versions and under its lease, and each of those is in a leaf and in up to two
+	// branches.
 	maxKeyCopies = 6
 )
 
@@ -12,13 +13,13 @@ const (
 // once, but the file has it up to seven times, and a delete writes it again. So disk space must be
 // calculated from these figures. They differ between replicas.
 type Footprint struct {
-	// Size is that of the quota. A snapshot is no larger.
+	// Size is the size that counts towards the quota. A snapshot is no larger.
 	Size int64
 	// File is the content of the file once all changes are in it, and so the size of a copy.
 	File int64
 	// Index is the part of File that leads from keys to their records.
 	Index int64
-	// Delete is what a delete of all keys adds to File, and what it writes again.
+	// Delete is how many bytes a delete of all keys writes, both new entries and rewritten ones.
 	Delete int64
 }
 
@@ -31,7 +32,7 @@ func (v *view) footprint() Footprint {
 	f.Index = min(max(f.File-records, 0), maxKeyCopies*f.Size)
 	// A delete writes the index again, and for each key a record and an entry of the history.
 	inUse := v.summary().SizeInUse
-	keys := min(f.Index, maxKeyCopies*inUse)
-	f.Delete = keys + min(keys, inUse) + min(keys, v.keys*(maxHistoryKey+filesize.Entry))
+	indexInUse := min(f.Index, maxKeyCopies*inUse)
+	f.Delete = indexInUse + min(indexInUse, inUse) + min(indexInUse, v.keys*(maxHistoryKey+filesize.Entry))
 	return f
 }

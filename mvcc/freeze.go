@@ -24,18 +24,19 @@ var errRestored = errors.New("a snapshot was restored before the frozen state re
 type freezeRequest struct {
 	at *view
 
-	// The outcome, under Machine.fileMu.
+	// The outcome, under Machine.fileMu: a draft of the committed state, or why there is none.
 	state *draft
 	err   error
 }
 
-// FreezeBeside is a Freeze that lets Apply run concurrently, for the engine. If it has long to wait
-// for the disk, it first calls resume, after which the machine may be used as if it had returned.
-// The state is that from before resume, and is durable on return. Two calls must not overlap. The
-// counter that resume gets rises while the work on the file advances.
+// FreezeBeside is a Freeze that lets Apply run concurrently. The engine calls it. If it may have to
+// wait long for the disk, it first calls resume, and from then on the caller may use the machine as
+// if FreezeBeside had returned. The frozen state is the one from before resume, and is durable on
+// return. resume gets a counter that rises while the work on the file advances. Two calls must not
+// overlap.
 func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.Frozen, error) {
-	// Small flushes keep their caller waiting, or thousands of keyspaces could write their files
-	// at once.
+	// A small flush keeps its caller waiting. Otherwise thousands of keyspaces could write their
+	// files at the same time.
 	if m.view.Load().dirty() < m.store.options.FlushBytes/smallFlushPart && m.fileMu.TryLock() {
 		defer m.fileMu.Unlock()
 		return m.freeze()
@@ -47,6 +48,8 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 		m.pendingFreeze.Store(request)
 	})
 	resume(&m.fileSteps)
+
+	// Another flush may serve the request while this call waits for the lock.
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	if m.pendingFreeze.Load() == request {

@@ -4,10 +4,11 @@ import "flotilla/mvcc/mvccwire"
 
 // Demand is what a command needs of a keyspace's quota, as far as the command alone shows.
 type Demand struct {
-	// Size is the bytes that it adds, which is 0 unless it has puts or is a grant.
+	// Size is the bytes that the command adds. It is 0 unless the command has puts or grants
+	// a lease.
 	Size int64
-	// Kept has the keys whose present values its puts would store again. Those values are not in
-	// the command, and not in Size.
+	// Kept has the keys of puts with ignore_value, which store the present value again. Those
+	// values are not in the command, and not in Size. Machine.Weigh returns their size.
 	Kept [][]byte
 	// DeletesMany says that it may delete a range or the keys of a lease. Machine.DeleteCost
 	// estimates what that writes.
@@ -40,6 +41,8 @@ func Growth(command []byte) (size int64, kept [][]byte) {
 	return d.Size, d.Kept
 }
 
+// keptValues appends to keys those that op puts with ignore_value, in either branch of a
+// transaction.
 func keptValues(keys [][]byte, op any) [][]byte {
 	switch op := op.(type) {
 	case *putRequest:
@@ -63,7 +66,8 @@ func (m *Machine) Weigh(keys [][]byte) (size int64, err error) {
 	err = m.read(func(d *draft) error {
 		for _, key := range keys {
 			if v := d.latest(key); v.exists() && !seen[string(key)] {
-				size, seen[string(key)] = size+v.size, true
+				size += v.size
+				seen[string(key)] = true
 			}
 		}
 		return nil

@@ -10,7 +10,7 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hash answers with the checksum of the snapshot.
+// hash answers etcd's Hash with the checksum of the keyspace's snapshot.
 func (d *draft) hash() error {
 	h := crc32.New(castagnoli)
 	err := d.writeState(h)
@@ -18,9 +18,12 @@ func (d *draft) hash() error {
 	return err
 }
 
-// hashKV answers with the checksum that etcd computes over its bucket "key" once its compaction has
-// finished. Of the records up to the compact revision, that covers the pairs that are still live at
-// revision. If no key exists at revision, it covers all pairs.
+// hashKV answers etcd's HashKV with the checksum that etcd computes over its bucket "key" once its
+// compaction has finished.
+//
+// The checksum covers all records after the compact revision, through revision. Of the older
+// records it covers the pairs that are still live at revision. If no key at all exists at revision,
+// it covers the pairs that were live at the compact revision instead, as etcd does.
 func (d *draft) hashKV(revision int64) error {
 	if revision >= 0 {
 		var err error
@@ -42,6 +45,8 @@ func (d *draft) hashKV(revision int64) error {
 		if r.revision <= d.Compacted && (r.deleted || !d.isLatestAt(r, liveAt)) {
 			return true
 		}
+
+		// Build the record's key in etcd's bucket: revision, '_', sub, and 't' for a tombstone.
 		key = binary.BigEndian.AppendUint64(key[:0], uint64(r.revision))
 		key = binary.BigEndian.AppendUint64(append(key, '_'), uint64(r.sub))
 		if r.deleted {

@@ -9,46 +9,58 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// errOverflow ends the attempt to apply a batch in memory.
+// errOverflow ends the attempt to apply a batch in memory. ApplyMetered then calls applyLarge.
 var errOverflow = errors.New("the changes of a batch do not fit in memory")
 
-// overflow bounds the memory that the changes of a batch take. The length of its commands says
-// nothing about that: a few bytes delete a million keys, or repeat a large value with ignore_value.
-// A batch that outgrows the limit is dropped and applied again by applyLarge, which writes its
-// changes to the file as it goes.
+// overflow is the part of a draft that bounds the memory which the changes of a batch take. The
+// length of the commands says nothing about that memory: a few bytes delete a million keys, or
+// repeat a large value with ignore_value.
+//
+// A batch is applied in at most two attempts:
+//
+//  1. The first keeps all changes in the draft's layer, in memory. If the layer outgrows limit, or
+//     the Meter has no memory for it, the attempt ends with errOverflow and the draft is dropped.
+//  2. The second, in applyLarge, spills the layer each time that happens: it merges the layer into
+//     the file without a commit, and goes on with an empty one. One commit at the end makes the
+//     whole batch durable, so the file never shows a part of it.
 type overflow struct {
-	limit   int64     // of the draft's layer
-	to      *Store    // nil unless the draft may write its file
-	written int64     // bytes of the layers that went there
-	last    int64     // bytes of the last of them
-	before  *tree.Map // the data before the current command, if some of its changes went there
+	limit   int64  // the size of the draft's layer above which it must be spilled
+	to      *Store // the store to spill to; nil in the first attempt
+	written int64  // bytes of all layers that were spilled
+	last    int64  // bytes of the last layer that was spilled
+	// before is the data as it was before the current command, if some of that command's changes
+	// have been spilled. The undo list cannot revert those, so a refused command goes back
+	// to before.
+	before *tree.Map
 
-	// For the meter.
-	base      int64 // bytes of the layer that earlier batches have made
-	staged    int64 // the last total that Meter.Stage was told
-	minSpill  int64 // the size from which changes go to the file for lack of memory
-	mustSpill bool  // they must go there now
+	// These fields keep the Meter informed of the layer's growth.
+	base      int64 // bytes of the layer that belong to earlier batches
+	staged    int64 // the total that was last passed to Meter.Stage
+	minSpill  int64 // a smaller batch is not spilled, even if the Meter has no memory
+	mustSpill bool  // the Meter has no memory, so the layer is spilled at the next chance
 }
 
-// stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first
-// step is not worth a call.
+// stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. A batch
+// that stays below it makes no call.
 const stageStep = 64 << 10
 
-// minSpillPart is the fraction of Options.FlushBytes that a batch keeps in memory however little
-// there is. It is small because hundreds of keyspaces may apply at once.
+// A batch may keep Options.FlushBytes/minSpillPart of changes in memory, however short memory is.
+// That is little because hundreds of keyspaces may apply at the same time.
 const minSpillPart = 8
 
-// stage notifies the meter of a change of about that many bytes, before it is made.
+// stage tells the meter that a change of about that many bytes is going to be made. If the meter
+// has no memory for it, the next spillIfFull spills the layer.
 func (d *draft) stage(bytes int) {
 	o := &d.overflow
-	made := d.data.Recent.Bytes - o.base
-	if total := made + int64(bytes); d.meter != nil && total > max(o.staged, stageStep) {
+	batchBytes := d.data.Recent.Bytes - o.base
+	if total := batchBytes + int64(bytes); d.meter != nil && total > max(o.staged, stageStep) {
 		o.staged = total + stageStep
-		o.mustSpill = !d.meter.Stage(o.staged) && made >= o.minSpill
+		o.mustSpill = !d.meter.Stage(o.staged) && batchBytes >= o.minSpill
 	}
 }
 
-// applyLarge applies a batch straight to the file, as one commit.
+// applyLarge applies a batch straight to the file, as one commit. It first flushes the changes of
+// earlier batches, so that the layers are empty.
 func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
@@ -56,9 +68,12 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		return nil, err
 	}
 
-	for m.rewrite != nil { // its copy would miss the batch
+	// Finish a rewrite that is under way, because its copy of the file would miss this batch.
+	for m.rewrite != nil {
 		_ = m.rewriteSlice() // a failure ends it too, and Tick begins another
 	}
+
+	// A keyspace that has never been flushed needs an empty file to spill to.
 	if v := m.view.Load(); v.data.Stored.File == nil {
 		err := m.withFile(func(*draft) error {
 			return m.commit(tree.Version{}, tree.Layer{}, v.head, v.sweep)
@@ -68,15 +83,18 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		}
 	}
 
-	// The node tries again with each tick. Each failed attempt would fill the disk once more, and
-	// stop the log of all other keyspaces.
+	// If this batch has filled the disk before, fail early until there is more space. The node
+	// retries with each tick, and each attempt would fill the disk again and stop the log of all
+	// other keyspaces.
 	if err := m.store.checkFreeSpace(m.plan.largeNeeds); err != nil {
 		return nil, m.classify(err)
 	}
 	return m.applyBatch(batch, meter, true)
 }
 
-// commitLarge makes d durable, or sets d.data.Err.
+// commitLarge spills the rest of d's changes and commits the file. If that fails, it sets
+// d.data.Err and takes all spilled changes out of the file again. After a full disk, it also
+// records how much space the next attempt needs at least.
 func (m *Machine) commitLarge(d *draft) {
 	d.spillLayer()
 	if d.data.Err == nil {
@@ -95,30 +113,34 @@ func (m *Machine) commitLarge(d *draft) {
 	m.addSweepWork(d.overflow.written)
 }
 
-// spillIfFull is called after a change, and outside of any scan.
+// spillIfFull spills the layer if it is over its limit, or if the meter demands it. Call it after a
+// change, and never during a scan, because it replaces d.data.
 func (d *draft) spillIfFull() {
 	if d.data.Recent.Bytes > d.overflow.limit || d.overflow.mustSpill {
 		d.spillLayer()
 	}
 }
 
-// spillLayer moves the draft's layer to the file without a commit, or sets d.data.Err.
+// spillLayer merges the draft's layer into the file without a commit, and leaves the draft with an
+// empty layer. If it fails, or if the draft may not write the file, it sets d.data.Err.
 func (d *draft) spillLayer() {
 	o, layer := &d.overflow, d.data.Recent
 	if d.data.Err != nil {
 		return
-	} else if o.to == nil {
+	}
+	if o.to == nil {
 		d.data.Err = errOverflow
 		return
 	}
 
 	stored, err := o.to.merge(d.data.Stored, layer.Changes(), layer.Bytes)
 	if err == nil {
-		err = stored.SyncAndVerify() // one large sync at the end would delay the syncs of the log
+		// Sync each spill, because one large sync at the end would delay the syncs of the log.
+		err = stored.SyncAndVerify()
 	}
 
 	o.before = new(d.beforeCommand())
-	o.written = o.written + layer.Bytes
+	o.written += layer.Bytes
 	o.last = layer.Bytes
 	o.base = 0
 	o.staged = 0
@@ -127,8 +149,8 @@ func (d *draft) spillLayer() {
 	d.undo = d.undo[:0]
 }
 
-// beforeCommand returns the data without the current command's changes. The caller must
-// replace d.data.
+// beforeCommand returns the data without the current command's changes. It may undo those in d's
+// layer, so the caller must replace d.data afterwards.
 func (d *draft) beforeCommand() tree.Map {
 	if d.overflow.before != nil {
 		return *d.overflow.before

@@ -10,7 +10,11 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// The first byte of a key in the map names its table.
+// A keyspace's state is one ordered map of bytes, divided into tables. The first byte of a key in
+// the map names its table. The comments below give the rest of the key, a colon, and the value.
+//
+// Each change of a client's key is a record, which holds the value. The tables of keys and of
+// history are the index: they lead from a client's key to the positions of its records.
 const (
 	tableAttached  = 'a' // lease, key: nothing
 	tableHistory   = 'h' // key, falling position: a version that a later one has replaced
@@ -34,9 +38,11 @@ const (
 // a longer one.
 const maxHistoryKey = 128
 
-// position orders the changes of a keyspace. The zero position stands for none.
+// position orders the changes of a keyspace: sub numbers the changes within a revision, from 0. The
+// zero position stands for none.
 type position struct{ revision, sub int64 }
 
+// endOf returns a position after all changes of a revision.
 func endOf(revision int64) position { return position{revision, math.MaxInt64} }
 
 // version is all that is known of one change of a key, but for the value.
@@ -54,11 +60,12 @@ func (v version) exists() bool { return v.count > 0 }
 type record struct {
 	position
 	deleted  bool
-	previous position // of the same key's change before
+	previous position // the position of the same key's previous change
 	obsolete int64    // head.obsolete before this change
 	pair     []byte   // an mvccpb.KeyValue as etcd stores it
 }
 
+// appendOrdered encodes n so that the order of the bytes is that of the signed numbers.
 func appendOrdered(b []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(n)^1<<63)
 }
@@ -76,6 +83,8 @@ func recordKey(b []byte, p position) []byte {
 	return appendOrdered(appendOrdered(append(b, tableRecords), p.revision), p.sub)
 }
 
+// historyKey appends the key of a replaced version. The position is inverted, so that the versions
+// of a key are sorted newest first.
 func historyKey(b, key []byte, p position) []byte {
 	if len(key) > maxHistoryKey {
 		sum := sha256.Sum256(key)
@@ -114,14 +123,21 @@ func (v version) append(b []byte) []byte {
 }
 
 func readVersion(b numbers) version {
-	return version{position{b.next(), b.next()}, b.next(), b.next(), b.next(), b.next()}
+	return version{
+		position: position{b.next(), b.next()},
+		count:    b.next(),
+		created:  b.next(),
+		lease:    b.next(),
+		size:     b.next(),
+	}
 }
 
-// existsSince reports whether an encoded version exists, and is not newer than revision.
+// existsSince reports whether an encoded version is no deletion, and is not newer than revision. It
+// decodes only the fields that it needs, because counting a range calls it for each key.
 func existsSince(b []byte, revision int64) bool {
-	changed, n := binary.Uvarint(b)
-	_, sub := binary.Uvarint(b[n:])
-	return int64(changed) <= revision && b[n+sub] != 0
+	changed, revisionLen := binary.Uvarint(b)
+	_, subLen := binary.Uvarint(b[revisionLen:])
+	return int64(changed) <= revision && b[revisionLen+subLen] != 0 // version.count is not 0
 }
 
 func (r record) append(b []byte) []byte {
@@ -130,11 +146,10 @@ func (r record) append(b []byte) []byte {
 
 func readRecord(key []byte, b numbers) record {
 	r := record{
-		position{readOrdered(key[1:]), readOrdered(key[9:])},
-		b.next() != 0,
-		position{b.next(), b.next()},
-		b.next(),
-		nil,
+		position: position{readOrdered(key[1:]), readOrdered(key[9:])},
+		deleted:  b.next() != 0,
+		previous: position{b.next(), b.next()},
+		obsolete: b.next(),
 	}
 	r.pair = b
 	return r
@@ -155,8 +170,8 @@ type head struct {
 	owner        *fileOwner     // nil in the header of a file from an earlier version
 	link         *linkwire.Link // Head.Link, decoded; nil without one
 
-	// These count bytes of records since the last Restore. Only their differences are equal on all
-	// replicas.
+	// These count bytes of records since the last Restore. Replicas restore at different times, so
+	// only the differences between them are equal on all replicas.
 	written   int64
 	obsolete  int64 // replaced pairs, and deletions
 	reclaimed int64 // obsolete, as it was at the compact revision
@@ -165,7 +180,9 @@ type head struct {
 // appendMetadata encodes what a file's header keeps.
 func appendMetadata(b []byte, h head, s sweep) []byte {
 	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
-	return h.appendOrigin(h.Append(appendNumbers(b, s.goal, s.next.revision, s.next.sub, boolToInt(s.running))))
+	b = appendNumbers(b, s.goal, s.next.revision, s.next.sub, boolToInt(s.running))
+	b = h.Append(b)
+	return h.appendOrigin(b)
 }
 
 func readMetadata(b numbers) (h head, s sweep, err error) {
@@ -177,7 +194,12 @@ func readMetadata(b numbers) (h head, s sweep, err error) {
 		obsolete:  b.next(),
 		reclaimed: b.next(),
 	}
-	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0, h.reclaimed}
+	s = sweep{
+		goal:    b.next(),
+		next:    position{b.next(), b.next()},
+		running: b.next() != 0,
+		removed: h.reclaimed,
+	}
 	h.Head, err = state.ReadHead(b)
 	err = cmp.Or(err, h.readOrigin(b), h.decodeLink())
 	return h, s, err

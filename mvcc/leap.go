@@ -5,24 +5,28 @@ import (
 	"slices"
 )
 
+// A watch that is far behind has two ways to catch up. A walk reads all records since its revision,
+// and filters them. A leap searches the index for the watched keys, and reads only their records.
+// The leap wins if few keys are watched and many others have changed. These limits make a search
+// give up when a walk would be cheaper.
 const (
-	// A search of the index may pass minLeapKeys, and keysPerRevision more for each revision that
-	// it saves, up to maxLeapKeys. That takes about as long as a slice of a walk. Each
-	// keyBytesPerKey make a long key count once more.
+	// A search may scan minLeapKeys keys of the index, and keysPerRevision more for each revision
+	// that it spares the watch, up to maxLeapKeys. That takes about as long as one slice of a walk.
+	// A long key counts once more for each keyBytesPerKey of its length.
 	minLeapKeys     = 2 << 10
 	maxLeapKeys     = 64 << 10
 	keysPerRevision = 128
 	keyBytesPerKey  = 128
-	// If the first revision has more than manyChanges, that alone is worth maxLeapKeys.
+	// If the first revision alone has more than manyChanges changes, a search may scan maxLeapKeys.
 	manyChanges = 2 << 10
-	// A search may find minLeapChanges, and one more for each range and for every
-	// revisionsPerChange, up to maxLeapChanges. Each change takes two lookups, so a walk is cheaper
-	// where they are dense.
+	// A search may find minLeapChanges changes, one more for each range, and one more for every
+	// revisionsPerChange revisions, up to maxLeapChanges. Each change takes two lookups, so a walk
+	// is cheaper where the changes are dense.
 	minLeapChanges     = 256
 	maxLeapChanges     = 4 << 10
 	revisionsPerChange = 16
-	// bytesPerFound is what a change that was found counts towards SliceQuery.MaxBytes: its
-	// position, in a list that grows.
+	// bytesPerFound is how much a found change counts towards SliceQuery.MaxBytes. It is the memory
+	// of its position in a growing list.
 	bytesPerFound = 32
 	// fallbackBytes bounds the slice that answers a query for which the search has given up.
 	fallbackBytes = 4 << 10
@@ -45,26 +49,27 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	if from < d.Compacted {
 		return nil, false
 	}
-	saved := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
-	keysLeft := min(minLeapKeys+saved*keysPerRevision, maxLeapKeys)
+	revisions := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
+	keysLeft := min(minLeapKeys+revisions*keysPerRevision, maxLeapKeys)
 	if keysLeft < maxLeapKeys && d.peek(recordKey(d.key[:0], position{from, manyChanges})) != nil {
 		keysLeft = maxLeapKeys
 	}
 
-	maxFound := min(minLeapChanges+len(ranges)+saved/revisionsPerChange, maxLeapChanges, maxBytes/bytesPerFound)
+	maxFound := min(minLeapChanges+len(ranges)+revisions/revisionsPerChange, maxLeapChanges, maxBytes/bytesPerFound)
 	affordable := func() bool { return keysLeft >= 0 && len(found) <= maxFound }
 	add := func(_, value []byte) bool {
 		found = append(found, readVersion(value).position)
 		return affordable()
 	}
 	for _, r := range ranges {
-		first, keys := max(r.From, from), span{[]byte(r.Key), []byte(cmp.Or(r.End, "\x00"))}
+		first := max(r.From, from)
+		keys := span{[]byte(r.Key), []byte(cmp.Or(r.End, "\x00"))}
 		d.data.Scan(latestKey(nil, keys.key), keys.tableEnd(), func(key, value []byte) bool {
 			keysLeft -= 1 + len(key)/keyBytesPerKey
 			if latest := readVersion(value); latest.revision >= first && add(key, value) {
-				d.key, d.value = historyKey(d.key[:0], key[1:], latest.position), historyKey(
-					d.value[:0], key[1:], endOf(first-1),
-				)
+				// Add the key's earlier versions too, back to the revision first.
+				d.key = historyKey(d.key[:0], key[1:], latest.position)
+				d.value = historyKey(d.value[:0], key[1:], endOf(first-1))
 				d.data.Scan(d.key, d.value, add)
 			}
 			return affordable()

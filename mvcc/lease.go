@@ -76,6 +76,8 @@ func (d *draft) restampLease(l Lease) {
 	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l})
 }
 
+// expire revokes a lease, unless it has been renewed since the expiry was proposed. The second
+// argument is the stamp that the lease had then.
 func (d *draft) expire(id int64, restampLease uint64) error {
 	if l, _ := d.lease(id); l.Stamp != restampLease {
 		return mvccwire.ErrLeaseNotFound
@@ -90,6 +92,8 @@ func (d *draft) revoke(id int64) error {
 		return mvccwire.ErrLeaseNotFound
 	}
 
+	// The draft must not change during a scan, so gather and delete the keys in slices. next is
+	// the first key of the next slice, or nil after the last.
 	var keys [][]byte
 	for next := []byte{}; next != nil && d.data.Err == nil; {
 		first := next
@@ -113,6 +117,8 @@ func (d *draft) revoke(id int64) error {
 	return nil
 }
 
+// leaseInfo answers etcd's LeaseTimeToLive. The machine reads no clock, so it gives the granted TTL
+// as the remaining one.
 func (d *draft) leaseInfo(id int64, withKeys bool) error {
 	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseTimeToLiveResponseID, id)
 	l, found := d.lease(id)

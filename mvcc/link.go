@@ -10,10 +10,14 @@ import (
 	"flotilla/mvcc/state"
 )
 
+// A keyspace can follow a source, which is an etcd or another keyspace, by replaying its revisions.
+// The link is the part of the state that says so, and how far a switch to this keyspace has come
+// (package linkwire).
+//
 // A keyspace that follows a source must stay equal to it. What a node believes about the link may
 // be out of date, so the machine itself refuses whatever would make the two differ, in the order of
-// the log. No command makes a link: a keyspace gets it with its first state, and so never takes a
-// client's write before it.
+// the log. No command creates a link: a keyspace gets it with its first state, and so never takes a
+// client's write before it is linked.
 
 // Link returns the keyspace's link from memory. It is exported for flotilla's own packages.
 func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
@@ -50,7 +54,8 @@ func (h *head) decodeLink() error {
 	return nil
 }
 
-// linkRefusal returns why a linked keyspace cannot serve a client by itself, or nil.
+// linkRefusal returns why a linked keyspace cannot serve a client without its source, or nil if
+// it can.
 func (h *head) linkRefusal() error {
 	switch h.link.State {
 	case linkwire.Switched:
@@ -75,8 +80,9 @@ func (h *head) checkLinkedCommand(op mvccwire.Op, message []byte) error {
 	return nil
 }
 
-// checkLinkedQuery refuses the queries to which the source might give a later answer, unless they
-// allow a stale one.
+// checkLinkedQuery refuses a query to which the source might give a newer answer. A query passes if
+// it allows a stale answer, or if it carries a barrier that the keyspace has reached. A barrier is
+// the source's revision at the time of the query.
 func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	if h.link == nil || !h.link.Follows() {
 		return nil
@@ -101,7 +107,7 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	}
 
 	switch barrier, inspects := linkwire.ReadBarrier(message); {
-	case inspects:
+	case inspects: // the link's own query
 	case !h.link.Replays() || barrier == 0 && !stale:
 		return h.linkRefusal()
 	case barrier > h.Revision:
@@ -113,18 +119,19 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 // linkCommand carries out OpLink or OpReplay.
 func (d *draft) linkCommand(c flotilla.Command) error {
 	op, message := split(c.Data)
-	var n [linkwire.ItemTerm + 1]int64
-	var b [linkwire.ItemAmend + 1][]byte
-	if err := mvccwire.Decode(message, n[:], b[:]); err != nil {
+	var ints [linkwire.ItemTerm + 1]int64
+	var blobs [linkwire.ItemAmend + 1][]byte
+	if err := mvccwire.Decode(message, ints[:], blobs[:]); err != nil {
 		return err
 	}
 
-	switch term := flotilla.Term(n[linkwire.ItemTerm]); {
+	switch term := flotilla.Term(ints[linkwire.ItemTerm]); {
 	case term != 0 && term != c.Term:
 		return mvccwire.ErrLinkChanged
-	case op == mvccwire.OpReplay && b[linkwire.ItemAmend] != nil:
+	case op == mvccwire.OpReplay && blobs[linkwire.ItemAmend] != nil:
+		// An amendment is a transaction that the link does not refuse. File.Rescue makes them.
 		d.exact = false
-		return d.writeKeys(mvccwire.OpTxn, b[linkwire.ItemAmend])
+		return d.writeKeys(mvccwire.OpTxn, blobs[linkwire.ItemAmend])
 	case op == mvccwire.OpReplay:
 		return d.replay(message)
 	}
@@ -137,15 +144,19 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 	return err
 }
 
+// changeLink makes one transition of the link.
 func (d *draft) changeLink(c linkwire.Change) error {
 	before := d.currentLink()
 	next, err := before.After(c, d.Revision)
-	switch takesOver := next.State != before.State &&
-		(c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote); {
+	takesOver := next.State != before.State &&
+		(c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote)
+	switch {
 	case err != nil:
 		return err
 	case !takesOver:
-	case d.Retired: // here and under the alarm, neither side would take writes afterwards
+	case d.Retired:
+		// A retired or corrupt keyspace must not take over, because neither it nor the source would
+		// take writes afterwards.
 		return mvccwire.ErrRetired
 	case d.alarmed(alarmCorrupt):
 		return mvccwire.ErrCorrupt
@@ -162,7 +173,9 @@ func (d *draft) changeLink(c linkwire.Change) error {
 	return nil
 }
 
-// answerMayWrite answers OpMayWrite. The caller is that of the command, or else that of the query.
+// answerMayWrite answers OpMayWrite, which asks whether a request may be forwarded to the source.
+// It checks the rights of the caller that the request names, or else those of the query's
+// own caller.
 func (d *draft) answerMayWrite(message []byte) error {
 	var b [linkwire.MayWriteCommand + 1][]byte
 	err := mvccwire.Decode(message, nil, b[:])

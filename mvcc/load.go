@@ -49,22 +49,26 @@ func (m *Machine) load() error {
 	if v == nil {
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
 	}
-	// If the view has another owner than m.stored, the next flush writes it. Attach has that done
-	// at once.
+
+	// Give the view this owner if the file names none, or lacks the cluster. The view then differs
+	// from m.stored, so the next flush writes the owner. Attach triggers that flush.
 	m.stored = v.head
 	if v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
 		v.owner, m.ownerMissing = own, true
 	}
 
 	m.view.Store(v)
-	m.expectGarbage(math.Inf(1)) // so that applying the log again waits for no flush
+
+	// Begin with the largest flush size, so that applying the log again waits for no flush.
+	m.expectGarbage(math.Inf(1))
 	m.active = m.unflushed() || m.hasMuchGarbage() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setSuspect(m.group, nil)
 	return nil
 }
 
-// readFile returns the view that the file holds. With a *foreignError, it returns that of the
-// foreign file.
+// readFile returns the view that the file holds. If the error is a *foreignError, it also returns
+// the view of the foreign file. suspect is the error that stopped the group's previous machine, or
+// nil. readFile checks whether that error persists.
 func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	stored, metadata, err := m.store.pool.Load(m.path())
 	if err != nil {
@@ -85,5 +89,5 @@ func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	if err := tree.Recheck(m.path(), suspect); err != nil {
 		return nil, err
 	}
-	return v, m.store.syncDir(m.store.dir) // it may be this that has failed
+	return v, m.store.syncDir(m.store.dir) // the suspect error may have been a failure of this sync
 }

@@ -1,12 +1,13 @@
 package mvcc
 
-// A sweep (the garbage collection of compacted history) only appends, and the rewrite after it
-// needs space for a copy. On a disk that is nearly full, the sweep could use up that space, so that
-// a compaction would fill the disk for good. There the rewrite takes the place of the sweep, and
-// leaves the compacted history out as it copies. That needs space only for what stays.
+// A sweep (the garbage collection of compacted history) only appends to the file, and the rewrite
+// after it needs space for a copy. On a disk that is nearly full, the sweep could use up that
+// space, so that a compaction would fill the disk permanently. On such a disk the rewrite takes the
+// place of the sweep, and leaves the compacted history out as it copies. That needs space only for
+// the data that stays.
 
-// lowSpaceGarbageShare is the fraction of a file's content that is worth a copy when disk space
-// is low.
+// When disk space is low, a file is worth copying once its garbage exceeds 1/lowSpaceGarbageShare
+// of its content.
 const lowSpaceGarbageShare = 4
 
 // Squeeze sets the low-space mode: it says whether the disk is so full that growth is refused.
@@ -25,35 +26,38 @@ func (s *Store) Squeeze(lowSpace bool) {
 	}
 }
 
-// shortfall records that a copy without the history before goal has turned out to need more space
-// than bytes.
+// shortfall records a failed rewrite: a copy without the history before the revision goal needs at
+// least bytes of space.
 type shortfall struct{ goal, bytes int64 }
 
-// sweepByCopy returns the compact revision that a rewrite should now sweep up to, or 0. The caller
-// holds m.fileMu.
+// sweepByCopy decides whether a rewrite should take the place of the sweep that is due. It returns
+// the compact revision for that rewrite, or 0 for an ordinary sweep. The caller holds m.fileMu.
 func (m *Machine) sweepByCopy(now int64) (goal int64) {
-	p, v := &m.plan, m.view.Load()
-	if !due(p.sweep, now) || m.stored.Compacted < p.sweepGoal || now < p.retryRewrite {
+	plan, v := &m.plan, m.view.Load()
+	if !due(plan.sweep, now) || m.stored.Compacted < plan.sweepGoal || now < plan.retryRewrite {
 		return 0
 	}
 
+	// Estimate the size of the copy from the share of the records that the compaction keeps.
 	live := v.data.Stored.Live
-	keptBytes := int64(
-		float64(live) * float64(
-			m.stored.written-m.stored.reclaimed,
-		) / float64(max(m.stored.written-v.sweep.removed, 1)),
-	)
-	// One slice of a sweep writes the content again at most.
+	recordsKept := m.stored.written - m.stored.reclaimed
+	recordsInFile := max(m.stored.written-v.sweep.removed, 1)
+	keptBytes := int64(float64(live) * float64(recordsKept) / float64(recordsInFile))
+
+	// An ordinary sweep will do if a copy would free little, or if the disk has space for both a
+	// slice of the sweep, which writes at most the whole content again, and the copy after it.
 	if m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
 
-	goal = p.sweepGoal
-	if goal <= p.shortfall.goal { // only a later compaction can help
+	goal = plan.sweepGoal
+
+	// A copy at this goal has run out of space already, so only a later compaction can help.
+	if goal <= plan.shortfall.goal {
 		goal = m.stored.Compacted
 	}
-	if goal == p.shortfall.goal {
-		keptBytes = max(keptBytes, p.shortfall.bytes)
+	if goal == plan.shortfall.goal {
+		keptBytes = max(keptBytes, plan.shortfall.bytes)
 	}
 	if m.store.checkFreeSpace(keptBytes) != nil {
 		return 0

@@ -43,7 +43,7 @@ type Machine struct {
 	// Set when the machine is created.
 	store        *Store
 	group        flotilla.GroupID
-	ownerMissing bool // the file lacked its owner then
+	ownerMissing bool // the file lacked its owner when it was loaded
 
 	// Read without a lock.
 	view          atomic.Pointer[view]                // replaced only under mu
@@ -90,6 +90,7 @@ type view struct {
 	sweep sweep
 }
 
+// dirty returns the bytes of changes that are only in memory.
 func (v *view) dirty() int64 { return v.data.Recent.Bytes + v.data.Sealed.Bytes }
 
 func (m *Machine) path() string    { return m.store.path(m.group) }
@@ -146,8 +147,8 @@ func (m *Machine) Close() error {
 	return err
 }
 
-// dispose takes the file durably from its path, because a file that came back could meet the log of
-// a later replica.
+// dispose removes the file, or sets it aside if it is suspect. It syncs the directory, because a
+// file that came back after a crash could meet the log of a later replica.
 func (m *Machine) dispose() error {
 	s := m.store
 	if suspect := s.suspectReason(m.group); suspect != nil {
@@ -174,6 +175,8 @@ func (m *Machine) stop() bool {
 	return first
 }
 
+// failLocked stops the machine with err, and drops its data. Only the head stays readable. The
+// caller holds m.mu.
 func (m *Machine) failLocked(err error) {
 	m.err = err
 	m.store.counts.clear(&m.counts)
@@ -196,6 +199,8 @@ func (m *Machine) publish(v *view) error {
 	return m.err
 }
 
+// swapLocked makes v the current view, and retires the old view's file if v has another. The caller
+// holds m.mu.
 func (m *Machine) swapLocked(v *view) {
 	old := m.view.Swap(v)
 	m.store.dirty.Add(v.dirty() - old.dirty())
@@ -231,6 +236,8 @@ func (m *Machine) begin() (*draft, error) {
 	return d, nil
 }
 
+// end releases the draft's file. It returns the draft to the pool, unless its buffers have grown
+// large or a command was left unfinished.
 func (d *draft) end() {
 	d.data.Stored.File.Release()
 	const maxScratch = 64 << 10

@@ -11,17 +11,18 @@ type Meter interface {
 	// Insist is a Reserve that cannot be refused. It is called before an allocation that a command
 	// must have.
 	Insist(total int64)
-	// Stage is called before a batch makes changes, with the total of those that it will then have
-	// in memory. They are apart from the other totals, and cannot be refused. If it returns false,
-	// the batch writes them to the file as soon as that is worthwhile.
+	// Stage is called before a batch makes changes, with the total size of the changes that the
+	// batch will then have in memory. That total is separate from those of Reserve and Insist, and
+	// cannot be refused. If Stage returns false, the batch writes its changes to the file as soon
+	// as that is worthwhile.
 	Stage(total int64) (ok bool)
 	// Yield is called between the slices of a long query, and may block. An error ends the query,
 	// which returns it.
 	Yield() error
 }
 
-// ErrNoMemory ends a query that needs the memory that its Meter has last refused. It can be
-// repeated with that much.
+// ErrNoMemory ends a query because its Meter has refused memory. The query can be repeated once the
+// amount that was last refused is available.
 var ErrNoMemory = errors.New("the query needs more memory")
 
 // yieldSteps is how many keys or records a query passes between two calls of Meter.Yield. That
@@ -41,6 +42,7 @@ type metering struct {
 // total returns what the draft holds once it has allocated more bytes.
 func (d *draft) total(more int64) int64 { return d.kept + int64(cap(d.out)) + d.scratch + more }
 
+// reserve asks the meter whether the draft may allocate more bytes.
 func (d *draft) reserve(more int64) bool { return d.meter == nil || d.meter.Reserve(d.total(more)) }
 
 // reserveScratch is reserve for scratch memory. It counts until the operation sets d.scratch to 0.
@@ -74,6 +76,7 @@ func (d *draft) step() {
 	}
 }
 
+// yield gives the meter a chance to pause or end a query.
 func (d *draft) yield() {
 	d.reportProgress() // a command that reads much is at work too
 	d.steps = 0

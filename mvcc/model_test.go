@@ -83,9 +83,8 @@ func (h history) check(t *testing.T, r *replica, revision int64) {
 
 	page := everything(revision)
 	page.Limit = 1
-	if got := response(
-		t, r.query(request(mvccwire.OpRange, page)), &pb.RangeResponse{},
-	).Count; got != int64(len(h[revision])) {
+	answer := response(t, r.query(request(mvccwire.OpRange, page)), &pb.RangeResponse{})
+	if got := answer.Count; got != int64(len(h[revision])) {
 		t.Fatalf("a page at %d counts %d keys, want %d", revision, got, len(h[revision]))
 	}
 

@@ -31,11 +31,8 @@ func (h *head) appendOrigin(b []byte) []byte {
 	if h.owner == nil {
 		return b
 	}
-	return mvccwire.AppendBytes(
-		mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group)),
-		metadataCluster,
-		h.owner.cluster[:],
-	)
+	b = mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group))
+	return mvccwire.AppendBytes(b, metadataCluster, h.owner.cluster[:])
 }
 
 // readOrigin reads what appendOrigin wrote. The owner stays nil in the file of an earlier version.
@@ -65,15 +62,18 @@ func (e *foreignError) Error() string {
 	return fmt.Sprintf("%s is the file of group %d, not of group %d", e.path, e.found.group, e.want.group)
 }
 
-// check returns a *foreignError unless the file at path, which has the owner n, may be that of
-// want. A nil owner passes.
-func (n *fileOwner) check(path string, want fileOwner) error {
-	var anyCluster wire.ClusterID
-	if n == nil ||
-		n.group == want.group && (n.cluster == want.cluster || n.cluster == anyCluster || want.cluster == anyCluster) {
+// check returns a *foreignError unless the file at path, whose owner is o, may belong to want. A
+// nil owner passes.
+func (o *fileOwner) check(path string, want fileOwner) error {
+	if o == nil {
 		return nil
 	}
-	return &foreignError{path: path, found: *n, want: want}
+	var anyCluster wire.ClusterID
+	clusterMatches := o.cluster == want.cluster || o.cluster == anyCluster || want.cluster == anyCluster
+	if o.group == want.group && clusterMatches {
+		return nil
+	}
+	return &foreignError{path: path, found: *o, want: want}
 }
 
 // Identify implements flotilla.KeyspaceFiles. From then on file headers name the cluster, and those

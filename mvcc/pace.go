@@ -13,9 +13,9 @@ const (
 	maxPause = 200 * time.Millisecond
 	// minPause is the shortest pause that is worth a timer. Shorter ones add up.
 	minPause = time.Millisecond
-	// maxHorizon bounds the time over which the room is spread, and the last 1/lastRoomPart of
-	// Options.FlushBytes is not spread further. So a file that hangs soon stops Apply, and the
-	// engine reports the replica as stuck.
+	// maxHorizon bounds the time over which the pacer spreads the remaining room. The pacer also
+	// never assumes less room than Options.FlushBytes/lastRoomPart. So if the file hangs, the room
+	// soon runs out and Apply stops, and the engine reports the replica as stuck.
 	maxHorizon   = 20 * time.Second
 	lastRoomPart = 4
 	// The log gets one warning for each reportInterval in which the pauses of a keyspace add up to
@@ -24,7 +24,7 @@ const (
 	reportInterval = time.Minute
 )
 
-// chore is work on a machine's file.
+// chore is a kind of work on a machine's file. The pacer reports its pauses by chore.
 type chore int32
 
 const (
@@ -41,16 +41,22 @@ func (m *Machine) busyWith(c chore) (done func()) {
 	return func() { m.chore.Store(int32(choreNone)) }
 }
 
-// pacer spreads a machine's room over the time for which the work on its file may still go on. A
-// round of that work ends when a flush frees memory or the file rests. Its length is not known, so
-// it is taken to last as long again as it has, or as recent rounds have.
+// pacer slows a machine's writes down evenly while its file is busy.
+//
+// The room is how many more bytes of changes the machine may hold in memory (Machine.room). A round
+// is a period of work on the file, which ends when a flush frees memory or the file becomes idle.
+// The pacer makes the room last until the end of the round: a batch that takes a tenth of the room
+// delays the next batch by a tenth of the horizon. The horizon is the time that the round is
+// expected to go on. It is taken to be as long as the round has lasted so far, or as recent rounds
+// have lasted.
 type pacer struct {
 	began, seen time.Time     // when the current round was first and last seen; zero between rounds
 	recent      time.Duration // the longest of the last rounds, halved for each round after it
-	dirty       int64         // the machine's changes before the last batch
+	dirty       int64         // the bytes of the machine's changes before the last batch
 	due         time.Time     // when the next batch may begin
 
-	counted  time.Time // the start of the current reportInterval
+	counted time.Time // the start of the current reportInterval
+	// paused adds up the pauses in the current reportInterval, by the chore that they waited for.
 	paused   [chores]time.Duration
 	reported bool
 }
@@ -71,7 +77,8 @@ func (m *Machine) Pace() {
 	p := m.pacer
 	p.charge(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
 	for m.fileIsBusy() {
-		// The steps are short, so that the pause ends soon after the flush.
+		// Sleep in short steps, so that the pause ends soon after the flush does. A machine that
+		// has no room and is behind keeps waiting. Any other waits only until its batch is due.
 		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
 		if m.room() > 0 || !m.behind() {
 			step = min(step, p.due.Sub(p.seen))
@@ -89,7 +96,7 @@ func (m *Machine) fileIsBusy() bool {
 	return chore(m.chore.Load()) != choreNone || m.behind() && m.startMaintenance()
 }
 
-// endRound does nothing to a nil pacer.
+// endRound records the length of the current round, if there is one. p may be nil.
 func (p *pacer) endRound() {
 	if p != nil && !p.began.IsZero() {
 		p.recent = max(p.seen.Sub(p.began), p.recent/2)
@@ -98,7 +105,8 @@ func (p *pacer) endRound() {
 	}
 }
 
-// charge moves due on by the last batch's share of the horizon, which is its share of the room.
+// charge sets the time at which the next batch is due. dirty is the size of the machine's changes,
+// whose growth since the last call is the size of the last batch.
 func (p *pacer) charge(now time.Time, dirty, room int64) {
 	if dirty < p.dirty || now.Sub(p.seen) > maxHorizon {
 		p.endRound()
@@ -108,13 +116,21 @@ func (p *pacer) charge(now time.Time, dirty, room int64) {
 	}
 	horizon := min(max(now.Sub(p.began), p.recent), maxHorizon)
 	share := time.Duration(float64(horizon) * min(float64(dirty-p.dirty)/float64(room), 1))
-	p.seen, p.dirty, p.due = now, dirty, now.Add(min(max(p.due.Add(share).Sub(now), 0), maxPause))
+	delay := p.due.Add(share).Sub(now)
+	p.due = now.Add(min(max(delay, 0), maxPause))
+	p.seen = now
+	p.dirty = dirty
 }
 
-// pause sleeps, and books the time to the chore that it waits for.
+// pause sleeps for d, and books the time to the chore that it waits for. It warns once in a
+// reportInterval if the pauses add up.
 func (m *Machine) pause(d time.Duration) {
-	p, cause, before := m.pacer, max(chore(m.chore.Load()), choreFlush), time.Now()
-	_ = syncutil.Sleep(context.Background(), d) // a committed command is applied whoever has left
+	p := m.pacer
+	cause := max(chore(m.chore.Load()), choreFlush) // without a chore, a flush is about to begin
+	before := time.Now()
+
+	// a committed command must be applied, so nothing cancels this
+	_ = syncutil.Sleep(context.Background(), d)
 	p.seen = time.Now()
 	if before.Sub(p.counted) > reportInterval {
 		p.counted = before

@@ -29,35 +29,35 @@ func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
 	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
 }
 
-func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l diagnose.PrefixListing, err error) {
+func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (listing diagnose.PrefixListing, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter, d.isQuery = meter, true
-		l = diagnose.PrefixListing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
-		if err := d.requireScratch(min(prefixMemory, l.TotalBytes)); err != nil {
+		listing = diagnose.PrefixListing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
+		if err := d.requireScratch(min(prefixMemory, listing.TotalBytes)); err != nil {
 			return err
 		}
-		f := diagnose.NewPrefixFinder(l.TotalBytes)
-		if l.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(f, steps) {
-			l.Rows = f.Rows()
+		finder := diagnose.NewPrefixFinder(listing.TotalBytes)
+		if listing.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(finder, steps) {
+			listing.Rows = finder.Rows()
 		} else {
-			l.Rows, l.Estimated = d.estimatePrefixes(samples), true
+			listing.Rows, listing.Estimated = d.estimatePrefixes(samples), true
 		}
-		l.Provisional = l.Estimated && !d.sweep.reached(d.Compacted)
+		listing.Provisional = listing.Estimated && !d.sweep.reached(d.Compacted)
 		if d.stopped != nil {
 			d.data.Err = nil // the file is not at fault
 		}
 		return d.stopped
 	})
-	return l, err
+	return listing, err
 }
 
-// countPrefixes adds every key to f, and reports whether that took no more than so many steps.
-func (d *draft) countPrefixes(f *diagnose.PrefixFinder, steps int64) bool {
+// countPrefixes adds every key to finder, and reports whether that took no more than steps.
+func (d *draft) countPrefixes(finder *diagnose.PrefixFinder, steps int64) bool {
 	keys := tree.Reader{Map: d.data.Map, Once: true}
 	keys.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
 		d.stepBytesRead(len(key))
 		d.work += 1 + int64(len(key)/maxHistoryKey)
-		f.Add(key[1:], d.usageOf(key[1:], readVersion(value), steps))
+		finder.Add(key[1:], d.usageOf(key[1:], readVersion(value), steps))
 		return d.work <= steps && d.data.Err == nil
 	})
 	if d.data.Err == nil {
@@ -66,9 +66,9 @@ func (d *draft) countPrefixes(f *diagnose.PrefixFinder, steps int64) bool {
 	return d.work <= steps
 }
 
-// usageOf returns what a key adds to the size, by the rules of draft.index and draft.compact: a
-// deletion counts until it is compacted, and a replaced version until the change that has replaced
-// it is. It gives up once d.work exceeds steps.
+// usageOf returns how much a key adds to the keyspace's size. It follows the rules of draft.index
+// and draft.compact: a deletion counts until it is compacted, and a replaced version counts until
+// the change that replaced it is compacted. It gives up once d.work exceeds steps.
 func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage {
 	u := latest.liveUsage()
 	if latest.revision <= d.Compacted || d.obsolete == d.reclaimed {
@@ -79,7 +79,8 @@ func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage 
 	}
 
 	d.work += seekSteps
-	d.key, d.value = historyKey(d.key[:0], key, latest.position), historyKey(d.value[:0], key, position{})
+	d.key = historyKey(d.key[:0], key, latest.position)
+	d.value = historyKey(d.value[:0], key, position{})
 	d.data.Scan(d.key, d.value, func(_, value []byte) bool {
 		d.step()
 		d.work++
@@ -99,7 +100,8 @@ func (v version) liveUsage() diagnose.Usage {
 	return diagnose.Usage{Keys: 1, LiveBytes: v.size + recordOverhead}
 }
 
-// sampledRecord stands for count records of so many bytes together.
+// sampledRecord is one record of a sample. It stands for count records, whose total size is bytes.
+// live says that it is the current version of an existing key, and not history.
 type sampledRecord struct {
 	key          []byte
 	live         bool
@@ -131,27 +133,32 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 // which are known exactly.
 func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	sample := d.sampleRecords(samples)
+
+	// Both maps hold bytes of live data under true, and bytes of history under false.
 	sampled := map[bool]float64{}
 	for _, s := range sample {
 		sampled[s.live] += s.bytes
 	}
 
 	known := map[bool]int64{true: d.written - d.obsolete, false: d.obsolete - d.reclaimed}
-	f := diagnose.NewPrefixFinder(d.written - d.reclaimed)
-	var carried float64 // rounding each count by itself would add up to a bias
+	finder := diagnose.NewPrefixFinder(d.written - d.reclaimed)
+
+	// Carry the fraction of each count over to the next, because rounding each would add up to
+	// a bias.
+	var carried float64
 	for _, s := range sample {
 		scale := float64(known[s.live]) / sampled[s.live]
 		var count float64
 		count, carried = math.Modf(carried + s.count*scale)
 		size := int64(s.bytes * scale)
 		if s.live {
-			f.Add(s.key, diagnose.Usage{Keys: int64(count), LiveBytes: size})
+			finder.Add(s.key, diagnose.Usage{Keys: int64(count), LiveBytes: size})
 		} else {
-			f.Add(s.key, diagnose.Usage{Versions: int64(count), HistoryBytes: size})
+			finder.Add(s.key, diagnose.Usage{Versions: int64(count), HistoryBytes: size})
 		}
 	}
 
-	rows := f.Rows()
+	rows := finder.Rows()
 	for i := range rows {
 		r := &rows[i]
 		r.Keys = min(r.Keys, d.keys)
@@ -160,7 +167,9 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 			r.Keys, r.LiveBytes = live.Keys, live.LiveBytes
 		}
 	}
-	// In a thin sample, one small key may have stood for many others.
+
+	// Drop the rows below 1 % of the size. In a thin sample, one small key may have stood for
+	// many others.
 	return slices.DeleteFunc(rows, func(r diagnose.PrefixRow) bool {
 		return r.Bytes()*100 < d.written-d.reclaimed
 	})

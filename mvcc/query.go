@@ -50,8 +50,8 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, er
 	return response, nil
 }
 
-// answerQuery runs a query. If that has only measured its response, it runs it again with a buffer
-// of that length.
+// answerQuery runs a query. If the first run has only measured the response, because it was large
+// or got no memory, answerQuery runs the query again with a buffer of that length.
 func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	limit := responseLimit(op, message)
 	d.beginResponse(limit)
@@ -73,15 +73,17 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 // responseLimit returns the size that a query's response may have. A Range or Txn can lower it by
 // mvccwire.Within.
 func responseLimit(op mvccwire.Op, message []byte) int {
+	if op != mvccwire.OpRange && op != mvccwire.OpTxn {
+		return maxQueryResponse
+	}
 	var n [mvccwire.WithinField + 1]int64
-	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) &&
-		mvccwire.Decode(message, n[:], nil) == nil &&
-		n[mvccwire.WithinField] > 0 {
+	if mvccwire.Decode(message, n[:], nil) == nil && n[mvccwire.WithinField] > 0 {
 		return int(min(n[mvccwire.WithinField], maxQueryResponse))
 	}
 	return maxQueryResponse
 }
 
+// query checks the caller's rights, and appends the answer to d.out.
 func (d *draft) query(op mvccwire.Op, message []byte) error {
 	if err := cmp.Or(d.identify(op, message), d.checkLinkedQuery(op, message)); err != nil {
 		return err
@@ -118,28 +120,30 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		return d.txn(&t)
 	}
 
-	n, err := parseNumbers(message)
+	// The requests of all other queries consist of numbers only.
+	fields, err := parseNumbers(message)
 	if err == nil {
-		err = d.permitOther(op, n)
+		err = d.permitOther(op, fields)
 	}
 
 	switch {
 	case err != nil:
 		return err
 	case op == mvccwire.OpLeaseInfo:
-		return d.leaseInfo(n[etcdfield.LeaseTimeToLiveRequestID], n[etcdfield.LeaseTimeToLiveRequestKeys] != 0)
+		withKeys := fields[etcdfield.LeaseTimeToLiveRequestKeys] != 0
+		return d.leaseInfo(fields[etcdfield.LeaseTimeToLiveRequestID], withKeys)
 	case op == mvccwire.OpMayRenew && d.Retired:
 		return mvccwire.ErrRetired
 	case op == mvccwire.OpMayRenew:
-		d.answerRenewal(n[etcdfield.LeaseKeepAliveRequestID])
+		d.answerRenewal(fields[etcdfield.LeaseKeepAliveRequestID])
 	case op == mvccwire.OpLeases:
 		return d.listLeases()
-	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
-		return d.alarm(alarmGet, state.Alarm{Type: int32(n[etcdfield.AlarmRequestAlarm])})
+	case op == mvccwire.OpAlarm && fields[etcdfield.AlarmRequestAction] == alarmGet:
+		return d.alarm(alarmGet, state.Alarm{Type: int32(fields[etcdfield.AlarmRequestAlarm])})
 	case op == mvccwire.OpHash:
 		return d.hash()
 	case op == mvccwire.OpHashKV:
-		return d.hashKV(n[etcdfield.HashKVRequestRevision])
+		return d.hashKV(fields[etcdfield.HashKVRequestRevision])
 	case op == mvccwire.OpLinkInfo:
 		d.out = append(d.out, d.Link...)
 	case op == mvccwire.OpSummary:

@@ -26,6 +26,8 @@ const (
 // ownAlarm is the one that a keyspace raises and clears itself.
 var ownAlarm = state.Alarm{Type: alarmNoSpace}
 
+// size returns the bytes that count towards the quota: uncompacted records, leases, users
+// and roles.
 func (h *head) size() int64 {
 	return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes
 }
@@ -52,7 +54,7 @@ func (h *head) alarmed(kind int32) bool {
 	return slices.ContainsFunc(h.Alarms, func(a state.Alarm) bool { return a.Type == kind })
 }
 
-// raise reports whether a is raised afterwards.
+// raise adds the alarm a, unless there are too many. It reports whether a is raised afterwards.
 func (h *head) raise(a state.Alarm) bool {
 	if !slices.Contains(h.Alarms, a) && len(h.Alarms) < state.MaxAlarms {
 		h.Alarms = append(slices.Clip(h.Alarms), a)
@@ -60,7 +62,7 @@ func (h *head) raise(a state.Alarm) bool {
 	return slices.Contains(h.Alarms, a)
 }
 
-// disarm reports whether a was raised.
+// disarm clears the alarm a, and reports whether it was raised.
 func (h *head) disarm(a state.Alarm) bool {
 	i := slices.Index(h.Alarms, a)
 	if i >= 0 {
@@ -87,6 +89,8 @@ func (h *head) updateAlarm(freeBefore int64, outcome error) {
 	}
 }
 
+// alarm carries out etcd's Alarm request, and answers with the alarms that it has listed, raised or
+// cleared.
 func (d *draft) alarm(action int64, a state.Alarm) error {
 	answer := func(a state.Alarm) {
 		d.out = mvccwire.AppendBytes(d.out, etcdfield.AlarmResponseAlarms, a.Append(nil))

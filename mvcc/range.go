@@ -33,7 +33,8 @@ func (d *draft) checkRevision(revision int64) error {
 	return nil
 }
 
-// readAt returns the revision that a request for this one reads at.
+// readAt returns the revision at which to read for a request that names revision. As in etcd, 0 or
+// less means the current one.
 func (d *draft) readAt(revision int64) (int64, error) {
 	if revision <= 0 {
 		return d.currentRevision(), nil
@@ -48,32 +49,37 @@ func (r *rangeRequest) ordered() bool {
 	return r.order == orderDescend || r.order == orderAscend && r.target != byKey
 }
 
+// admits reports whether v passes the request's filters on revisions.
 func (r *rangeRequest) admits(v version) bool {
 	return v.revision >= r.minMod && v.created >= r.minCreate &&
 		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
 }
 
-// counter is countKeys in a transaction, and countCached for a Range by itself.
-type counter func(s span, revision int64) int64
+// counter counts the keys of a span. It is countKeys in a transaction, and countCached for a Range
+// on its own.
+type counter func(stats span, revision int64) int64
 
-// rangeKeys answers a Range. The count ignores limit and filters. Memory follows the response, not
-// the range.
+// rangeKeys answers a Range. As in etcd, the count ignores the limit and the filters.
+//
+// A first pass counts the keys and measures the response. If the range is short, that pass has kept
+// all its keys, and the response is built from them. Otherwise a second pass builds it. So the
+// memory grows with the response, and not with the range.
 func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
 		return err
 	}
-	s := d.firstPass(r, revision, count)
-	defer d.keepHits(s.hits)
+	stats := d.firstPass(r, revision, count)
+	defer d.keepHits(stats.hits)
 	switch {
-	case int64(len(s.hits)) == s.candidates:
-		err = d.appendHits(r, d.sortAndLimit(r, s.hits))
+	case int64(len(stats.hits)) == stats.candidates:
+		err = d.appendHits(r, d.sortAndLimit(r, stats.hits))
 	case r.sorts():
-		err = d.sortedRange(r, &s)
+		err = d.sortedRange(r, &stats)
 	default:
-		err = d.longRange(r, &s)
+		err = d.longRange(r, &stats)
 	}
-	d.endRange(s.more(r), s.count)
+	d.endRange(stats.more(r), stats.count)
 	return err
 }
 
@@ -83,58 +89,59 @@ func (d *draft) endRange(more bool, count int64) {
 
 // appendMoreAndCount appends the fields of a RangeResponse that follow its pairs.
 func appendMoreAndCount(b []byte, more bool, count int64) []byte {
-	return mvccwire.AppendInt(
-		mvccwire.AppendBool(b, etcdfield.RangeResponseMore, more),
-		etcdfield.RangeResponseCount,
-		count,
-	)
+	b = mvccwire.AppendBool(b, etcdfield.RangeResponseMore, more)
+	return mvccwire.AppendInt(b, etcdfield.RangeResponseCount, count)
 }
 
-// rangeStats is what a first pass over a range finds out. The candidates are the keys among which
-// the response is chosen: those that pass the filters. In the order of keys, that ends after
-// limit+1 of them. As in etcd, it also does for a sort target with neither order nor filter.
+// rangeStats is the result of the first pass over a range.
+//
+// The candidates are the keys that pass the filters, from which the response is chosen. If the
+// response is in the order of the keys, the pass stops gathering after limit+1 candidates. As in
+// etcd, it also does so for a request that has a sort target, but neither a sort order nor
+// a filter.
 type rangeStats struct {
 	revision          int64
 	count, candidates int64
 	hits              []hit       // the first candidates
-	responseSize      encodedSize // of the candidates up to the limit, as a response
+	responseSize      encodedSize // the size of a response with the candidates up to the limit
 	smallest, largest int64       // the sizes of the candidates' pairs
 	keyBytes          int64       // of all candidates
 }
 
-func (s *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
+// more reports whether the range has candidates beyond the limit.
+func (stats *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && stats.candidates > r.limit }
 
-// firstPass makes the first pass. It counts the work of the whole range here, because the count
-// decides whether a command is refused, and so must not depend on how much memory a replica has for
-// later passes.
+// firstPass counts and measures a range. All of the range's work is added to d.work here, and none
+// in later passes. The work decides whether a command is refused, so it must not depend on how much
+// memory a replica has for those passes.
 func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
-	s := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
+	stats := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
-		s.responseSize = noPairs
+		stats.responseSize = noPairs
 	}
 
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		d.noteLease(v, r.revision)
-		enough := r.countOnly || !needsAll && s.more(r)
+		enough := r.countOnly || !needsAll && stats.more(r)
 		if enough && len(r.end) > 0 {
-			s.count += count(span{key, r.end}, revision)
+			stats.count += count(span{key, r.end}, revision)
 			return false
 		}
-		s.count++
+		stats.count++
 		if !enough && r.admits(v) {
-			d.addCandidate(r, &s, hit{key, v})
+			d.addCandidate(r, &stats, hit{key, v})
 		}
 		return true
 	})
-	return s
+	return stats
 }
 
-// addCandidate adds a candidate to s.
-func (d *draft) addCandidate(r *rangeRequest, s *rangeStats, h hit) {
-	s.candidates++
-	if len(s.hits) < maxFirstPassHits {
-		s.hits = appendHit(s.hits, h)
+// addCandidate adds a candidate to stats.
+func (d *draft) addCandidate(r *rangeRequest, stats *rangeStats, h hit) {
+	stats.candidates++
+	if len(stats.hits) < maxFirstPassHits {
+		stats.hits = appendHit(stats.hits, h)
 	}
 	if r.target != byKey {
 		d.work += lookupSteps + boolToInt(r.target == byValue)*h.valueSteps()
@@ -145,24 +152,25 @@ func (d *draft) addCandidate(r *rangeRequest, s *rangeStats, h hit) {
 		size = int64(len(d.keyPair(r, h)))
 	}
 
-	s.smallest = min(s.smallest, size)
-	s.largest = max(s.largest, size)
-	s.keyBytes = s.keyBytes + int64(len(h.key))
+	stats.smallest = min(stats.smallest, size)
+	stats.largest = max(stats.largest, size)
+	stats.keyBytes += int64(len(h.key))
 	switch {
-	case s.more(r):
+	case stats.more(r): // beyond the limit, so not in the response
 	case r.keysOnly:
-		s.responseSize.addField(int(size))
+		stats.responseSize.addField(int(size))
 	default:
-		s.responseSize.addPair(size)
+		stats.responseSize.addPair(size)
 	}
 }
 
-// candidatesAgain yields the candidates of the first pass in the order of their keys.
-func (d *draft) candidatesAgain(r *rangeRequest, s *rangeStats) iter.Seq[hit] {
+// candidatesAgain scans the range again, and yields the candidates of the first pass in the order
+// of their keys. It leaves d.work as it was.
+func (d *draft) candidatesAgain(r *rangeRequest, stats *rangeStats) iter.Seq[hit] {
 	return func(yield func(hit) bool) {
 		defer func(work int64) { d.work = work }(d.work)
-		left := s.candidates
-		d.eachKey(r.span, s.revision, func(key []byte, v version) bool {
+		left := stats.candidates
+		d.eachKey(r.span, stats.revision, func(key []byte, v version) bool {
 			if !r.admits(v) {
 				return true
 			}
@@ -173,13 +181,13 @@ func (d *draft) candidatesAgain(r *rangeRequest, s *rangeStats) iter.Seq[hit] {
 }
 
 // longRange answers a range in the order of its keys, without gathering them.
-func (d *draft) longRange(r *rangeRequest, s *rangeStats) error {
-	build, err := d.reserveResponse(s.responseSize)
+func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
+	build, err := d.reserveResponse(stats.responseSize)
 	if !build {
 		return err
 	}
-	answered := *s
-	answered.candidates -= boolToInt(s.more(r))
+	answered := *stats
+	answered.candidates -= boolToInt(stats.more(r))
 	hits := d.candidatesAgain(r, &answered)
 	if !r.keysOnly {
 		d.appendManyPairs(etcdfield.RangeResponseKvs, int(answered.candidates), hits, d.peekRecord)
@@ -191,8 +199,8 @@ func (d *draft) longRange(r *rangeRequest, s *rangeStats) error {
 	return nil
 }
 
-// appendHit doubles a full slice. For a long range, append would allocate five times its
-// final size.
+// appendHit is append, but doubles a full slice. For a long range, append would allocate five times
+// the final size in all.
 func appendHit(hits []hit, h hit) []hit {
 	if len(hits) == cap(hits) {
 		hits = slices.Grow(hits, len(hits)+1)
@@ -212,7 +220,10 @@ func (d *draft) appendHits(r *rangeRequest, hits []hit) error {
 		return d.appendPairs(etcdfield.RangeResponseKvs, hits)
 	}
 	return d.appendList(etcdfield.RangeResponseKvs, func(yield func([]byte) bool) {
-		for i := 0; i < len(hits) && yield(d.keyPair(r, hits[i])); i++ {
+		for i := range hits {
+			if !yield(d.keyPair(r, hits[i])) {
+				return
+			}
 		}
 	})
 }

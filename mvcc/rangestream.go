@@ -37,10 +37,10 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 	return err
 }
 
-// StreamRange serves etcd's RangeStream for a RangeRequest. It calls ask with one query for each
-// chunk, so it works on any node, and a slow client holds nothing. All chunks are read at one
-// revision, and a compaction past it ends the stream with ErrCompacted. Only the last chunk has
-// more and count, and should get a header.
+// StreamRange serves etcd's RangeStream for a RangeRequest. It calls query once for each chunk, so
+// it works on any node, and a slow client holds no resources. All chunks are read at one revision,
+// and a compaction past it ends the stream with ErrCompacted. Only the last chunk has more and
+// count, and should get a header.
 func StreamRange(
 	message []byte,
 	query func(query []byte) ([]byte, error),
@@ -64,29 +64,31 @@ func StreamRange(
 		return send(mvccwire.Answer{Revision: c.revision, Message: appendMoreAndCount(c.pairs, c.more, c.count)}, true)
 	}
 
-	var first, count int64
+	var firstRevision, count int64
 	for {
 		c, err := queryChunk(&r, query)
 		if err != nil {
 			return err
 		}
-		if first == 0 {
-			first = c.revision
+		if firstRevision == 0 {
+			firstRevision = c.revision
 		}
 		if r.revision <= 0 {
-			r.revision = first
+			r.revision = firstRevision
 		}
 
-		count = count + c.count
+		// A request without a limit has 0, which goes negative here and so never reaches 0 again.
+		count += c.count
 		r.key = c.next
-		r.limit = r.limit - c.count
+		r.limit -= c.count
 		if c.more && r.limit != 0 {
-			if err := send(mvccwire.Answer{Revision: first, Message: c.pairs}, false); err != nil {
+			if err := send(mvccwire.Answer{Revision: firstRevision, Message: c.pairs}, false); err != nil {
 				return err
 			}
 			continue
 		}
 		if c.more {
+			// The limit is reached, but the count must cover the rest of the range too.
 			r.countOnly = true
 			rest, err := queryChunk(&r, query)
 			if err != nil {
@@ -94,7 +96,7 @@ func StreamRange(
 			}
 			count += rest.count
 		}
-		return send(mvccwire.Answer{Revision: first, Message: appendMoreAndCount(c.pairs, c.more, count)}, true)
+		return send(mvccwire.Answer{Revision: firstRevision, Message: appendMoreAndCount(c.pairs, c.more, count)}, true)
 	}
 }
 
@@ -106,6 +108,8 @@ type chunk struct {
 	next            []byte // the smallest key after them
 }
 
+// queryChunk asks for the next chunk of r. A count or a sorted range cannot be split, so it asks
+// for those with an ordinary Range.
 func queryChunk(r *rangeRequest, query func([]byte) ([]byte, error)) (c chunk, err error) {
 	op := mvccwire.OpRangeChunk
 	if r.countOnly || r.sorts() {

@@ -8,16 +8,21 @@ import (
 
 // These decide what mvccwire.OpRecover does, so they are part of the format.
 const (
-	// lostRevisions is more than the lost replicas can have added to a revision that is ahead of
-	// the clock. Package revisions has the same margin.
+	// lostRevisions is more revisions than the lost replicas can have added. It is the step for a
+	// keyspace whose revision is already beyond the one that the proposer has derived from the
+	// clock. Package revisions has the same margin.
 	lostRevisions = 1_000_000_000
-	// lostAuthChanges is more than they can have added to the Auth revision.
+	// lostAuthChanges is more than the lost replicas can have added to the Auth revision.
 	lostAuthChanges = 1_000_000
 )
 
-// recover carries out mvccwire.OpRecover. No alarm, quota, retirement or link refuses it, because
-// the group goes on in any case. It decides by the state at the end of the surviving log, which its
-// proposer cannot know.
+// recover carries out mvccwire.OpRecover, which a group applies when it goes on after losing its
+// quorum. The lost replicas may have acknowledged writes that the survivors lack. So recover jumps
+// past all revisions and Auth revisions that clients may have seen.
+//
+// No alarm, quota, retirement or link refuses the command, because the group goes on in any case.
+// The size of the jump depends on the state at the end of the surviving log, which the proposer
+// cannot know.
 func (d *draft) recover(message []byte) error {
 	n, err := parseNumbers(message)
 	if err != nil {
@@ -25,14 +30,17 @@ func (d *draft) recover(message []byte) error {
 	}
 
 	crashpoint.Here(crashpoint.RescueBumped)
-	// A token names the Auth revision of its login. One from the lost history would count again
-	// once that revision is reached, for whoever has the user's name by then.
+
+	// End all logins. A token names the Auth revision of its login, so one from the lost history
+	// would become valid again once that revision is reached, for whoever has the user's name
+	// by then.
 	if d.Auth.Revision != 0 {
 		d.Auth.Revision += lostAuthChanges
 		d.Auth.EnabledAt = d.Auth.Revision
 	}
 
-	// its revisions are those of the source, which it copies again
+	// A keyspace that follows a source does not jump. Its revisions are the source's, and it copies
+	// the lost ones again.
 	if l := d.currentLink(); l.Follows() {
 		d.setLink(l.InPlace(n[ownfield.RecoverTime]))
 		if !d.link.Replays() {

@@ -15,30 +15,43 @@ import (
 	"flotilla/internal/replica/repairapi"
 )
 
-// fragmentCodec encodes queries and fragments.
+// fragmentCodec encodes the queries and replies with which nodes exchange parts of their files.
 var fragmentCodec = records.Codec{SkipUnknown: true}
 
 // Mender returns the file repairer of this Store. The node uses it to repair its own files, and to
 // help its peers with theirs.
 func (s *Store) Mender() repairapi.FileRepairer { return storeRepairer{s} }
 
+// storeRepairer repairs the keyspace files of a running node, and helps its peers repair theirs.
+//
+// A damaged file has been set aside by then (damage.go), and the group's machine has begun empty.
+// The node has two ways to get the state back. Both use donors, which are the group's other files
+// on this node and those of its peers:
+//
+//   - Patch restores the damaged tree nodes in place, and puts the file back into use.
+//   - Stitch rebuilds the state into a new file, taking each range of keys (a fragment) from
+//     whichever file has it intact.
+//
+// Testify is the peer's side of both: it serves fragments.
 type storeRepairer struct{ *Store }
 
-// openFiles opens the files of g, without those that an earlier replica has left: its state may
-// have been outvoted.
+// openFiles opens the current file of g and those that were set aside as damaged. It leaves out
+// set-aside commits from before the index since. An earlier replica has left those, and its state
+// may have diverged from the majority's.
 func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode int) *salvageSet {
 	s.createMu.Lock()
 	own, path := fileOwner{s.cluster, g}, s.path(g)
 	s.createMu.Unlock()
-	h := openSalvageSet(own, mode, path, path+damagedAgainSuffix, path+damagedSuffix)
-	h.all = slices.DeleteFunc(h.all, func(r *salvagedCommit) bool {
-		return r.path != path && r.applied < int64(since)
+	files := openSalvageSet(own, mode, path, path+damagedAgainSuffix, path+damagedSuffix)
+	files.all = slices.DeleteFunc(files.all, func(commit *salvagedCommit) bool {
+		return commit.path != path && commit.applied < int64(since)
 	})
-	return h
+	return files
 }
 
-// Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that
-// it meets takes no replica out of service.
+// Testify implements repairapi.FileRepairer: it serves the fragments that a peer asks for in the
+// encoded fragmentQuery. It reads the files directly and not through the machine, so damage that it
+// meets does not take this replica out of service.
 func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{
@@ -56,57 +69,58 @@ func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
 
-	// A Stitch here holds the lock while it queries the requesting peer, so waiting for it would
-	// block both.
+	// Flush if the file is behind the requester's state, so that it has all the records that the
+	// requester needs. Only try the lock: a rebuild on this node holds it while it queries the
+	// requesting peer, so waiting for it would deadlock both.
 	if m := s.Lookup(g); m != nil && m.fileMu.TryLock() {
 		if m.stored.applied < requester.applied {
-			_ = m.flush() // without it, the file still has the older records
+			_ = m.flush() // if it fails, the file still has the older records
 		}
 		m.fileMu.Unlock()
 	}
-	h := s.openFiles(g, since, os.O_RDONLY)
-	defer h.close()
-	return fragmentCodec.Marshal(&fragmentReply{h.serve(q)}), nil
+	files := s.openFiles(g, since, os.O_RDONLY)
+	defer files.close()
+	return fragmentCodec.Marshal(&fragmentReply{files.serve(q)}), nil
 }
 
+// fragmentReply is the answer to a fragmentQuery, as it travels between nodes.
 type fragmentReply struct{ Fragments []fragment }
 
+// peerDonor returns a donor that sends its queries to a peer with ask. If the call fails or the
+// reply is malformed, the donor returns no fragments.
 func peerDonor(ask func([]byte) ([]byte, error)) donor {
 	return func(q fragmentQuery) []fragment {
-		var t fragmentReply
+		var decoded fragmentReply
 		reply, err := ask(fragmentCodec.Marshal(&q))
-		if err != nil || fragmentCodec.Unmarshal(reply, &t) != nil {
+		if err != nil || fragmentCodec.Unmarshal(reply, &decoded) != nil {
 			return nil
 		}
-		return t.Fragments
+		return decoded.Fragments
 	}
 }
 
-// tryCommits calls method for each commit from which the replica could start, until it succeeds.
-func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Machine, *repairer) error) error {
+// tryCommits calls repair for each commit in the group's files, the latest first, until one call
+// succeeds. It tries only commits from which the replica could continue: those that are at
+// job.Least or later, and ahead of the current machine.
+func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Machine, *repairer) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
 		return repairapi.ErrNoUsableFile
 	}
 
-	h := s.openFiles(job.Group, job.Since, mode)
-	defer h.close()
-	failures := h.err
-	for _, base := range h.all {
+	files := s.openFiles(job.Group, job.Since, mode)
+	defer files.close()
+	failures := files.err
+	for _, base := range files.all {
 		if at := flotilla.Index(base.applied); at < job.Least || at <= machine.Applied() {
 			break
 		}
-		others := salvageSet{
-			all: slices.DeleteFunc(slices.Clone(h.all), func(r *salvagedCommit) bool {
-				return r == base
-			}),
-		}
-		m := &repairer{base: base, donors: []donor{others.serve}, wait: job.Wait}
+		r := &repairer{base: base, donors: []donor{files.without(base).serve}, wait: job.Wait}
 		for _, ask := range job.Peers {
-			m.donors = append(m.donors, peerDonor(ask))
+			r.donors = append(r.donors, peerDonor(ask))
 		}
 
-		if err := method(machine, m); err == nil {
+		if err := repair(machine, r); err == nil {
 			return nil
 		} else if err != repairapi.ErrNoUsableFile {
 			failures = errors.Join(failures, fmt.Errorf("%s at entry %d: %w", base.path, base.applied, err))
@@ -115,41 +129,46 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Mach
 	return cmp.Or(failures, repairapi.ErrNoUsableFile)
 }
 
-// Patch implements repairapi.FileRepairer.
+// Patch implements repairapi.FileRepairer. It repairs the damaged tree nodes of a file in place,
+// and makes that file the group's again.
 func (s storeRepairer) Patch(job repairapi.Job) error {
-	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, m *repairer) error {
-		if !m.base.newest || s.isIncoherent(job.Group) {
+	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, r *repairer) error {
+		if !r.base.newest || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoUsableFile
 		}
-		repaired, left, err := m.patch(s.pool.Sync)
+		repaired, left, err := r.patch(s.pool.Sync)
 		if err != nil {
 			return err
 		} else if left > 0 {
-			return errors.Join(fmt.Errorf("%d tree nodes are repaired, and %d are not", repaired, left), m.base.ReadErr)
+			return errors.Join(fmt.Errorf("%d tree nodes are repaired, and %d are not", repaired, left), r.base.ReadErr)
 		}
 
-		if _, err := s.pool.RepairHeaders(m.base.path); err != nil {
+		// All tree nodes are intact. Make sure that the file also opens at the patched commit.
+		if _, err := s.pool.RepairHeaders(r.base.path); err != nil {
 			return err
 		}
-		v, metadata, err := s.pool.Load(m.base.path)
-		if err != nil || !bytes.Equal(metadata, m.base.Metadata) {
+		v, metadata, err := s.pool.Load(r.base.path)
+		if err != nil || !bytes.Equal(metadata, r.base.Metadata) {
 			return cmp.Or(err, errors.New("it opens at another commit"))
-		} else if err := v.File.RefreshHeaders(); err != nil {
+		}
+		if err := v.File.RefreshHeaders(); err != nil {
 			return err
 		}
 
-		if err := machine.replaceFile(m.base.path); err != nil {
+		if err := machine.replaceFile(r.base.path); err != nil {
 			return err
 		}
 		s.options.Logger.Info("a keyspace's file is intact, and is used again",
-			"group", job.Group, "file", m.base.path, "mended", repaired)
+			"group", job.Group, "file", r.base.path, "mended", repaired)
 		return nil
 	})
 }
 
-// replaceFile stops m, and makes the file at path that of the group's next machine.
+// replaceFile stops m, and moves the file at path to the machine's path. The node then reopens the
+// group's machine from that file.
 func (m *Machine) replaceFile(path string) error {
-	m.fileMu.Lock() // which keeps Close out, so no file comes back after its replica has left
+	// The lock keeps Close out, so that no file comes back after its replica has left the node.
+	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	m.dropRewrite()
 	m.mu.Lock()
@@ -169,43 +188,49 @@ func (m *Machine) replaceFile(path string) error {
 	if err := os.Rename(path, m.path()); err != nil {
 		return err
 	}
-	// this replaces any suspicion of the earlier file, and has load sync the directory
+
+	// This replaces any suspicion of the earlier file, and makes load sync the directory.
 	m.store.setSuspect(m.group, errors.New("it was repaired"))
 	return nil
 }
 
-// Stitch implements repairapi.FileRepairer. It goes through the state once without writing, because
-// a failed attempt is repeated.
+// Stitch implements repairapi.FileRepairer: it rebuilds the state from the intact fragments of all
+// files, and restores the machine from that state. It makes a dry run first, because the node
+// repeats failed attempts, and each would otherwise write most of a file.
 func (s storeRepairer) Stitch(job repairapi.Job) error {
-	return s.tryCommits(job, os.O_RDONLY, func(machine *Machine, m *repairer) error {
-		index := max(m.base.Live-m.base.size(), 0) // a restore has it twice for a while
-		if err := s.checkFreeSpace(m.base.Live + index); err != nil {
+	return s.tryCommits(job, os.O_RDONLY, func(machine *Machine, r *repairer) error {
+		// A restore holds the index twice for a while.
+		indexBytes := max(r.base.Live-r.base.size(), 0)
+		if err := s.checkFreeSpace(r.base.Live + indexBytes); err != nil {
 			return err
 		}
-		if err := m.writeComplete(io.Discard); err != nil {
+		if err := r.writeComplete(io.Discard); err != nil {
 			return err
 		}
 
-		r, w := io.Pipe()
-		defer r.Close() // in case Restore panics
+		// Stream the rebuilt state into Restore, as if it were a snapshot.
+		pipeReader, pipeWriter := io.Pipe()
+		defer pipeReader.Close() // in case Restore panics
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			w.CloseWithError(s.options.Guard.Do(job.Group, "repairing the file", func() error {
-				return m.writeComplete(w)
+			pipeWriter.CloseWithError(s.options.Guard.Do(job.Group, "repairing the file", func() error {
+				return r.writeComplete(pipeWriter)
 			}))
 		}()
-		err := machine.Restore(flotilla.Index(m.base.applied), r)
-		r.CloseWithError(err)
+		err := machine.Restore(flotilla.Index(r.base.applied), pipeReader)
+		pipeReader.CloseWithError(err)
 		<-written
 		if err == nil {
 			s.options.Logger.Info("a keyspace's file is rebuilt from the intact pieces of its replicas",
-				"group", job.Group, "index", m.base.applied)
+				"group", job.Group, "index", r.base.applied)
 		}
 		return err
 	})
 }
 
+// isIncoherent reports whether the file of g was set aside for damage that no checksum shows, such
+// as a missing record. Patching tree nodes cannot repair such a file.
 func (s *Store) isIncoherent(g flotilla.GroupID) bool {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()

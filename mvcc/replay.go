@@ -8,14 +8,14 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// divergence says which event of the source does not fit the copy. Its text becomes part of
-// the state.
+// divergence is an error that says which event of the source does not fit the copy, which is this
+// keyspace. Its text becomes part of the replicated state.
 type divergence string
 
 func (d divergence) Error() string { return string(d) }
 
-// diverges names the key in ASCII, because what %q prints depends on the Unicode tables of the Go
-// version.
+// diverges returns the divergence for key. It quotes the key in ASCII, because the text must be
+// equal on all replicas, and the output of %q depends on the Unicode tables of the Go version.
 func (d *draft) diverges(key []byte, what string) error {
 	const shown = 60
 	name := fmt.Sprintf("%+q", key[:min(len(key), shown)])
@@ -25,8 +25,8 @@ func (d *draft) diverges(key []byte, what string) error {
 	return divergence(fmt.Sprintf("at revision %d the key %s %s", d.Revision+1, name, what))
 }
 
-// recordDivergence ends the replay for good. The command that has met the divergence must have
-// been undone.
+// recordDivergence marks the link as diverged, which ends the replay permanently. The command that
+// has met the divergence must have been undone.
 func (d *draft) recordDivergence(reason divergence, command []byte) error {
 	var n [linkwire.ItemTime + 1]int64
 	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked it
@@ -40,7 +40,9 @@ func (d *draft) recordDivergence(reason divergence, command []byte) error {
 	return mvccwire.ErrDiverged
 }
 
-// replay carries out OpReplay. Its error is a Refusal or a divergence.
+// replay carries out OpReplay, with which a keyspace that follows a source stores that source's
+// changes. The message is a list of items: leases to grant or drop, compactions, and chunks of
+// revisions or users. The error is a Refusal or a divergence.
 func (d *draft) replay(message []byte) (err error) {
 	if !d.currentLink().Replays() {
 		return mvccwire.ErrLinkChanged
@@ -89,24 +91,27 @@ func fieldsOf(message []byte) fieldSource {
 	}
 }
 
+// replayChunk stores one revision of the source, or, if the chunk's revision is 0, its users and
+// roles. The chunk is either the whole message or one part of it (replayparts.go). A revision that
+// the keyspace has already is ignored.
 func (d *draft) replayChunk(item mvccwire.Fields) error {
-	p, err := linkwire.ReadChunk(item.Bytes)
+	chunk, err := linkwire.ReadChunk(item.Bytes)
 	apply := d.replayRevision
 	switch {
-	case err != nil || p.Revision < 0:
+	case err != nil || chunk.Revision < 0:
 		return mvccwire.ErrMalformed
-	case p.Revision == 0:
+	case chunk.Revision == 0:
 		apply = d.replaceUsers
-	case p.Revision <= d.Revision:
+	case chunk.Revision <= d.Revision:
 		return nil
-	case p.Revision > d.Revision+1:
+	case chunk.Revision > d.Revision+1:
 		return mvccwire.ErrOutOfOrder
 	}
 	if item.Number == linkwire.ItemWhole {
-		return apply(fieldsOf(p.Body))
+		return apply(fieldsOf(chunk.Body))
 	}
 
-	if err := d.addPart(p); err != nil || !p.Last {
+	if err := d.addPart(chunk); err != nil || !chunk.Last {
 		return err
 	}
 	if err := apply(d.stagedFields); err != nil {
@@ -147,6 +152,8 @@ func (d *draft) replayEvent(f mvccwire.Fields) error {
 	return d.replayPut(kv)
 }
 
+// replayPut stores a pair of the source, after checking that it continues the copy's history of
+// that key. If the pair's lease has not arrived yet, it creates one with a placeholder TTL.
 func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 	old, created := d.replaced(kv.Key), kv.ModRevision
 	if old.exists() {
@@ -175,6 +182,7 @@ func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 	return nil
 }
 
+// replayGrant creates a lease of the source, or corrects its TTL.
 func (d *draft) replayGrant(id, ttl int64) error {
 	ttl = max(ttl, 1)
 	switch l, found := d.lease(id); {
@@ -191,7 +199,8 @@ func (d *draft) replayGrant(id, ttl int64) error {
 	return nil
 }
 
-// replayDrop leaves a lease that has keys, because deleting them would spend a revision.
+// replayDrop removes a lease that has ended at the source. It leaves a lease that still has keys,
+// because deleting them would make a revision that the source does not have.
 func (d *draft) replayDrop(id int64) {
 	hasKeys := false
 	d.eachAttached(id, nil, func([]byte) bool {

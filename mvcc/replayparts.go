@@ -6,43 +6,47 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// One revision of the source can be far larger than a log entry, and readers must see all of it or
-// none. So its message arrives in parts, which wait in a table that no query reads. They belong to
-// the state, because a replica may restore a snapshot between two of them. The link counts them.
-// One message is staged at a time, and the first part of another replaces it.
+// A keyspace that follows a source replays the source's revisions (replay.go). One revision can be
+// far larger than a log entry, and readers must see all of it or none. So its message arrives in
+// parts, which are staged in a table that no query reads until the last has come. The parts belong
+// to the state, because a replica may restore a snapshot between two of them. The link records
+// their number, size and checksum. One message is staged at a time, and the first part of another
+// replaces it.
 
-func (d *draft) setStaged(s linkwire.Staged) {
+func (d *draft) setStaged(staged linkwire.Staged) {
 	l := *d.link
-	l.Staged = s
+	l.Staged = staged
 	d.setLink(l)
 }
 
-func (d *draft) addPart(p linkwire.Chunk) error {
-	if s := d.link.Staged; len(p.Body) == 0 {
+// addPart stages the next part of a message. It ignores a repetition of the last part, and refuses
+// a part that does not continue the staged ones.
+func (d *draft) addPart(part linkwire.Chunk) error {
+	if staged := d.link.Staged; len(part.Body) == 0 {
 		return mvccwire.ErrMalformed
-	} else if s.Parts == p.Index+1 && s.Sum == p.Sum {
+	} else if staged.Parts == part.Index+1 && staged.Sum == part.Sum {
 		return nil // a repetition
-	} else if p.Index == 0 {
+	} else if part.Index == 0 {
 		d.dropParts()
 	}
 
-	s := d.link.Staged
-	if p.Index != s.Parts || p.Sum != p.SumAfter(s.Sum) {
+	staged := d.link.Staged
+	if part.Index != staged.Parts || part.Sum != part.SumAfter(staged.Sum) {
 		return mvccwire.ErrOutOfOrder
 	}
 
-	// Parts do not count towards the quota, or a full keyspace could not delete. No message that
-	// could be applied is this large.
-	if s.Bytes-state.MaxAuth > max(d.quota(), d.size()) {
+	// Parts do not count towards the quota, or a full keyspace could not replay a large delete.
+	// They still need a bound, and no message that could be applied is this large.
+	if staged.Bytes-state.MaxAuth > max(d.quota(), d.size()) {
 		return mvccwire.ErrNoSpace
 	}
 
-	d.stage(len(p.Body))
-	d.set(partKey(d.key[:0], p.Index), p.Body)
+	d.stage(len(part.Body))
+	d.set(partKey(d.key[:0], part.Index), part.Body)
 	d.setStaged(linkwire.Staged{
-		Parts: s.Parts + 1,
-		Bytes: s.Bytes + int64(len(p.Body)),
-		Sum:   p.Sum,
+		Parts: staged.Parts + 1,
+		Bytes: staged.Bytes + int64(len(part.Body)),
+		Sum:   part.Sum,
 	})
 	return nil
 }
@@ -54,12 +58,14 @@ func (d *draft) dropParts() {
 	d.setStaged(linkwire.Staged{})
 }
 
-// stagedFields is the fieldSource of the staged message. It holds one part and one field in memory.
+// stagedFields is the fieldSource of the staged message. A field may span parts, so the incomplete
+// end of each part is carried over to the next. Only one part and one field are in memory at
+// a time.
 func (d *draft) stagedFields(use func(mvccwire.Fields) error) error {
 	var buffer []byte
 	for i := range d.link.Staged.Parts {
 		part := d.peek(partKey(d.key[:0], i))
-		if part == nil { // salvage has not found it
+		if part == nil { // a rescue of damaged files has lost this part
 			return mvccwire.ErrOutOfOrder
 		} else if len(buffer) > state.MaxRecord {
 			return mvccwire.ErrMalformed

@@ -11,7 +11,8 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// maxSourceAuthRevision leaves the Auth revision far from the limit of a state.
+// maxSourceAuthRevision bounds the Auth revision that a source may report, so that the keyspace's
+// own stays far below the highest that a state can hold.
 const maxSourceAuthRevision = 1 << 60
 
 // sourceUsers is the decoded message of linkwire.Users.
@@ -23,6 +24,7 @@ type sourceUsers struct {
 	size     int64
 }
 
+// add decodes one field of the message.
 func (s *sourceUsers) add(f mvccwire.Fields) error {
 	valid := true
 	switch f.Number {
@@ -35,10 +37,14 @@ func (s *sourceUsers) add(f mvccwire.Fields) error {
 		u, err := state.ReadUser(bytes.Clone(f.Bytes))
 		slices.Sort(u.Roles)
 		u.Roles = slices.Compact(u.Roles)
-		s.users[u.Name], s.size, valid = u, s.size+u.Size(), err == nil && u.Name != ""
+		s.users[u.Name] = u
+		s.size += u.Size()
+		valid = err == nil && u.Name != ""
 	case linkwire.UsersRole:
 		r, err := state.ReadRole(bytes.Clone(f.Bytes))
-		s.roles[r.Name], s.size, valid = r, s.size+r.Size(), err == nil && r.Name != ""
+		s.roles[r.Name] = r
+		s.size += r.Size()
+		valid = err == nil && r.Name != ""
 	default:
 		valid = false
 	}
@@ -51,50 +57,57 @@ func (s *sourceUsers) add(f mvccwire.Fields) error {
 	return nil
 }
 
-// replaceUsers makes the users and roles those of the source. Logins and caches go by the Auth
-// revision, so that rises with every change here, even if it then passes the source's.
+// replaceUsers replaces the users and roles of a keyspace with those of the source that it follows.
+// Logins and caches depend on the Auth revision, so every change here raises that revision, even if
+// it then passes the source's.
 func (d *draft) replaceUsers(fields fieldSource) error {
-	s := sourceUsers{users: map[string]state.User{}, roles: map[string]state.Role{}}
-	switch err := fields(s.add); {
+	source := sourceUsers{users: map[string]state.User{}, roles: map[string]state.Role{}}
+	switch err := fields(source.add); {
 	case err != nil:
 		return err
-	case s.enabled && !slices.Contains(s.users[state.Root].Roles, state.Root):
+	case source.enabled && !slices.Contains(source.users[state.Root].Roles, state.Root):
 		return mvccwire.ErrRootRoleMissing
-	case s.revision != 0 && s.revision < d.link.AuthRevision:
-		return nil
+	case source.revision != 0 && source.revision < d.link.AuthRevision:
+		return nil // the keyspace has newer users already
 	}
 
-	next := max(d.Auth.Revision+1, s.revision)
-	for name, u := range s.users {
+	// A user's logins stay valid unless its password has changed.
+	next := max(d.Auth.Revision+1, source.revision)
+	for name, u := range source.users {
 		u.Since = next
 		old, found := d.user(name)
 		if found && bytes.Equal(old.Hash, u.Hash) && old.NoPassword == u.NoPassword {
 			u.Since = old.Since
 		}
-		s.users[name] = u
+		source.users[name] = u
 	}
 
-	// All removals come first, so that the limit of the size holds at every step.
-	removed := removeOutdated(d, tableUsers, s.users, d.setUser) + removeOutdated(d, tableRoles, s.roles, d.setRole)
-	if err := cmp.Or(storeAll(d, s.users, d.setUser), storeAll(d, s.roles, d.setRole)); err != nil {
+	// Make all removals first, so that the limit on the size holds at every step. Afterwards source
+	// holds only the users and roles that must be stored.
+	removed := removeOutdated(d, tableUsers, source.users, d.setUser)
+	removed += removeOutdated(d, tableRoles, source.roles, d.setRole)
+	if err := cmp.Or(storeAll(d, source.users, d.setUser), storeAll(d, source.roles, d.setRole)); err != nil {
 		return err
 	}
-	if removed+len(s.users)+len(s.roles) > 0 || d.Auth.Enabled && !s.enabled || s.revision > d.authRevision() {
+	changed := removed+len(source.users)+len(source.roles) > 0
+	disables := d.Auth.Enabled && !source.enabled
+	if changed || disables || source.revision > d.authRevision() {
 		d.Auth.Revision = next
 	}
-	if s.enabled && !d.Auth.Enabled {
+	if source.enabled && !d.Auth.Enabled {
 		d.Auth.EnabledAt = d.Auth.Revision
 	}
 
 	l := *d.link
-	d.Auth.Enabled = s.enabled
-	l.AuthRevision = max(l.AuthRevision, s.revision)
+	d.Auth.Enabled = source.enabled
+	l.AuthRevision = max(l.AuthRevision, source.revision)
 	d.setLink(l)
 	return nil
 }
 
-// removeOutdated removes the entries of a table that differ from those wanted, and counts them. It
-// takes the equal ones out of wanted.
+// removeOutdated removes the entries of a table that wanted lacks or has in another form, and
+// returns their number. It deletes the unchanged entries from wanted, so that they are not
+// stored again.
 func removeOutdated[T interface{ Append([]byte) []byte }](
 	d *draft,
 	table byte,
@@ -117,6 +130,7 @@ func removeOutdated[T interface{ Append([]byte) []byte }](
 	return len(outdated)
 }
 
+// storeAll stores entries with set, in the order of their names, so that all replicas do the same.
 func storeAll[T interface{ Size() int64 }](d *draft, entries map[string]T, set func(string, *T) error) error {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		d.stage(int(entries[name].Size()))

@@ -16,32 +16,37 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Loss is what File.Rescue has found in no file. It is zero if the state is complete.
+// Loss describes the data that File.Rescue could not find in any file. It is zero if the rescued
+// state is complete.
 type Loss struct {
-	// Keys existed, and their values are gone. They are sorted. The state has a placeholder for
-	// each, with the right revisions, version and lease, so that later commands end as they did
-	// unless they compare its value.
+	// Keys lists, in order, the keys that existed and whose values are lost. The rescued state has
+	// a placeholder for each, with the original revisions, version and lease. So the later commands
+	// of the log have their original outcome, unless they compare the value.
 	Keys [][]byte
 	// Notes describe what is missing. There is one at least, unless the state is complete.
 	Notes []string
 	// Share is the part of the state's size that is missing, from 0 to 1.
 	Share float64
-	// Finish has commands that are to be applied after the rest of the log. They delete the
-	// placeholders that are left.
+	// Finish holds commands that the caller must apply after the rest of the log. They delete the
+	// placeholders that no later command has overwritten.
 	Finish [][]byte
-	// Unread is a read that the disk has failed. Another attempt may then find more.
+	// Unread is the error of a read that the disk failed, if there was one. Another attempt may
+	// then recover more.
 	Unread error
 }
 
 // lostValue is the value of a placeholder.
 const lostValue = "flotilla: this value was lost"
 
-// lostKey is a key whose last change no file has.
+// lostKey is a key whose latest version is known from the index, but whose record, which holds the
+// value, is intact in no file.
 type lostKey struct {
 	key []byte
 	version
 }
 
+// placeholder returns a record that stands in for the lost one. It has lostValue as its value. A
+// lost deletion has no value, so it is restored exactly.
 func (l lostKey) placeholder() state.Record {
 	kv := mvccwire.KeyValue{Key: l.key}
 	if l.exists() {
@@ -57,149 +62,154 @@ func (l lostKey) placeholder() state.Record {
 // deletePlaceholder returns a command that deletes key if it has lostValue.
 func (h *head) deletePlaceholder(key []byte) []byte {
 	const targetValue = 3 // etcd's Compare.VALUE
-	compare := mvccwire.AppendBytes(
-		mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetValue), etcdfield.CompareKey, key,
-	)
+	compare := mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetValue)
+	compare = mvccwire.AppendBytes(compare, etcdfield.CompareKey, key)
 	compare = mvccwire.AppendBytes(compare, etcdfield.CompareValue, []byte(lostValue))
-	op := mvccwire.AppendBytes(
-		nil,
-		etcdfield.RequestOpRequestDeleteRange,
-		mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, key),
-	)
+
+	deletion := mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, key)
+	op := mvccwire.AppendBytes(nil, etcdfield.RequestOpRequestDeleteRange, deletion)
+
 	txn := mvccwire.AppendBytes(nil, etcdfield.TxnRequestCompare, compare)
 	txn = mvccwire.AppendBytes(txn, etcdfield.TxnRequestSuccess, op)
 	if h.link != nil {
+		// A keyspace that follows a source refuses ordinary transactions.
 		return linkwire.Amend(txn)
 	}
 	return mvccwire.Request(mvccwire.OpTxn, txn)
 }
 
-// Rescue is WriteState for a damaged file. It takes what that lacks from the keyspace's files at
-// the paths others, which may be damaged too, as a running replica does from its peers. It writes
-// the state even if parts are missing, and says which.
+// Rescue is WriteState for a damaged file of a stopped node. It fills in the damaged parts from
+// others, the paths of other files of the same keyspace, as a running replica does from its peers.
+// Those files may be damaged too. Rescue writes the state even if parts of it are in no file, and
+// describes those parts in the Loss.
 func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
-	h := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, append([]string{f.Path}, others...)...)
-	defer h.close()
-	var m *repairer
-	for _, r := range h.all {
-		if !r.newest {
+	paths := append([]string{f.Path}, others...)
+	files := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, paths...)
+	defer files.close()
+
+	// Patch the newest commit of every file in memory, each with the help of all other commits.
+	// A patched file is a better donor too.
+	var own *repairer // the repairer of f itself
+	for _, commit := range files.all {
+		if !commit.newest {
 			continue
 		}
-		rest := salvageSet{
-			all: slices.DeleteFunc(slices.Clone(h.all), func(other *salvagedCommit) bool {
-				return other == r
-			}),
-		}
-		each := &repairer{
-			base:   r,
-			donors: []donor{rest.serve},
+		patcher := &repairer{
+			base:   commit,
+			donors: []donor{files.without(commit).serve},
 			wait:   func(int) error { return nil },
 		}
-		if _, _, err := each.patch(nil); err != nil {
+		if _, _, err := patcher.patch(nil); err != nil {
 			return Loss{}, err
 		}
-		if r.path == f.Path {
-			m = each
+		if commit.path == f.Path {
+			own = patcher
 		}
 	}
 
-	if m == nil {
-		return Loss{}, cmp.Or(offlineError(h.err), os.ErrNotExist)
+	if own == nil {
+		return Loss{}, cmp.Or(offlineError(files.err), os.ErrNotExist)
 	}
-	if err := f.checkIndex(m.base.applied); err != nil {
+	if err := f.checkIndex(own.base.applied); err != nil {
 		return Loss{}, err
 	}
-	if err := m.writeComplete(io.Discard); err == nil {
-		return Loss{}, m.writeComplete(to)
+
+	// A dry run shows whether the files add up to the complete state.
+	if err := own.writeComplete(io.Discard); err == nil {
+		return Loss{}, own.writeComplete(to)
 	} else if !errors.Is(err, errIncomplete) {
 		return Loss{}, err
 	}
 
-	loss, err := m.writePartial(to)
-	if errors.Is(h.err, syscall.EIO) {
-		loss.Unread = offlineError(h.err)
+	loss, err := own.writePartial(to)
+	if errors.Is(files.err, syscall.EIO) {
+		loss.Unread = offlineError(files.err)
 	}
 
-	for _, r := range h.all {
-		if r.ReadErr != nil && r.newest {
-			loss.Unread = r.ReadErr
+	for _, commit := range files.all {
+		if commit.ReadErr != nil && commit.newest {
+			loss.Unread = commit.ReadErr
 		}
 	}
 	return loss, err
 }
 
-// writePartial writes a state that is not complete.
-func (m *repairer) writePartial(to io.Writer) (Loss, error) {
-	// what a later state has removed would be missing without a gap, and so without a name
-	for i, ask := range m.donors {
-		m.donors[i] = func(q fragmentQuery) []fragment {
-			return slices.DeleteFunc(ask(q), func(p fragment) bool { return p.Ahead > 0 })
+// writePartial writes a state of which parts are lost, with placeholders for the lost values. It
+// makes two passes: the first finds out what is missing, and the second writes.
+func (r *repairer) writePartial(to io.Writer) (Loss, error) {
+	// Ignore fragments from newer replicas. They omit keys that were deleted since, and we could
+	// not report those keys as lost.
+	for i, ask := range r.donors {
+		r.donors[i] = func(q fragmentQuery) []fragment {
+			return slices.DeleteFunc(ask(q), func(f fragment) bool { return f.Ahead > 0 })
 		}
 	}
-	if err := m.writeState(state.NewWriter(io.Discard, m.base.Head), nil); err != nil {
+	if err := r.writeState(state.NewWriter(io.Discard, r.base.Head), nil); err != nil {
 		return Loss{}, err
 	}
 
-	missing := m.missing()
-	loss, lost, err := m.describeLoss()
+	missing := r.missing()
+	loss, lost, err := r.describeLoss()
 	if err != nil {
 		return Loss{}, err
 	}
 
-	w := state.NewWriter(to, m.base.Head)
-	if err := m.writeState(w, lost); err != nil {
+	w := state.NewWriter(to, r.base.Head)
+	if err := r.writeState(w, lost); err != nil {
 		return Loss{}, err
 	}
-	if m.missing() != missing {
+	if r.missing() != missing {
 		return Loss{}, errors.New("the files read differently from one time to the next: copy them to a healthy disk")
 	}
 	return loss, w.Close()
 }
 
-// describeLoss describes what writeState has not found. The table of latest versions shows which
-// keys' records lay in the gaps.
-func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
+// describeLoss describes the data that the last writeState did not find. It also returns the keys
+// that need a placeholder, in the order of their positions.
+func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 	addNote := func(format string, args ...any) {
 		loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...))
 	}
-	loss.Share = float64(m.missing()) / float64(max(m.base.size(), 1))
-	addNote("%d of %d bytes are intact in no file", m.missing(), m.base.size())
-	if n := m.base.leases - m.leases; n > 0 {
+	loss.Share = float64(r.missing()) / float64(max(r.base.size(), 1))
+	addNote("%d of %d bytes are intact in no file", r.missing(), r.base.size())
+	if n := r.base.leases - r.leases; n > 0 {
 		addNote("%d leases are gone, and their keys no longer expire", n)
 	}
-	if m.parts != m.base.currentLink().Staged.Parts {
+	if r.parts != r.base.currentLink().Staged.Parts {
 		addNote("a part of the next revision from the source is gone, so that revision and the later ones may be missing")
 	}
-	if m.authBytes != m.base.authBytes {
+	if r.authBytes != r.base.authBytes {
 		addNote("some users or roles are gone")
 	}
 
-	gaps := slices.DeleteFunc(m.gaps, func(gap span) bool { return gap.key[0] != tableRecords })
-	m.gaps = nil
+	// Keep the gaps in the table of records. r.gaps starts afresh, for the scan of the index below.
+	gaps := slices.DeleteFunc(r.gaps, func(gap span) bool { return gap.key[0] != tableRecords })
+	r.gaps = nil
 	if len(gaps) == 0 {
 		return loss, nil, nil
 	}
 
-	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), m.base.Revision)
+	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), r.base.Revision)
 	addNote("changes up to revision %d are missing from the history: compact it before anybody reads or watches it",
 		last)
-	err = m.each(tableKeys, func(key, value []byte) error {
-		v := readVersion(value)
-		at := recordKey(nil, v.position)
-		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int {
-			return bytes.Compare(gap.key, at)
-		})
-		if found || i > 0 && bytes.Compare(at, gaps[i-1].end) < 0 {
-			lost = append(lost, lostKey{key[1:], v})
-			if v.exists() {
-				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(
-					loss.Finish, m.base.deletePlaceholder(key[1:]),
-				)
-			}
+
+	// The index has the position of each key's latest record. A key is lost if that position lies
+	// in a gap.
+	err = r.each(tableKeys, func(indexKey, value []byte) error {
+		key, latest := indexKey[1:], readVersion(value)
+		if !inGap(gaps, recordKey(nil, latest.position)) {
+			return nil
+		}
+		lost = append(lost, lostKey{key, latest})
+		if latest.exists() {
+			loss.Keys = append(loss.Keys, key)
+			loss.Finish = append(loss.Finish, r.base.deletePlaceholder(key))
 		}
 		return nil
 	})
-	for _, gap := range m.gaps {
+
+	// Where the index has gaps too, the lost keys cannot be named.
+	for _, gap := range r.gaps {
 		end := "the last"
 		if gap.end[0] == tableKeys {
 			end = fmt.Sprintf("%q", gap.end[1:])
@@ -212,4 +222,12 @@ func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 		return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
 	})
 	return loss, lost, err
+}
+
+// inGap reports whether key lies in one of gaps, which are sorted and disjoint.
+func inGap(gaps []span, key []byte) bool {
+	i, found := slices.BinarySearchFunc(gaps, key, func(gap span, key []byte) int {
+		return bytes.Compare(gap.key, key)
+	})
+	return found || i > 0 && bytes.Compare(key, gaps[i-1].end) < 0
 }

@@ -22,7 +22,7 @@ const (
 	// maxLeaf is about the size of the largest leaf of the file. Copying a pair needs its leaf
 	// in memory.
 	maxLeaf = 2 << 20
-	// minGaps is how many gaps are filled at a time if there is no memory for more.
+	// minGaps is how many gaps appendManyPairs fills at a time if there is no memory for more.
 	minGaps = 4096
 	// minSortedPairs is the number of pairs from which reading them in the order of the file saves
 	// more than sorting them costs.
@@ -37,10 +37,10 @@ const (
 // and only their length is counted. A command then takes effect without a response. A query runs a
 // second time, with a buffer of the length that the first has found.
 type responseBuilder struct {
-	// the current response, at the start of a buffer that later responses go on using
+	// out is the current response. It lies at the start of a buffer whose rest later responses use.
 	out      []byte
-	outLimit int // the length at which it is too large
-	skipped  int // bytes that belong to it, but were left out
+	outLimit int // the greatest length that the response may have
+	skipped  int // bytes that belong to the response, but were left out
 }
 
 // length returns the length of the current response, had nothing been left out.
@@ -52,11 +52,12 @@ func (d *draft) beginResponse(limit int) {
 	d.skipped = 0
 }
 
-// endResponse returns the response, and leaves the rest of its buffer to the next.
+// endResponse returns the current response, or the refusal if err is one. It leaves the rest of the
+// buffer to the next response.
 func (d *draft) endResponse(err error) []byte {
 	response := slices.Clip(d.out)
 	if refusal, refused := err.(mvccwire.Refusal); refused {
-		// the buffer may be large, and must not be kept for this
+		// A refusal gets its own memory, so that it does not keep a large buffer alive.
 		response = make([]byte, mvccwire.AnswerHead)
 		d.out = d.out[:0]
 		response[0] = byte(refusal)
@@ -72,13 +73,14 @@ type encodedSize struct {
 	counted int64 // as they count towards the limit
 }
 
-// fieldBytes returns the length of a field of size bytes, whose number is below 16.
+// fieldBytes returns the encoded length of a protobuf field with size bytes of content: one byte
+// for a field number below 16, the varint of the length, and the content.
 func fieldBytes(size int64) int64 { return 1 + int64(bits.Len64(uint64(size)|1)+6)/7 + size }
 
 // addPair adds a stored pair, and addField anything else.
 func (e *encodedSize) addPair(size int64) {
-	e.bytes = e.bytes + fieldBytes(size)
-	e.counted = e.counted + size + pairFraming
+	e.bytes += fieldBytes(size)
+	e.counted += size + pairFraming
 }
 
 func (e *encodedSize) addField(size int) {
@@ -86,7 +88,7 @@ func (e *encodedSize) addField(size int) {
 	e.counted = e.bytes
 }
 
-// noPairs is the extent of an empty list of stored pairs.
+// noPairs is the size of an empty list of stored pairs.
 var noPairs = encodedSize{counted: responseTail}
 
 func (d *draft) checkLimit(e encodedSize) error {
@@ -96,20 +98,21 @@ func (d *draft) checkLimit(e encodedSize) error {
 	return nil
 }
 
-// reserveResponse reports whether the caller is to append items of that extent. If not, they were
-// counted as left out, or are too large.
+// reserveResponse makes room for items of the given size, and reports whether the caller is to
+// append them. If it reports false without an error, the items were counted in d.skipped instead.
 func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
 	}
 	needed := len(d.out) + int(e.bytes) + responseTail
 	switch {
-	case d.skipped > 0:
+	case d.skipped > 0: // the response is incomplete already
 	case e.bytes == 0 || needed <= cap(d.out):
 		return true, nil
-	case d.isQuery && len(d.out) > maxRegrown:
+	case d.isQuery && len(d.out) > maxRegrown: // measure the rest, and run the query again
 	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))):
-		// a transaction puts a few bytes around each response
+		// The buffer has a little to spare, because a transaction puts a few bytes around each
+		// response.
 		return true, nil
 	}
 	d.skipped += int(e.bytes)
@@ -152,7 +155,7 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	switch {
 	case !build:
 	case e.counted > chunkBytes/2:
-		// these would flood the cache
+		// So many pairs would flood the cache.
 		d.appendManyPairs(field, len(hits), slices.Values(hits), d.peekRecord)
 	case len(hits) >= minSortedPairs:
 		d.appendManyPairs(field, len(hits), slices.Values(hits), d.record)
@@ -172,9 +175,10 @@ type gap struct {
 
 const gapBytes = 24
 
-// appendManyPairs appends count pairs for which memory is reserved. It leaves a gap for each, and
-// fills the gaps in the order of the file, with read. So it reads no part of that twice, if there
-// is memory to record all gaps.
+// appendManyPairs appends count pairs for which reserveResponse has made room. The hits come in the
+// order of the response, but their records lie in the file in the order of their revisions. So it
+// leaves a gap for each pair, and then fills the gaps in the order of the file, with read. If there
+// is memory to record all gaps, it reads no part of the file twice.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
 	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
 		count /= 4

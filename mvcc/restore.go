@@ -71,19 +71,21 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	return m.classify(err)
 }
 
-// loader fills a new file. Records come in the file's order and are appended. The other tables
-// gather in a layer, which is the draft's data together with the scratch index.
+// loader fills a new file from a snapshot. Records come in the file's order, so they are appended
+// in batches. The entries of all other tables, the index, come in any order. They gather in the
+// draft's layer, move to the scratch index when that is too large, and are merged into the file
+// once, at the end.
 type loader struct {
 	draft
 	store    *Store
 	file     tree.Version
 	scratch  scratchIndex
 	records  tree.Batch
-	unsynced int64 // bytes of records
+	unsynced int64 // bytes of records that were written since the last sync
 }
 
-// layerShare is how many times more of the layer than of records a loader gathers. Each merge of it
-// may rewrite the whole index.
+// layerShare is how large the layer may grow, as a multiple of the limit for a batch of records. It
+// is large because each merge of the layer may rewrite the whole index.
 const layerShare = 8
 
 // Records are written in steps, so that the disk works while the next are read. Each merge rewrites
@@ -107,25 +109,27 @@ func (l *loader) addLease(lease Lease) error {
 	return l.spill(l.store.options.FlushBytes)
 }
 
-func (l *loader) addRecord(c state.Record) error {
-	kv, err := mvccwire.ReadKeyValue(c.KV)
+func (l *loader) addRecord(rec state.Record) error {
+	kv, err := mvccwire.ReadKeyValue(rec.KV)
 	if err != nil {
 		return err
 	}
 
 	old := l.latest(kv.Key)
-	v := version{position: position{c.Revision, c.Sub}}
-	if !c.Deleted {
+	v := version{position: position{rec.Revision, rec.Sub}}
+	if !rec.Deleted {
 		v.count = kv.Version
 		v.created = kv.CreateRevision
 		v.lease = kv.Lease
 	}
 
-	r := l.index(kv.Key, old, v, c.KV)
-	if c.Revision <= l.Compacted {
+	r := l.index(kv.Key, old, v, rec.KV)
+	if rec.Revision <= l.Compacted {
 		l.reclaimed = l.obsolete
-		// from an etcd that had not finished its compaction
-		if old.revision != 0 || c.Deleted && c.Revision < l.Compacted {
+
+		// This record or its predecessor is obsolete, so the snapshot comes from an etcd that had
+		// not finished its compaction. Sweep the file from its start.
+		if old.revision != 0 || rec.Deleted && rec.Revision < l.Compacted {
 			l.sweep.next, l.sweep.running = position{}, true
 		}
 	}
@@ -134,14 +138,16 @@ func (l *loader) addRecord(c state.Record) error {
 	return l.spill(l.store.options.FlushBytes)
 }
 
-// loadPart appends a part as it does a record, because their table is the next.
+// loadPart adds a staged part of a replay. Their table follows that of the records, so parts are
+// appended in the same way.
 func (l *loader) loadPart(index int64, body []byte) error {
 	l.key = partKey(l.key[:0], index)
 	l.records.Add(l.key, body)
 	return l.spill(l.store.options.FlushBytes)
 }
 
-// spill writes what has outgrown limit.
+// spill moves the layer to the scratch index, and the gathered records to the file, if they have
+// grown too large for limit.
 func (l *loader) spill(limit int64) (err error) {
 	l.undo = l.undo[:0]
 	if l.data.Err != nil {
@@ -156,6 +162,7 @@ func (l *loader) spill(limit int64) (err error) {
 	return l.writeRecords(limit)
 }
 
+// writeRecords appends the gathered records to the file if they exceed limit, or fill a step.
 func (l *loader) writeRecords(limit int64) (err error) {
 	size := l.records.Bytes()
 	if size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {
@@ -168,7 +175,8 @@ func (l *loader) writeRecords(limit int64) (err error) {
 	}
 	if l.unsynced > l.store.options.FlushBytes {
 		err = l.file.SyncAndVerify() // one large sync at the end would delay the syncs of the log
-		// or a large keyspace would push the others out of the page cache
+
+		// Evict the written pages, or a large keyspace would push the others out of the page cache.
 		l.file.File.Evict(l.unsynced)
 		l.unsynced = 0
 	}

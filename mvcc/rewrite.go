@@ -7,15 +7,17 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// rewrite copies the live part of a file into a new one, slice by slice. Commits go on meanwhile,
-// to both files. All of it runs under m.fileMu.
+// rewrite copies the live part of a file into a new one, slice by slice. The file is append-only,
+// so this is the only way to free the space of its garbage. Commits go on between the slices, to
+// both files. All of it runs under m.fileMu.
 type rewrite struct {
 	copy tree.Version
 	next []byte // the copy has all keys below this one
-	// bytes committed since the last slice; the next copies as many more, so that it outruns
-	// any writer
+	// pendingBytes counts the bytes that were committed since the last slice. The next call copies
+	// that many more, so that the rewrite outruns any writer.
 	pendingBytes int64
-	// if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
+	// If goal is not 0, the copy leaves out the history that a compaction at that revision has made
+	// obsolete (lowspace.go).
 	goal int64
 }
 
@@ -30,6 +32,8 @@ func (m *Machine) hasMuchGarbage() bool {
 	return stored.Garbage() > max(stored.Live, m.store.options.FlushBytes/32)
 }
 
+// rewriteSlice does one tick's share of the rewrite. It begins one if none is under way, and
+// installs the copy once that is complete. After an error the rewrite is dropped.
 func (m *Machine) rewriteSlice() error {
 	defer m.busyWith(choreRewrite)()
 	err := m.withFile(func(d *draft) error {
@@ -98,14 +102,17 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 				return false
 			}
 			left -= int64(len(key) + len(value))
-			return r.goal != 0 && !d.survivesSweep(key, value, r.goal) || yield(key, value)
+			if r.goal != 0 && !d.survivesSweep(key, value, r.goal) {
+				return true
+			}
+			return yield(key, value)
 		})
 	})
 	return err
 }
 
-// mirror repeats a commit in the part that is copied already. If that fails, the rewrite begins
-// again later.
+// mirror repeats a commit's changes in the part of the file that the rewrite has copied already. If
+// that fails, the rewrite is dropped, and begins again later.
 func (m *Machine) mirror(changes []tree.Entry, size int64) {
 	if r := m.rewrite; r != nil {
 		var err error

@@ -19,16 +19,17 @@ import (
 type caller struct {
 	limited bool   // Auth is on, and the caller is neither the owner nor has the role root
 	name    string // of a limited caller
-	user    []byte // its encoded state.User, or nil if there is no such user
+	user    []byte // the caller's encoded state.User, or nil if there is no such user
 
-	// What was found allowed last, for the next key of a transaction or a lease.
+	// The interval and the lease that were last found to be allowed. They save lookups for the next
+	// key of a transaction or a lease.
 	allowed [2]interval // by access
 	lease   int64
 }
 
-// readableInterval is an interval that a user may read at one Auth revision. A machine keeps the
-// last one that a query has found, because the seek costs a read of one key a tenth of its time,
-// and most keyspaces have one busy user. Commands never use it: their seeks count as work, which
+// readableInterval is an interval that a user may read at one Auth revision. A machine caches the
+// last one that a query has found, because the seek is a tenth of the time of reading one key, and
+// most keyspaces have one busy user. Commands never use the cache: their seeks count as work, which
 // must be the same on all replicas.
 type readableInterval struct {
 	revision uint64
@@ -36,7 +37,7 @@ type readableInterval struct {
 	interval
 }
 
-// maxReadable bounds the bytes of the keys in a readable.
+// maxReadable bounds the bytes of the keys in a readableInterval.
 const maxReadable = 1 << 10
 
 // identify sets d.caller for a request. It refuses a caller who may do nothing, such as one whose
@@ -44,13 +45,15 @@ const maxReadable = 1 << 10
 // permit functions below then check the rights.
 func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	d.caller = caller{}
-	// Until the first change of users or roles, a node of 0.2 may be a member. It would pass on a
-	// caller that a client has written, and apply the command without checking it.
+
+	// Until the first change of users or roles, a node of version 0.2 may be a member. It would
+	// pass on a caller field that a client has written, and apply the command without checking that
+	// field. All replicas must decide alike, so ignore the field here too.
 	if d.Auth.Revision == 0 && !d.isQuery && op != mvccwire.OpAuth {
 		return nil
 	}
 
-	c, _, found := mvccwire.CutCaller(message)
+	claimed, _, found := mvccwire.CutCaller(message)
 	switch {
 	case !found:
 		return nil
@@ -60,20 +63,21 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		op == mvccwire.OpRetire,
 		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
-	case !d.Auth.Enabled && !c.NeedsAuth:
+	case !d.Auth.Enabled && !claimed.NeedsAuth:
 		return nil
-	case c.Login != 0 && (c.User == "" || !d.Auth.Enabled):
+	case claimed.Login != 0 && (claimed.User == "" || !d.Auth.Enabled):
 		return mvccwire.ErrInvalidAuthToken
-	case c.User == "" && d.Auth.Enabled && op == mvccwire.OpAuth:
+	case claimed.User == "" && d.Auth.Enabled && op == mvccwire.OpAuth:
 		d.caller.limited = true // it may ask whether Auth is on
 		return nil
-	case c.User == "":
+	case claimed.User == "":
 		return mvccwire.ErrUserEmpty
 	case !d.Auth.Enabled:
 		return mvccwire.ErrInvalidAuthToken
 	}
 
-	user := d.get(userKey(d.key[:0], c.User))
+	// Pick the two fields out of the encoded user. Decoding all of it would allocate.
+	user := d.get(userKey(d.key[:0], claimed.User))
 	isRoot := false
 	since := d.Auth.EnabledAt
 	for f := (mvccwire.Fields{Rest: user}); f.Next(); {
@@ -83,12 +87,13 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		}
 	}
 
-	// A login from a later revision reaches a replica that is behind, where the name may still be
+	// A login names its Auth revision. It is invalid if it is older than the user's password. It is
+	// also refused if it is newer than this replica's state, where the name may still be
 	// somebody else's.
-	if c.Login != 0 && (user == nil || c.Login < since || c.Login > d.Auth.Revision) {
+	if claimed.Login != 0 && (user == nil || claimed.Login < since || claimed.Login > d.Auth.Revision) {
 		return mvccwire.ErrInvalidAuthToken
 	}
-	d.caller = caller{limited: !isRoot, name: c.User, user: user}
+	d.caller = caller{limited: !isRoot, name: claimed.User, user: user}
 	d.work = 0
 	return nil
 }
@@ -124,9 +129,9 @@ func (d *draft) permitAdmin() error {
 	return mvccwire.ErrPermissionDenied
 }
 
-// allowedUntil returns a key above key, up to which one of the caller's roles allows an access. It
-// is empty if there is no end. The seeks count as work of a command, since a user may have
-// thousands of roles.
+// allowedUntil finds a role of the caller that allows the access a to key, and returns the end of
+// the allowed interval. The end is empty if the interval has none. The seeks count as work of a
+// command, since a user may have thousands of roles.
 func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	last := &d.caller.allowed[a]
 	if last.has(key) {
@@ -165,6 +170,7 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 // permit refuses an access unless the caller's roles together allow it for every key that s could
 // hold. A range that ends before it begins holds none, and needs the right to its first key.
 func (d *draft) permit(a access, s span) error {
+	// Step from one allowed interval to the next, until one reaches the end of s.
 	for key := s.key; d.caller.limited; {
 		end, err := d.allowedUntil(a, key)
 		if err != nil || len(end) == 0 || string(s.end) != "\x00" && bytes.Compare(end, s.end) >= 0 {
@@ -175,8 +181,8 @@ func (d *draft) permit(a access, s span) error {
 	return nil
 }
 
-// permitLease refuses unless the caller has an access to every key of a lease. It looks at one key
-// in each allowed interval.
+// permitLease refuses unless the caller has the access a to every key of a lease. It checks one
+// key, and then skips to the end of the allowed interval that holds that key.
 func (d *draft) permitLease(a access, id int64) (err error) {
 	for next := []byte{}; d.caller.limited && id != 0 && next != nil && err == nil; {
 		first := next
@@ -265,6 +271,7 @@ func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 		op == mvccwire.OpLeaseInfo ||
 		op == mvccwire.OpSummary ||
 		op == mvccwire.OpLinkInfo:
+		// Every user may do these, and list the alarms.
 	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
 	default:
 		return d.permitAdmin()
@@ -311,7 +318,8 @@ func (d *draft) answerCredentials(message []byte) error {
 	return err
 }
 
-// credentials returns those of no user.
+// credentials returns the Credentials with only the fields that are about the keyspace, and about
+// no user.
 func (d *draft) credentials() mvccwire.Credentials {
 	c := mvccwire.Credentials{
 		Enabled:  d.Auth.Enabled,

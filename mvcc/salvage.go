@@ -15,61 +15,74 @@ import (
 // however large.
 const maxFragment = 512 << 10
 
-// salvagedCommit is one commit of a keyspace's file that may be damaged.
+// salvagedCommit is one commit of a keyspace's file that may be damaged. A file has two headers,
+// and so up to two commits. The Salvager reads the commit's tree, and head and sweep come from
+// its header.
 type salvagedCommit struct {
 	*tree.Salvager
 	head
 	sweep  sweep
 	path   string
-	newest bool // of the commits in its file
+	newest bool // whether it is the newer commit of its file
 }
 
-// salvageSet has the commits in some files of one keyspace, the latest state first. They serve one
-// goroutine.
+// salvageSet holds the commits found in several files of one keyspace, the latest state first. It
+// is the donor's side of a repair: serve answers the queries of a requester, which is the repairer
+// of another commit (stitch.go). It is not safe for concurrent use.
 type salvageSet struct {
 	all   []*salvagedCommit
 	files []*os.File
 	err   error // why files that exist are left out
 }
 
-// openSalvageSet opens those of paths that belong to own, with a flag of os.OpenFile.
+// openSalvageSet opens the files at paths that exist and belong to own. mode is a flag of
+// os.OpenFile.
 func openSalvageSet(own fileOwner, mode int, paths ...string) *salvageSet {
-	h := new(salvageSet)
+	set := new(salvageSet)
 	for _, path := range paths {
-		if err := h.add(own, mode, path); !errors.Is(err, fs.ErrNotExist) {
-			h.err = errors.Join(h.err, err)
+		if err := set.add(own, mode, path); !errors.Is(err, fs.ErrNotExist) {
+			set.err = errors.Join(set.err, err)
 		}
 	}
-	slices.SortStableFunc(h.all, func(a, b *salvagedCommit) int {
+	slices.SortStableFunc(set.all, func(a, b *salvagedCommit) int {
 		return cmp.Compare(b.applied, a.applied)
 	})
-	return h
+	return set
 }
 
-func (h *salvageSet) add(own fileOwner, mode int, path string) error {
+func (set *salvageSet) add(own fileOwner, mode int, path string) error {
 	fd, err := os.OpenFile(path, mode, 0)
 	if err != nil {
 		return err
 	}
 
-	h.files = append(h.files, fd)
+	set.files = append(set.files, fd)
 	commits, err := tree.OpenSalvagers(fd)
-	for i, c := range commits {
-		r := &salvagedCommit{Salvager: c, path: path, newest: i == 0}
-		r.head, r.sweep, err = readMetadata(c.Metadata)
+	for i, salvager := range commits {
+		commit := &salvagedCommit{Salvager: salvager, path: path, newest: i == 0}
+		commit.head, commit.sweep, err = readMetadata(salvager.Metadata)
 		if err != nil {
 			return err
 		}
-		if err := r.owner.check(path, own); err != nil {
+		if err := commit.owner.check(path, own); err != nil {
 			return err
 		}
-		h.all = append(h.all, r)
+		set.all = append(set.all, commit)
 	}
 	return err
 }
 
-func (h *salvageSet) close() {
-	for _, fd := range h.files {
+// without returns a set of all other commits. It shares the open files of the whole set, and need
+// not be closed.
+func (set *salvageSet) without(excluded *salvagedCommit) *salvageSet {
+	others := slices.DeleteFunc(slices.Clone(set.all), func(commit *salvagedCommit) bool {
+		return commit == excluded
+	})
+	return &salvageSet{all: others}
+}
+
+func (set *salvageSet) close() {
+	for _, fd := range set.files {
 		_ = fd.Close() // patches are synced
 	}
 }
@@ -78,27 +91,28 @@ func (h *salvageSet) close() {
 // so their fields keep their order.
 type fragmentQuery struct {
 	From, To []byte
-	// Metadata is that of the requester's commit. The entries are to be those of its state, and of
-	// one table.
+	// Metadata is the header metadata of the requester's commit. The donor returns only entries of
+	// that state. From and To must lie in one table.
 	Metadata []byte
-	// RawBytes, if not 0, asks instead for about so many bytes of unverified entries, whatever
-	// their state.
+	// RawBytes, if not 0, asks instead for about that many bytes of unverified entries, of any
+	// state. They serve to patch a leaf, whose checksum then verifies them.
 	RawBytes uint32
 }
 
-// fragment answers a query up to Reached. If Resume is above that, damage hides the keys between
-// the two.
+// fragment is one commit's answer to a fragmentQuery. It has the entries from the query's From up
+// to Reached. If Resume is above Reached, this commit cannot supply the keys between the two.
 type fragment struct {
 	Entries         []fragmentEntry
 	Reached, Resume []byte
-	// Ahead is 0 if Entries lacks nothing. Otherwise it is the index of a later state, which may
-	// have removed some.
+	// Ahead is 0 if Entries is complete. Otherwise it is the applied index of the donor's state,
+	// which is later than the requester's and may have removed some of the entries.
 	Ahead uint64
 }
 
 type fragmentEntry struct {
 	Key, Value []byte
-	// Unfiltered marks a record that the requester's compaction may have made obsolete.
+	// Unfiltered marks a record for which the donor could not tell whether it survives the
+	// requester's compaction. The requester must decide that.
 	Unfiltered bool
 }
 
@@ -106,20 +120,22 @@ type fragmentEntry struct {
 // donor returns none.
 type donor func(fragmentQuery) []fragment
 
-func (h *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
+// serve is the donor for the set's commits. It stops at the first commit that gives a complete
+// fragment.
+func (set *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 	requester, _, err := readMetadata(q.Metadata)
 	if err != nil || bytes.Compare(q.From, q.To) >= 0 {
 		return nil
 	}
 
-	for _, r := range h.all {
+	for _, commit := range set.all {
 		switch {
-		case q.RawBytes > 0 && r.newest:
-			fragments = append(fragments, r.readUnverified(q))
+		case q.RawBytes > 0 && commit.newest:
+			fragments = append(fragments, commit.readUnverified(q))
 		case q.RawBytes == 0 && len(q.From) > 0:
-			p := r.read(q.From, q.To, &requester)
-			fragments = append(fragments, p)
-			if p.Ahead == 0 && bytes.Compare(p.Reached, q.From) > 0 {
+			f := commit.read(q.From, q.To, &requester)
+			fragments = append(fragments, f)
+			if f.Ahead == 0 && bytes.Compare(f.Reached, q.From) > 0 {
 				return fragments
 			}
 		}
@@ -127,29 +143,30 @@ func (h *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 	return fragments
 }
 
-func (r *salvagedCommit) readUnverified(q fragmentQuery) (p fragment) {
+// readUnverified answers a query with RawBytes. It includes entries of damaged leaves.
+func (c *salvagedCommit) readUnverified(q fragmentQuery) (f fragment) {
 	left := int(min(q.RawBytes, maxFragment))
-	r.ScanUnverified(q.From, q.To, func(key, value []byte) bool {
-		p.Entries = append(p.Entries, fragmentEntry{Key: bytes.Clone(key), Value: bytes.Clone(value)})
+	c.ScanUnverified(q.From, q.To, func(key, value []byte) bool {
+		f.Entries = append(f.Entries, fragmentEntry{Key: bytes.Clone(key), Value: bytes.Clone(value)})
 		left -= len(key) + len(value)
 		return left > 0
 	})
-	return p
+	return f
 }
 
-// read returns entries that the state of requester has, and never any other but those marked as
-// unfiltered.
-func (r *salvagedCommit) read(from, to []byte, requester *head) (p fragment) {
-	end, resume, complete := r.coverage(from, to, requester)
+// read returns a fragment of the entries with from <= key < to. Each of its entries is either part
+// of the requester's state, or is marked as Unfiltered.
+func (c *salvagedCommit) read(from, to []byte, requester *head) (f fragment) {
+	end, resume, complete := c.coverage(from, to, requester)
 	if bytes.Compare(end, from) <= 0 {
 		return fragment{Reached: from, Resume: resume}
 	}
 	if !complete {
-		p.Ahead = uint64(r.applied)
+		f.Ahead = uint64(c.applied)
 	}
 
 	left := maxFragment
-	p.Reached, p.Resume = r.Scan(from, end, func(key, value []byte) bool {
+	f.Reached, f.Resume = c.Scan(from, end, func(key, value []byte) bool {
 		if left <= 0 {
 			return false
 		}
@@ -159,41 +176,48 @@ func (r *salvagedCommit) read(from, to []byte, requester *head) (p fragment) {
 		case tableLeases:
 			belongs = readLease(0, value).Stamp <= requester.Stamp
 		case tableRecords:
-			belongs, known = r.survives(readRecord(key, value), requester.Compacted)
+			belongs, known = c.survives(readRecord(key, value), requester.Compacted)
 		}
 		if belongs || !known {
-			p.Entries = append(p.Entries, fragmentEntry{bytes.Clone(key), bytes.Clone(value), !known})
+			f.Entries = append(f.Entries, fragmentEntry{bytes.Clone(key), bytes.Clone(value), !known})
 		}
 		return true
 	})
-	return p
+	return f
 }
 
-// coverage returns up to which key r can supply entries of the requester's state, and whether it
-// then has all of them. If it cannot supply from, it may be able to again from resume on.
-func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, complete bool) {
+// coverage tells which part of the range [from, to) this commit can supply for the requester's
+// state. It can supply the keys below end, and complete says whether it has all of those. If it
+// cannot supply from itself, then end <= from, and it may be able to supply the keys from
+// resume on.
+//
+// Most tables change in place, so they serve only if both states have the same version of them.
+func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, complete bool) {
 	switch from[0] {
 	case tableUsers, tableRoles:
-		complete = r.Auth.Revision == requester.Auth.Revision
+		complete = c.Auth.Revision == requester.Auth.Revision
 	case tableParts:
-		complete = r.currentLink().Staged == requester.currentLink().Staged
+		complete = c.currentLink().Staged == requester.currentLink().Staged
 	case tableKeys:
-		complete = r.Revision == requester.Revision
+		complete = c.Revision == requester.Revision
 	case tableLeases:
-		// Each grant and renewal takes a new stamp. So a lease that a later state has with an old
-		// stamp was there all the time.
-		complete = r.Stamp == requester.Stamp && r.leases == requester.leases
-		if r.applied > requester.applied {
+		// Each grant and renewal takes a new stamp. So if a later state has a lease whose stamp is
+		// not newer than the requester's, the requester's state has that lease too.
+		complete = c.Stamp == requester.Stamp && c.leases == requester.leases
+		if c.applied > requester.applied {
 			return to, to, complete
 		}
 	case tableRecords:
-		// A record never changes. But a sweep may have removed it.
-		end = minKey(to, revisionKey(min(r.Revision, requester.Revision)+1))
-		if r.sweep.goal <= max(requester.Compacted, 0) || bytes.Compare(from, revisionKey(r.sweep.goal+1)) >= 0 {
+		// A record never changes, so any commit that has it can supply it. But this commit's sweep
+		// may have removed records that the requester's state still has.
+		end = minKey(to, revisionKey(min(c.Revision, requester.Revision)+1))
+		if c.sweep.goal <= max(requester.Compacted, 0) || bytes.Compare(from, revisionKey(c.sweep.goal+1)) >= 0 {
 			return end, to, true
 		}
-		// Deletions at the compact revision add nothing to the size, so nobody would notice that
-		// they are missing.
+
+		// Supply no possibly incomplete fragment for the requester's compact revision. Its
+		// deletions add nothing to the state's size, so the requester would not notice that they
+		// are missing.
 		after := revisionKey(requester.Compacted + 1)
 		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
 			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
@@ -207,26 +231,29 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 	return from, to, false
 }
 
-// survives is draft.survives, if r can decide that.
-func (r *salvagedCommit) survives(c record, compacted int64) (survives, known bool) {
+// survives reports whether a compaction at the revision compacted keeps rec, as draft.survives
+// does. known is false if this commit is too old to tell, or if its index is damaged at that key.
+func (c *salvagedCommit) survives(rec record, compacted int64) (survives, known bool) {
 	switch {
-	case c.revision > compacted || r.sweep.reached(compacted):
+	case rec.revision > compacted || c.sweep.reached(compacted):
 		return true, true
-	case c.deleted && c.revision < compacted:
+	case rec.deleted && rec.revision < compacted:
 		return false, true
-	case r.Revision < compacted:
+	case c.Revision < compacted:
 		return false, false
 	}
-	key := c.decode().Key
-	v, known := r.firstVersion(latestKey(nil, key), append(latestKey(nil, key), 0))
+	key := rec.decode().Key
+	v, known := c.firstVersion(latestKey(nil, key), append(latestKey(nil, key), 0))
 	if known && v.revision > compacted {
-		v, known = r.firstVersion(historyKey(nil, key, endOf(compacted)), historyKey(nil, key, position{}))
+		v, known = c.firstVersion(historyKey(nil, key, endOf(compacted)), historyKey(nil, key, position{}))
 	}
-	return v.position == c.position, known
+	return v.position == rec.position, known
 }
 
-func (r *salvagedCommit) firstVersion(from, to []byte) (v version, known bool) {
-	reached, resume := r.Scan(from, to, func(_, value []byte) bool {
+// firstVersion returns the first version that the index has in [from, to), or the zero version if
+// there is none. known is false if damage hides the answer.
+func (c *salvagedCommit) firstVersion(from, to []byte) (v version, known bool) {
+	reached, resume := c.Scan(from, to, func(_, value []byte) bool {
 		v = readVersion(value)
 		return false
 	})

@@ -7,12 +7,14 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// scratchIndex holds the index of a file that is being restored, once that has outgrown the memory.
+// scratchIndex holds the index (all tables but the records) of a file that is being restored, once
+// the index has outgrown the memory.
 //
 // Records come by revision, so their keys may come in any order, and each merge may write the whole
 // index again. In the new file that garbage would grow with the square of the size, and a keyspace
-// could not be rebuilt on the disk that has held it. So the index is built in files without a name,
-// each of which is freed when the next is complete, and goes to the new file once.
+// could not be rebuilt on the disk that has held it. So the index is built in temporary files,
+// which are unlinked as soon as they are open. Each is freed when the next is complete, and the
+// finished index is copied to the new file once.
 type scratchIndex struct {
 	store     *Store
 	path      string
@@ -20,7 +22,8 @@ type scratchIndex struct {
 	scattered bool // a merge has left much garbage, so each further layer makes a new file
 }
 
-// add merges a layer into the index.
+// add merges a layer into the index: in place while that leaves little garbage, and otherwise by
+// copying both into a fresh temporary file.
 func (x *scratchIndex) add(layer tree.Layer) (err error) {
 	old := x.version
 	x.scattered = x.scattered || old.Garbage() > old.Live/4

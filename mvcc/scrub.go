@@ -13,13 +13,14 @@ const (
 	// scrubSlice is how much of a file is read between two pauses. No view is held during a pause,
 	// so a slow scrub keeps neither layers in memory nor a replaced file on the disk.
 	scrubSlice = 256 << 10
-	// scrubOpening is what the opening of a file and its headers count as. It paces a node with
-	// thousands of tiny files.
+	// scrubOpening is how many bytes opening a file and checking its headers count as. It paces a
+	// node with thousands of tiny files.
 	scrubOpening = 16 << 10
 )
 
-// Scrub implements flotilla.KeyspaceFiles. A machine whose file is damaged ends, as if a read had
-// found the damage. Damage that was repaired from the page cache is only counted.
+// Scrub implements flotilla.KeyspaceFiles. It reads all files to find damage early, and calls wait
+// after each slice. A machine whose file is damaged stops, as if a read had found the damage.
+// Damage that could be repaired from the page cache is only counted.
 func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
 	for _, g := range s.Groups() {
 		m := s.Lookup(g)
@@ -30,7 +31,8 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		var stop error
 		failed := s.options.Guard.Attempt(g, "the scrub", func() error {
 			return m.scrub(func(n int64) bool {
-				bytes, stop = bytes+n, wait(int(n))
+				bytes += n
+				stop = wait(int(n))
 				return stop == nil
 			})
 		})
@@ -58,7 +60,8 @@ func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 	defer m.closeIdle()
 
 	var from []byte
-	// A writer may add keys faster than they are read. What it adds is left to the next pass.
+	// Bound the pass, because a writer may add keys faster than they are read. The rest is left to
+	// the next pass.
 	for left := 2*stored.Live + scrubSlice; left > 0; {
 		next, n, err := m.scrubFrom(from)
 		if err != nil || !proceed(n) || next == nil {

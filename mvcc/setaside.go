@@ -19,8 +19,8 @@ import (
 // suffixes follow fileSuffix.
 const (
 	// damagedSuffix marks a damaged file until it is repaired or replaced. If the replacement is
-	// damaged before it is complete, it gets damagedAgainSuffix, and so does each later one in its
-	// place. So a bad disk keeps two files of a keyspace at most.
+	// damaged before it is complete, it gets damagedAgainSuffix, and each later damaged replacement
+	// overwrites that one. So a bad disk keeps at most two damaged files of a keyspace.
 	damagedSuffix      = ".damaged"
 	damagedAgainSuffix = ".damaged-again"
 	// foreignSuffix is followed by the cluster, group and index of the file. Only an operator
@@ -38,7 +38,8 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 // SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers,
 // even if that is intact.
 func (m *Machine) SetAside() error {
-	// otherwise it is closed, or the file is suspect already
+	// Mark the file as suspect, so that Close keeps it. After any other failure, the machine is
+	// closed or its file is suspect already.
 	if err := m.failure(); err == nil || guard.Aborted(err) {
 		m.store.setSuspect(m.group, errors.New("its replica is rebuilt"))
 	}
@@ -95,9 +96,9 @@ func (s *Store) Leftovers() []flotilla.GroupID {
 	return slices.Sorted(maps.Keys(s.leftovers))
 }
 
-// DropLeftovers removes those files of g. replacement is the group's machine, which must have
-// caught up with the group. It is nil if the keyspace has left this node. If the group has another
-// machine by now, or that one has failed, nothing is removed.
+// DropLeftovers removes the files for which Leftovers lists g. replacement is the group's machine,
+// which must have caught up with the group, or nil if the keyspace has left this node. If the group
+// has another machine by now, or if replacement has failed, nothing is removed.
 func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 	paths := []string{s.path(g) + damagedAgainSuffix, s.path(g) + damagedSuffix}
 	if replacement == nil {

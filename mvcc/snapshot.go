@@ -30,7 +30,8 @@ func (m *Machine) freeze() (flotilla.Frozen, error) {
 	return flushed{&frozen{m, d}}, nil
 }
 
-// compareFormat must change with any version that writes another state after the same commands.
+// compareFormat names the encoding of the states that replicas compare. It must change with any
+// version that writes a different state after the same commands.
 const compareFormat = "keyspace 1"
 
 // FreezeToCompare implements flotilla.Comparable. Unlike Freeze it flushes nothing, so Apply does
@@ -76,6 +77,7 @@ func (m *Machine) Latest() (index flotilla.Index, revision int64) {
 // packages, which must not change its alarms.
 func (m *Machine) Head() state.Head { return m.view.Load().Head }
 
+// frozen implements flotilla.Frozen with a draft, which holds its view and file until Close.
 type frozen struct {
 	machine *Machine
 	draft   *draft
@@ -100,15 +102,19 @@ func (f *frozen) Close() error {
 	return nil
 }
 
-// writeState leaves the stream without its end if a read fails.
+// writeState writes the draft's state as a stream of package state. If a read fails, the stream
+// gets no end, so no reader accepts it.
 func (d *draft) writeState(to io.Writer) error {
 	_, err := d.writeSegment(to, nil, math.MaxInt)
 	return err
 }
 
-// writeSegment writes the part of the state that begins at from: the key of a lease, record or part
-// in the file, or nil for the head. Once it has read limit bytes of those, it returns the key of
-// the next one. At the end of the state it returns nil.
+// writeSegment writes one segment of the state's stream. The stream has the head, the users and
+// roles, the leases, the records that survive the compaction, and the staged parts.
+//
+// from is nil for the first segment, and otherwise the key in the map of the lease, record or part
+// to begin with. After reading limit bytes of those, writeSegment returns the key at which the next
+// segment begins. At the end of the state it returns nil.
 func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte, err error) {
 	d.data.Once = true
 	var w *state.Writer

@@ -14,9 +14,10 @@ const (
 	// valueOverhead is the memory of a kept value besides its bytes.
 	valueOverhead = 96
 
-	// A sort with a limit keeps only the best keys once it has seen this many. Up to there, ties
-	// come out as in etcd. Beyond maxSortedByCommand a transaction has used up its steps, so no
-	// later operation depends on the order of ties.
+	// A sort with a limit gathers at most this many candidates, and then drops all but the best.
+	// Below that number, ties come out in the same order as in etcd. A transaction with more than
+	// maxSortedByCommand candidates has used up its steps, so no later operation depends on the
+	// order of its ties.
 	maxSortedByQuery   = 1 << 16
 	maxSortedByCommand = 1 << 20
 )
@@ -24,34 +25,38 @@ const (
 // sorts reports whether the response to r has another order than that of the keys.
 func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
 
-// sortedRange answers a range that sorts, and that has more candidates than the first pass
-// has kept.
-func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
+// sortedRange answers a sorted range that has more candidates than the first pass (range.go) has
+// kept. It gathers them in a second pass. With a limit, it sorts and cuts the list whenever that is
+// full, so its memory is bounded.
+func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 	defer func() { d.scratch = 0 }()
-	each, capacity := int64(hitBytes), s.candidates
+	bytesPerHit, capacity := int64(hitBytes), stats.candidates
 	if r.keysOnly {
-		// a key keeps its node of the tree in memory
-		each += s.keyBytes/s.candidates + recordOverhead
+		// A key keeps its tree node in memory.
+		bytesPerHit += stats.keyBytes/stats.candidates + recordOverhead
 	}
-	if !s.more(r) { // all are answered, so the length of the response needs no sort
-		if err := d.checkLimit(s.responseSize); err != nil {
+
+	// All candidates are in the response, so its length is known without a sort. If there is no
+	// memory, only count that length.
+	if !stats.more(r) {
+		if err := d.checkLimit(stats.responseSize); err != nil {
 			return err
-		} else if d.skipped > 0 || !d.reserveScratch(capacity*each) {
-			d.skipped += int(s.responseSize.bytes)
+		} else if d.skipped > 0 || !d.reserveScratch(capacity*bytesPerHit) {
+			d.skipped += int(stats.responseSize.bytes)
 			return nil
 		}
 	} else {
-		if err := d.checkLimit(encodedSize{counted: r.limit * s.smallest}); err != nil {
+		if err := d.checkLimit(encodedSize{counted: r.limit * stats.smallest}); err != nil {
 			return err
 		}
-		capacity = min(capacity, max(d.sortedAtOnce(r, s), r.limit+r.limit/4))
-		if err := d.requireScratch(capacity * each); err != nil {
+		capacity = min(capacity, max(d.sortedAtOnce(r, stats), r.limit+r.limit/4))
+		if err := d.requireScratch(capacity * bytesPerHit); err != nil {
 			return err
 		}
 	}
 
 	hits := make([]hit, 0, capacity)
-	for h := range d.candidatesAgain(r, s) {
+	for h := range d.candidatesAgain(r, stats) {
 		if len(hits) == cap(hits) {
 			hits = d.sortAndLimit(r, hits)
 			if r.target == byKey {
@@ -68,14 +73,14 @@ func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 
 // sortedAtOnce returns how many candidates a sort with a limit may gather before it drops
 // the worst.
-func (d *draft) sortedAtOnce(r *rangeRequest, s *rangeStats) int64 {
-	switch longest := (encodedSize{counted: responseTail + r.limit*(s.largest+pairFraming)}); {
+func (d *draft) sortedAtOnce(r *rangeRequest, stats *rangeStats) int64 {
+	switch longest := (encodedSize{counted: responseTail + r.limit*(stats.largest+pairFraming)}); {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
-	case s.smallest != s.largest && d.checkLimit(longest) != nil:
-		// the order of ties may decide whether the command is refused, so it must be that of
-		// every version
-		return s.candidates
+	case stats.smallest != stats.largest && d.checkLimit(longest) != nil:
+		// The order of ties may decide whether the response is too large, and so whether the
+		// command is refused. Sort all candidates together, as every release does.
+		return stats.candidates
 	}
 	return maxSortedByCommand
 }
@@ -95,7 +100,8 @@ func (d *draft) sortAndLimit(r *rangeRequest, hits []hit) []hit {
 	return hits
 }
 
-// sort is unstable in the way of package sort, so that ties come out as in etcd.
+// sort orders hits by r's target. It uses the same unstable algorithm as package sort, so that ties
+// come out as in etcd.
 func (d *draft) sort(r *rangeRequest, hits []hit) {
 	defer func(scratch int64) { d.scratch = scratch }(d.scratch)
 	valueOf := d.valueCache()
@@ -116,8 +122,8 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 	})
 }
 
-// valueCache returns a function that reads values. Those that it has no memory to keep are read
-// again each time.
+// valueCache returns a function that reads the value of a record, and keeps it for later
+// comparisons. Values for which there is no memory are read again each time.
 func (d *draft) valueCache() func(position) []byte {
 	values := map[position][]byte{}
 	used := 0
@@ -136,7 +142,8 @@ func (d *draft) valueCache() func(position) []byte {
 			}
 		}
 		if !full {
-			values[p], used = value, used+len(value)+valueOverhead
+			values[p] = value
+			used += len(value) + valueOverhead
 		}
 		return value
 	}

@@ -9,11 +9,12 @@ import (
 // segmentBytes is how much of a file a source reads for one segment.
 const segmentBytes = 1 << 20
 
-// flushed is a frozen state that lies wholly in the machine's file, so that a snapshot can refer
-// to it.
+// flushed is a frozen state that lies wholly in the machine's file. A snapshot of it can refer to
+// the file, and need not copy the state.
 type flushed struct{ *frozen }
 
-// Source returns the state for such a snapshot. It stays valid after Close.
+// Source returns a reader of the state, with which such a snapshot is sent to a peer later. It
+// stays valid after Close.
 func (f flushed) Source() snapshotstream.Source {
 	d := f.draft
 	return &source{machine: f.machine, view: view{head: d.head, data: d.data.Map, sweep: d.sweep}}

@@ -27,34 +27,37 @@ const (
 // errIncomplete says that the files that are available do not add up to a state.
 var errIncomplete = errors.New("a part of the state is intact in none of the files that were read")
 
-// repairer recovers the state of one commit of a damaged file, with the help of other files. It has
-// two methods. patch restores the bytes of single nodes. writeState stitches the state together
-// from whichever file has each fragment.
+// repairer recovers the state of one commit of a damaged file, the base, with the help of donors,
+// which serve the entries of other files (salvage.go). It has two ways to do so. patch restores the
+// bytes of single tree nodes. writeState rebuilds the state, taking each range of keys (a fragment)
+// from whichever file has it. A range that no file has is a gap.
 //
-// The files may be at other indexes, and may have swept more or less. The invariants:
+// The other files may be at other indexes, and may have swept more or less history. The invariants:
 //
 //   - A patch has the checksum that the parent of its node holds.
-//   - A stitched entry comes from a leaf with the right checksum, and is part of the base's state
+//   - A rebuilt entry comes from a leaf with the right checksum, and is part of the base's state
 //     (salvagedCommit.read).
-//   - So a stitched state can only lack entries. It lacks none if it has the size and the number of
-//     leases in the base's header.
+//   - So a rebuilt state can only lack entries. It lacks none if it has the size and the number of
+//     leases that the base's header gives.
 type repairer struct {
 	base   *salvagedCommit
 	donors []donor
-	wait   func(bytes int) error
+	// wait paces the repair. It is told the bytes that were read, and its error ends the work.
+	wait func(bytes int) error
 
 	gaps []span // the ranges of the map that no file had, in the order in which they were met
-	// What writeState has found.
+	// These count the data that the last writeState has found.
 	leases, parts, authBytes, recordBytes int64
 }
 
-// patch is tree.Salvager.Patch.
-func (m *repairer) patch(sync func(*os.File) error) (repaired, left int, err error) {
-	return m.base.Patch(tree.Donors{Fetch: m.fetchUnverified, Payload: payload, Wait: m.wait}, sync)
+// patch repairs the damaged tree nodes of the base: in its file, or only in memory if sync is nil.
+// See tree.Salvager.Patch.
+func (r *repairer) patch(sync func(*os.File) error) (repaired, left int, err error) {
+	return r.base.Patch(tree.Donors{Fetch: r.fetchUnverified, Payload: payload, Wait: r.wait}, sync)
 }
 
-// payload is the length of a record's pair. The numbers before it depend on when the file was last
-// restored.
+// payload returns the length of a record's pair, which is equal in all files, or 0 for an entry
+// that is no record. The numbers before the pair depend on when the file was last restored.
 func payload(e tree.Entry) int {
 	if len(e.Key) != recordKeyBytes || e.Key[0] != tableRecords {
 		return 0
@@ -62,22 +65,24 @@ func payload(e tree.Entry) int {
 	return len(readRecord(e.Key, e.Value).pair)
 }
 
-func (m *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
+// fetchUnverified implements tree.Donors.Fetch. It asks for nothing beyond the base's last record
+// or staged part, which donors with a later state would have.
+func (r *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
 	q := fragmentQuery{
 		From:     from,
-		To:       minKey(to, revisionKey(m.base.Revision+1)),
-		Metadata: m.base.Metadata,
+		To:       minKey(to, revisionKey(r.base.Revision+1)),
+		Metadata: r.base.Metadata,
 		RawBytes: uint32(size + extraRawBytes),
 	}
-	if parts := m.base.currentLink().Staged.Parts; parts > 0 {
+	if parts := r.base.currentLink().Staged.Parts; parts > 0 {
 		q.To = minKey(to, partKey(nil, parts))
 	}
 
 	return func(yield func([]tree.Entry) bool) {
-		for _, ask := range m.donors {
-			for _, p := range ask(q) {
-				entries := make([]tree.Entry, len(p.Entries))
-				for i, e := range p.Entries {
+		for _, ask := range r.donors {
+			for _, f := range ask(q) {
+				entries := make([]tree.Entry, len(f.Entries))
+				for i, e := range f.Entries {
 					entries[i] = tree.Entry{Key: e.Key, Value: e.Value}
 				}
 				if !yield(entries) {
@@ -89,123 +94,141 @@ func (m *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.En
 }
 
 // each yields the entries of a table that any file has, and records the gaps.
-func (m *repairer) each(table byte, yield func(key, value []byte) error) error {
+func (r *repairer) each(table byte, yield func(key, value []byte) error) error {
 	from, to := []byte{table}, []byte{table + 1}
 	if table == tableRecords {
-		to = revisionKey(m.base.Revision + 1)
+		to = revisionKey(r.base.Revision + 1)
 	}
 
 	for bytes.Compare(from, to) < 0 {
-		p, size := m.next(from, to), 0
-		for _, e := range p.Entries {
+		f, size := r.next(from, to), 0
+		for _, e := range f.Entries {
 			if err := yield(e.Key, e.Value); err != nil {
 				return err
 			}
 			size += len(e.Key) + len(e.Value)
 		}
-		if err := m.wait(size); err != nil {
+		if err := r.wait(size); err != nil {
 			return err
 		}
-		if len(m.gaps) > maxGaps {
+		if len(r.gaps) > maxGaps {
 			return errIncomplete
 		}
-		from = p.Reached
+		from = f.Reached
 	}
 	return nil
 }
 
-// next returns the best fragment that begins at from. It reaches beyond from, if only by passing
-// a gap.
-func (m *repairer) next(from, to []byte) fragment {
-	q := fragmentQuery{From: from, To: to, Metadata: m.base.Metadata}
+// next returns the best fragment that begins at from. It takes the first complete one, asking the
+// base before the donors. Failing that, it takes the one from the earliest later state. If there is
+// none, it records a gap and returns an empty fragment that spans it. So the result always reaches
+// beyond from.
+func (r *repairer) next(from, to []byte) fragment {
+	q := fragmentQuery{From: from, To: to, Metadata: r.base.Metadata}
 	own := func(q fragmentQuery) []fragment {
-		return []fragment{m.base.read(q.From, q.To, &m.base.head)}
+		return []fragment{r.base.read(q.From, q.To, &r.base.head)}
 	}
 	var partial *fragment
-	for _, ask := range append([]donor{own}, m.donors...) {
-		for _, p := range ask(q) {
-			p = m.filter(p, q)
+	for _, ask := range append([]donor{own}, r.donors...) {
+		for _, f := range ask(q) {
+			f = r.filter(f, q)
 			switch {
-			case bytes.Compare(p.Reached, from) <= 0:
-				if bytes.Compare(p.Resume, from) > 0 {
-					to = minKey(to, p.Resume)
+			case bytes.Compare(f.Reached, from) <= 0:
+				// This file lacks from. Ask again from the key at which it can resume.
+				if bytes.Compare(f.Resume, from) > 0 {
+					to = minKey(to, f.Resume)
 				}
-			case p.Ahead == 0:
-				return p
-			case partial == nil || p.Ahead < partial.Ahead:
-				partial = &p
+			case f.Ahead == 0:
+				return f
+			case partial == nil || f.Ahead < partial.Ahead:
+				partial = &f
 			}
 		}
 	}
 
-	if partial != nil { // it serves only until a better file can go on
-		return m.filter(*partial, fragmentQuery{From: from, To: to})
+	// Use the incomplete fragment only up to the key at which a better file can resume.
+	if partial != nil {
+		return r.filter(*partial, fragmentQuery{From: from, To: to})
 	}
-	if last := len(m.gaps) - 1; last >= 0 && bytes.Equal(m.gaps[last].end, from) {
-		m.gaps[last].end = to
+	if last := len(r.gaps) - 1; last >= 0 && bytes.Equal(r.gaps[last].end, from) {
+		r.gaps[last].end = to
 	} else {
-		m.gaps = append(m.gaps, span{from, to})
+		r.gaps = append(r.gaps, span{from, to})
 	}
 	return fragment{Reached: to}
 }
 
-// filter cuts p down to what q has asked for, and drops the records that the base knows to be
-// obsolete. The fragment ends before one of which the base does not know that either. A malformed
-// fragment becomes empty.
-func (m *repairer) filter(p fragment, q fragmentQuery) fragment {
-	all := p.Entries
-	p.Entries, p.Reached = nil, minKey(p.Reached, q.To)
+// filter cuts f down to the range of q, and decides about its unfiltered records by the base's
+// index. It drops the records that the base's compaction has made obsolete, and ends the fragment
+// before a record for which the base cannot tell either. A malformed fragment becomes empty.
+func (r *repairer) filter(f fragment, q fragmentQuery) fragment {
+	all := f.Entries
+	f.Entries, f.Reached = nil, minKey(f.Reached, q.To)
 	for _, e := range all {
-		if bytes.Compare(e.Key, p.Reached) >= 0 {
+		if bytes.Compare(e.Key, f.Reached) >= 0 {
 			break
 		}
 		table := q.From[0]
-		if bytes.Compare(e.Key, q.From) < 0 ||
-			table == tableRecords && len(e.Key) != recordKeyBytes ||
-			table == tableLeases && len(e.Key) != leaseKeyBytes ||
-			table == tableParts && len(e.Key) != partKeyBytes {
+		if bytes.Compare(e.Key, q.From) < 0 || !hasValidLength(table, e.Key) {
 			return fragment{}
 		}
 		if e.Unfiltered && table == tableRecords {
-			indexed := *m.base
-			// its own sweep says nothing about the record of another file
+			indexed := *r.base
+
+			// Force a lookup in the index. That the base's own sweep has finished says nothing
+			// about a record from another file.
 			indexed.sweep.running = true
 			if survives, known := indexed.survives(readRecord(e.Key, e.Value), indexed.Compacted); !known {
-				p.Reached, p.Resume = e.Key, append(slices.Clip(e.Key), 0)
+				f.Reached, f.Resume = e.Key, append(slices.Clip(e.Key), 0)
 				break
 			} else if !survives {
 				continue
 			}
 		}
-		p.Entries = append(p.Entries, fragmentEntry{Key: e.Key, Value: e.Value})
+		f.Entries = append(f.Entries, fragmentEntry{Key: e.Key, Value: e.Value})
 	}
-	return p
+	return f
 }
 
-// writeComplete writes the base's state as a stream of package state. If any of it is missing, the
-// stream gets no end.
-func (m *repairer) writeComplete(to io.Writer) error {
-	w := state.NewWriter(to, m.base.Head)
-	if err := m.writeState(w, nil); err != nil {
+// hasValidLength checks the length of a key, for the tables whose keys have a fixed one.
+func hasValidLength(table byte, key []byte) bool {
+	switch table {
+	case tableRecords:
+		return len(key) == recordKeyBytes
+	case tableLeases:
+		return len(key) == leaseKeyBytes
+	case tableParts:
+		return len(key) == partKeyBytes
+	}
+	return true
+}
+
+// writeComplete writes the base's state as a stream of package state. If any of it is missing, it
+// returns errIncomplete and leaves the stream without its end, so that no reader accepts it.
+func (r *repairer) writeComplete(to io.Writer) error {
+	w := state.NewWriter(to, r.base.Head)
+	if err := r.writeState(w, nil); err != nil {
 		return err
 	}
-	if !m.isComplete() {
+	if !r.isComplete() {
 		return errors.Join(
-			fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, m.missing(), m.base.size()),
-			m.base.ReadErr,
+			fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, r.missing(), r.base.size()),
+			r.base.ReadErr,
 		)
 	}
 	return w.Close()
 }
 
-// writeState writes what the files have of the state, without an end. It adds a placeholder for
-// each of lost, which rise by position.
-func (m *repairer) writeState(w *state.Writer, lost []lostKey) error {
-	m.gaps = nil
-	m.leases = 0
-	m.parts = 0
-	m.authBytes = 0
-	m.recordBytes = 0
+// writeState writes as much of the base's state as the files have, and does not close w. It adds a
+// placeholder record for each key in lost, which must be sorted by position.
+func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
+	r.gaps = nil
+	r.leases = 0
+	r.parts = 0
+	r.authBytes = 0
+	r.recordBytes = 0
+
+	// fillBelow writes the placeholders that belong before key.
 	fillBelow := func(key []byte) (err error) {
 		for ; err == nil && len(lost) > 0 && bytes.Compare(recordKey(nil, lost[0].position), key) < 0; lost = lost[1:] {
 			err = w.Record(lost[0].placeholder())
@@ -216,57 +239,58 @@ func (m *repairer) writeState(w *state.Writer, lost []lostKey) error {
 		switch key[0] {
 		case tableUsers:
 			u, err := state.ReadUser(value)
-			m.authBytes += u.Size()
+			r.authBytes += u.Size()
 			return cmp.Or(err, w.User(u))
 		case tableRoles:
-			r, err := state.ReadRole(value)
-			m.authBytes += r.Size()
-			return cmp.Or(err, w.Role(r))
+			role, err := state.ReadRole(value)
+			r.authBytes += role.Size()
+			return cmp.Or(err, w.Role(role))
 		case tableLeases:
-			m.leases++
+			r.leases++
 			return w.Lease(readLease(readOrdered(key[1:]), value))
 		}
 
-		r := readRecord(key, value)
-		if !r.deleted || r.revision > m.base.Compacted {
-			m.recordBytes += int64(len(r.pair)) + recordOverhead
+		rec := readRecord(key, value)
+		if !rec.deleted || rec.revision > r.base.Compacted {
+			r.recordBytes += int64(len(rec.pair)) + recordOverhead
 		}
 
 		return cmp.Or(fillBelow(key), w.Record(state.Record{
-			Revision: r.revision,
-			Sub:      r.sub,
-			Deleted:  r.deleted,
-			KV:       r.pair,
+			Revision: rec.revision,
+			Sub:      rec.sub,
+			Deleted:  rec.deleted,
+			KV:       rec.pair,
 		}))
 	}
 	for _, table := range []byte{tableUsers, tableRoles, tableLeases, tableRecords} {
-		if err := m.each(table, write); err != nil {
+		if err := r.each(table, write); err != nil {
 			return err
 		}
 	}
 
-	if err := fillBelow([]byte{tableRecords + 1}); err != nil || m.base.currentLink().Staged.Parts == 0 {
+	if err := fillBelow([]byte{tableRecords + 1}); err != nil || r.base.currentLink().Staged.Parts == 0 {
 		return err
 	}
-	return m.each(tableParts, func(key, value []byte) error {
-		m.parts++
+	return r.each(tableParts, func(key, value []byte) error {
+		r.parts++
 		return w.Part(readOrdered(key[1:]), value)
 	})
 }
 
 // missing returns how much of the state's size writeState has not found.
-func (m *repairer) missing() int64 {
-	return m.base.size() - m.recordBytes - m.leases*leaseOverhead - m.authBytes
+func (r *repairer) missing() int64 {
+	return r.base.size() - r.recordBytes - r.leases*leaseOverhead - r.authBytes
 }
 
-// isComplete reports whether writeState has found all. A gap may have hidden only obsolete records,
-// or none. The size shows that, except at the compact revision, whose deletions it does not count.
-func (m *repairer) isComplete() bool {
-	first := revisionKey(m.base.Compacted)
-	end := revisionKey(m.base.Compacted + 1)
+// isComplete reports whether writeState has found the whole state. A gap does not mean a loss,
+// because it may have hidden only obsolete records, or none. So the size decides. The exception is
+// a gap at the compact revision, whose deletions do not count in the size.
+func (r *repairer) isComplete() bool {
+	first := revisionKey(r.base.Compacted)
+	end := revisionKey(r.base.Compacted + 1)
 	uncounted := func(gap span) bool {
 		return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0
 	}
-	return m.missing() == 0 && m.leases == m.base.leases && m.parts == m.base.currentLink().Staged.Parts &&
-		(m.base.Compacted <= 0 || !slices.ContainsFunc(m.gaps, uncounted))
+	return r.missing() == 0 && r.leases == r.base.leases && r.parts == r.base.currentLink().Staged.Parts &&
+		(r.base.Compacted <= 0 || !slices.ContainsFunc(r.gaps, uncounted))
 }

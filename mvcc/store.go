@@ -34,8 +34,8 @@ const (
 	// cacheBytes bounds the cached nodes of all files, and the cached counts. It holds the latest
 	// versions of two million short keys.
 	cacheBytes = 128 << 20
-	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves save
-	// enough writing to be worth their reads.
+	// A file counts as large from largeFileShare times Options.FlushBytes. In a large file, small
+	// leaves save enough writing to be worth their additional reads.
 	largeFileShare = 8
 	// maxFlushBytes keeps a layer, which may grow to 15 times Options.FlushBytes, within the 16 GiB
 	// that it can address.
@@ -79,7 +79,7 @@ type Store struct {
 	// Set by Open.
 	dir     string
 	options Options
-	// the goroutines that do maintenance in addition to Tick's own
+	// helpers is how many goroutines do maintenance in addition to Tick's own.
 	helpers        int
 	batchResponses int                // maxBatchResponses, except in tests
 	syncDir        func(string) error // fileutil.SyncDir, except in tests
@@ -100,12 +100,13 @@ type Store struct {
 
 	// createMu is held while a machine is created, or the files without one are removed. So no file
 	// is removed under a new machine.
-	createMu   sync.Mutex
-	closed     bool
-	cluster    wire.ClusterID            // zero before Identify
-	leftovers  map[flotilla.GroupID]bool // see Leftovers
-	incoherent map[flotilla.GroupID]bool // those of leftovers with damage that no checksum shows
-	listed     bool                      // leftovers includes those of earlier processes
+	createMu  sync.Mutex
+	closed    bool
+	cluster   wire.ClusterID            // zero before Identify
+	leftovers map[flotilla.GroupID]bool // see Leftovers
+	// incoherent marks the leftovers whose damage no checksum shows.
+	incoherent map[flotilla.GroupID]bool
+	listed     bool // leftovers includes those of earlier processes
 
 	// mu guards the fields below. No other lock is taken under it.
 	mu       sync.RWMutex
@@ -128,10 +129,9 @@ func Open(dir string, o Options) (*Store, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.Guard = cmp.Or(o.Guard, &guard.Guard{Log: o.Logger})
 	memory := cmp.Or(o.Memory, math.MaxInt64)
-	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1)), cmp.Or(
-		o.MaxDirtyBytes, min(256<<20, memory/16),
-	)
+	o.FlushBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1))
 	o.FlushBytes = min(o.FlushBytes, maxFlushBytes)
+	o.MaxDirtyBytes = cmp.Or(o.MaxDirtyBytes, min(256<<20, memory/16))
 	if o.FreeSpace == nil {
 		o.FreeSpace = fileutil.FreeSpace
 	}
@@ -145,8 +145,10 @@ func Open(dir string, o Options) (*Store, error) {
 	s.helpers = int(min(int64(runtime.GOMAXPROCS(0)/helperProcessors), o.Memory/helperMemory))
 	s.leftovers = map[flotilla.GroupID]bool{}
 	s.suspects = map[flotilla.GroupID]error{}
-	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(runtimeutil.OpenFiles()/4, 4096)), (*os.File).Sync
 	s.incoherent = map[flotilla.GroupID]bool{}
+
+	s.pool.MaxOpen = cmp.Or(o.MaxOpenFiles, min(runtimeutil.OpenFiles()/4, 4096))
+	s.pool.Sync = (*os.File).Sync
 	s.pool.ReadBack = !o.NoSync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
 	s.pool.Hot = func(key []byte) bool { // every write reads these tables
@@ -226,8 +228,8 @@ func (s *Store) forget(m *Machine) {
 	}
 }
 
-// Close flushes and closes all files. Call it after Host.Close. What a full disk does not take is
-// left to the log.
+// Close flushes and closes all files. Call it after Host.Close. A flush that fails on a full disk
+// is no error, because the log still has those changes.
 func (s *Store) Close() (err error) {
 	for _, g := range s.Groups() {
 		if m := s.Lookup(g); m != nil && m.failure() == nil {
@@ -256,8 +258,8 @@ func (s *Store) Abandon() {
 	}
 }
 
-// prune removes the files of groups that nobody has asked for. A crash during the removal of a
-// replica leaves one behind.
+// prune removes the files of groups that have no machine and are not among the leftovers. A crash
+// during the removal of a replica leaves such a file behind.
 func (s *Store) prune() {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()

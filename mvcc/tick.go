@@ -12,7 +12,7 @@ import (
 const TicksPerSecond = 10
 
 const (
-	// a change is flushed after one to three times this, depending on its group
+	// A change is flushed after one to three times flushTicks, depending on its group.
 	flushTicks = 30 * TicksPerSecond
 	idleTicks  = 5 * TicksPerSecond  // an unused file is closed after this
 	graceTicks = 2 * TicksPerSecond  // compacted history stays this long, for Tail
@@ -32,14 +32,16 @@ const (
 // maintenanceTask names the maintenance in the report of a panic.
 const maintenanceTask = "the maintenance of the file"
 
-// maintenancePlan has the ticks at which a machine's maintenance tasks are due, or 0.
+// maintenancePlan schedules the three tasks on a machine's file: the flush writes changes from
+// memory, the sweep removes compacted history, and the rewrite copies a file that is mostly
+// garbage. Times are numbers of ticks, and 0 means that nothing is planned.
 type maintenancePlan struct {
 	flush, sweep int64
-	sweepGoal    int64 // of that sweep
-	pendingBytes int64 // bytes that it has yet to pass; negative while it is ahead
+	sweepGoal    int64 // the compact revision of the planned sweep
+	pendingBytes int64 // bytes that the sweep owes; negative while it is ahead
 	retry        int64 // after a failure, no maintenance task is tried before this tick
 	retryRewrite int64 // likewise for a rewrite, which needs much more space than the rest
-	largeNeeds   int64 // the space below which the last large batch is known not to fit
+	largeNeeds   int64 // the least free space with which the last large batch may fit
 	shortfall    shortfall
 }
 
@@ -56,8 +58,11 @@ func (s *Store) Tick() {
 	s.mu.Lock()
 	s.active, s.woken = append(s.active, s.woken...), nil
 	s.mu.Unlock()
-	var served []*Machine // they go to the end of the queue
-	average := s.dirty.Load() / int64(max(len(s.active), 1))
+
+	// Visit each active machine. One that gets maintenance moves to served, and from there to the
+	// end of the queue. One that has become idle leaves the queue.
+	var served []*Machine
+	averageDirty := s.dirty.Load() / int64(max(len(s.active), 1))
 	var helpers errgroup.Group
 	helpers.SetLimit(s.helpers)
 	s.active = slices.DeleteFunc(s.active, func(m *Machine) (leaves bool) {
@@ -67,10 +72,13 @@ func (s *Store) Tick() {
 		needsMaintenance := false
 		survived := m.runGuarded(func() {
 			dirty := m.view.Load().dirty()
-			urgent := m.readyToFlush() || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
-			needsMaintenance = m.schedule(now, urgent) &&
-				(urgent || len(served) < maxMaintainedPerTick && !m.paused()) &&
-				m.failure() == nil
+			memoryIsShort := s.dirty.Load() > s.options.MaxDirtyBytes/2
+			urgent := m.readyToFlush() || memoryIsShort && dirty >= averageDirty
+			if m.schedule(now, urgent) {
+				tickHasRoom := len(served) < maxMaintainedPerTick
+				getsTurn := urgent || tickHasRoom && !m.paused()
+				needsMaintenance = getsTurn && m.failure() == nil
+			}
 			leaves = needsMaintenance || m.deactivate(now)
 		})
 		if !needsMaintenance {
@@ -84,7 +92,9 @@ func (s *Store) Tick() {
 			m.runGuarded(func() { m.doMaintenance(now) })
 			return nil
 		}
-		// on a full disk, parallel maintenance tasks would each count on the same free space
+
+		// Use no helper on a full disk, where parallel tasks would each count on the same
+		// free space.
 		if s.lowSpace.Load() || !helpers.TryGo(maintain) {
 			_ = maintain()
 		}
@@ -97,10 +107,11 @@ func (s *Store) Tick() {
 // runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The
 // caller holds m.fileMu.
 func (m *Machine) runGuarded(do func()) bool {
-	if m.guardPanic(maintenanceTask, func() error {
+	err := m.guardPanic(maintenanceTask, func() error {
 		do()
 		return nil
-	}) == nil {
+	})
+	if err == nil {
 		return true
 	}
 	_ = m.guardPanic(maintenanceTask, func() error {
@@ -116,68 +127,82 @@ func (m *Machine) paused() bool {
 	return m.store.options.Guard.Suspended(m.group) && !m.store.lowSpace.Load()
 }
 
-// schedule plans the maintenance tasks that have come up, and reports whether any is due.
+// schedule plans the maintenance tasks that have come up, and reports whether any is due. If urgent
+// is set, a flush is due immediately.
 func (m *Machine) schedule(now int64, urgent bool) bool {
-	p, v := &m.plan, m.view.Load()
-	if p.sweep == 0 && v.sweep.running {
-		p.sweep, p.sweepGoal = now, v.sweep.goal
-	} else if p.sweep == 0 && v.sweep.goal < v.Compacted {
-		p.sweep, p.sweepGoal = now+graceTicks, v.Compacted
+	plan, v := &m.plan, m.view.Load()
+	if plan.sweep == 0 && v.sweep.running {
+		plan.sweep, plan.sweepGoal = now, v.sweep.goal
+	} else if plan.sweep == 0 && v.sweep.goal < v.Compacted {
+		plan.sweep, plan.sweepGoal = now+graceTicks, v.Compacted
 	}
+
+	// A sweep cannot begin before its compaction is in the file.
+	sweepWaits := due(plan.sweep, now) && m.stored.Compacted < plan.sweepGoal
 	switch {
 	case !m.unflushed():
-	case urgent || m.needsOwner() || due(p.sweep, now) && m.stored.Compacted < p.sweepGoal:
-		p.flush = now
-	case p.flush == 0:
+	case urgent || m.needsOwner() || sweepWaits:
+		plan.flush = now
+	case plan.flush == 0:
 		const stride = 371 // spreads neighbouring groups evenly
-		p.flush = now + flushTicks + int64(uint64(m.group)*stride%(2*flushTicks))
+		plan.flush = now + flushTicks + int64(uint64(m.group)*stride%(2*flushTicks))
 	}
-	return now >= p.retry && (due(p.flush, now) || due(p.sweep, now) || m.rewriteDue(now))
+	return now >= plan.retry && (due(plan.flush, now) || due(plan.sweep, now) || m.rewriteDue(now))
 }
 
 func due(tick, now int64) bool { return tick != 0 && tick <= now }
 
-// rewriteDue lets a sweep finish first, so that nothing is copied only to be removed. It stops
-// waiting when there is much garbage.
+// rewriteDue reports whether a rewrite is under way or should begin. A new one waits for a planned
+// sweep, so that nothing is copied only to be removed, unless the garbage is more than twice the
+// content.
 func (m *Machine) rewriteDue(now int64) bool {
 	stored := m.view.Load().data.Stored
-	return m.rewrite != nil || now >= m.plan.retryRewrite &&
-		(m.hasMuchGarbage() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live) || m.rewriteSweeps(now))
+	if m.rewrite != nil {
+		return true
+	}
+	if now < m.plan.retryRewrite {
+		return false
+	}
+	waitsForSweep := m.plan.sweep != 0 && stored.Garbage() <= 2*stored.Live
+	return m.hasMuchGarbage() && !waitsForSweep || m.rewriteSweeps(now)
 }
 
+// doMaintenance runs the tasks that are due: the flush, then the sweep, then the rewrite. A task
+// that fails is retried after a backoff, and only its first failure is logged. The caller holds
+// m.fileMu.
 func (m *Machine) doMaintenance(now int64) {
-	p := &m.plan
+	plan := &m.plan
 	var err error
-	if due(p.flush, now) {
+	if due(plan.flush, now) {
 		err = m.flush()
 		if guard.Aborted(err) {
 			return
 		}
 	}
-	if err == nil && due(p.sweep, now) && !m.rewriteSweeps(now) {
+	if err == nil && due(plan.sweep, now) && !m.rewriteSweeps(now) {
 		err = m.advanceSweep()
 	}
-	if err != nil && p.retry == 0 {
+	if err != nil && plan.retry == 0 {
 		m.store.options.Logger.Warn("a keyspace's file cannot be written: its changes stay in memory and in the log",
 			"group", m.group, "error", err)
 	}
 
-	p.retry = 0
+	plan.retry = 0
 	if err != nil {
-		p.retry = now + retryTicks
+		plan.retry = now + retryTicks
 	}
 	if !m.rewriteDue(now) {
 		return
 	}
 
 	err = m.rewriteSlice()
-	if err != nil && p.retryRewrite == 0 {
+	if err != nil && plan.retryRewrite == 0 {
 		m.store.options.Logger.Warn("a keyspace's file cannot be made smaller", "group", m.group, "error", err)
 	}
 
-	p.retryRewrite = 0
+	plan.retryRewrite = 0
 	if err != nil {
-		p.retryRewrite = now + retryTicks
+		plan.retryRewrite = now + retryTicks
 	}
 }
 

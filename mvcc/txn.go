@@ -22,6 +22,8 @@ func (v version) valueSteps() int64 { return lookupSteps + v.size/stepBytes }
 
 func (d *draft) exhausted() bool { return d.work > maxTxnSteps }
 
+// txn carries out etcd's Txn in two phases: it evaluates the comparisons at all depths, and then
+// executes the chosen operations.
 func (d *draft) txn(t *txnRequest) error {
 	d.work = 0
 	if err := d.chooseBranches(t); err != nil {
@@ -30,6 +32,7 @@ func (d *draft) txn(t *txnRequest) error {
 	return d.execute(t)
 }
 
+// chosen returns the operations of the branch that chooseBranches has picked.
 func (t *txnRequest) chosen() []any { return t.branches[boolToInt(!t.succeeded)] }
 
 // chooseBranches chooses the branches and checks their operations. All of that sees the state
@@ -46,7 +49,8 @@ func (d *draft) chooseBranches(t *txnRequest) (err error) {
 	for _, op := range t.chosen() {
 		switch op := op.(type) {
 		case *rangeRequest:
-			// unlike a Range by itself, this one may be refused for a negative revision
+			// As in etcd, a Range in a transaction may be refused for a negative revision, unlike a
+			// Range on its own.
 			if op.revision != 0 {
 				err = d.checkRevision(op.revision)
 			}
@@ -62,8 +66,8 @@ func (d *draft) chooseBranches(t *txnRequest) (err error) {
 	return nil
 }
 
-// holds reports whether all keys of c satisfy it. If there are none, numbers count as 0 and a value
-// satisfies nothing.
+// holds reports whether all keys in the range of c satisfy the comparison. If the range has no
+// keys, a comparison of numbers is made against 0, and a comparison of values fails.
 func (d *draft) holds(c *compare) bool {
 	holds := c.target != targetValue && d.satisfies(c, version{})
 	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
@@ -103,6 +107,7 @@ func (d *draft) satisfies(c *compare, v version) bool {
 	return true
 }
 
+// execute runs the operations of the chosen branch, and appends their responses.
 func (d *draft) execute(t *txnRequest) (err error) {
 	d.out = mvccwire.AppendBool(d.out, etcdfield.TxnResponseSucceeded, t.succeeded)
 	for _, op := range t.chosen() {
@@ -128,8 +133,9 @@ func (d *draft) execute(t *txnRequest) (err error) {
 	return nil
 }
 
-// wrap makes the response of size bytes at d.out[start:] one of a transaction's. As in etcd, its
-// header has only the revision, and that of a nested transaction is empty.
+// wrap turns the response of one operation, which is size bytes long and begins at d.out[start],
+// into a ResponseOp of the transaction. It inserts the protobuf framing and a header before it. As
+// in etcd, the header has only the revision, and that of a nested transaction is empty.
 func (d *draft) wrap(start, size, field int) {
 	var buffers [4][32]byte
 	var revision []byte

@@ -14,12 +14,14 @@ const MaxTxnOps = 1 << 16
 // maxTxnDepth bounds the nesting of transactions.
 const maxTxnDepth = 256
 
+// txnRequest is a decoded etcd TxnRequest. An operation in a branch is a *rangeRequest,
+// *putRequest, *deleteRequest or *txnRequest.
 type txnRequest struct {
 	compares  []compare
-	branches  [2][]any // success and failure: pointers to requests
+	branches  [2][]any // success and failure
 	traits    Traits
 	writes    int   // the most puts and deletes on one path
-	cost      int64 // of the puts on the most expensive path
+	cost      int64 // the bytes that the puts add on the most expensive path
 	succeeded bool  // set by chooseBranches
 }
 
@@ -49,6 +51,7 @@ type compare struct {
 	value          []byte
 }
 
+// parseTxn decodes a transaction, and refuses one that is too large or may write a key twice.
 func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 	err = t.parse(message, maxOps, 0)
 	for _, branch := range t.branches {
@@ -59,10 +62,11 @@ func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 	return t, err
 }
 
-// parse takes one pass for each list, so that the first error is the same in whatever order the
-// fields come.
+// parse decodes one level of a transaction. It makes one pass over the message for each list, so
+// that the first error is the same in whatever order the fields come.
 func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
-	// of comparisons, and of the operations in each branch
+	// Count the comparisons, and the operations in each branch. As in etcd, the longest list counts
+	// against maxOps, and nested transactions get the rest.
 	var counts [etcdfield.TxnRequestFailure + 1]int
 	f := mvccwire.Fields{Rest: message}
 	for f.Next() {
@@ -105,7 +109,7 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 	return nil
 }
 
-// addBranchCost takes a branch into t's traits, writes and cost.
+// addBranchCost updates t's traits, writes and cost for one branch. Any write clears the traits.
 func (t *txnRequest) addBranchCost(branch []any) {
 	writes, cost := 0, int64(0)
 	for _, op := range branch {
@@ -200,17 +204,17 @@ type writeSet struct {
 	deletes []span
 }
 
-// writeSetOf refuses a branch that may write a key twice. It overlooks what etcd overlooks: a
-// delete whose end is "\x00", and a nested delete after a nested put. So one revision can have
-// several changes of a key.
+// writeSetOf returns the keys that a branch may write, and refuses a branch that may write a key
+// twice. It overlooks what etcd overlooks: a delete whose end is "\x00", and a nested delete after
+// a nested put. So one revision can have several changes of a key.
 func writeSetOf(branch []any) (all writeSet, err error) {
-	var own [][]byte
+	var ownPuts [][]byte
 	for _, op := range branch {
 		switch op := op.(type) {
 		case *deleteRequest:
 			all.deletes = append(all.deletes, op.span)
 		case *putRequest:
-			own = append(own, op.key)
+			ownPuts = append(ownPuts, op.key)
 		}
 	}
 
@@ -220,13 +224,14 @@ func writeSetOf(branch []any) (all writeSet, err error) {
 			continue
 		}
 
+		// Only one branch of a nested transaction runs, so its two branches may write the same key.
 		var either writeSet
 		for _, branch := range t.branches {
-			f, err := writeSetOf(branch)
+			inner, err := writeSetOf(branch)
 			if err != nil {
 				return all, err
 			}
-			either = writeSet{append(either.puts, f.puts...), append(either.deletes, f.deletes...)}
+			either = writeSet{append(either.puts, inner.puts...), append(either.deletes, inner.deletes...)}
 		}
 
 		either.puts = distinct(either.puts)
@@ -236,9 +241,10 @@ func writeSetOf(branch []any) (all writeSet, err error) {
 		all = writeSet{append(all.puts, either.puts...), append(all.deletes, either.deletes...)}
 	}
 
-	count := len(all.puts) + len(own)
-	all.puts = distinct(append(all.puts, own...))
-	if len(all.puts) < count || all.deletesAny(distinct(own)) {
+	// If dropping repetitions shortens the list, some key is put twice.
+	count := len(all.puts) + len(ownPuts)
+	all.puts = distinct(append(all.puts, ownPuts...))
+	if len(all.puts) < count || all.deletesAny(distinct(ownPuts)) {
 		return all, mvccwire.ErrDuplicateKey
 	}
 	return all, nil
@@ -250,8 +256,9 @@ func distinct(keys [][]byte) [][]byte {
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
-func (f writeSet) deletesAny(sorted [][]byte) bool {
-	return len(sorted) > 0 && slices.ContainsFunc(f.deletes, func(s span) bool {
+// deletesAny reports whether one of the set's deletes covers one of the sorted keys.
+func (w writeSet) deletesAny(sorted [][]byte) bool {
+	return len(sorted) > 0 && slices.ContainsFunc(w.deletes, func(s span) bool {
 		i, found := slices.BinarySearchFunc(sorted, s.key, bytes.Compare)
 		if len(s.end) == 0 {
 			return found

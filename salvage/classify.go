@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// classify says whether h has every acknowledged write. Such a write is in the logs of a majority,
-// and any two majorities overlap.
+// classify gives the verdict on a group: whether its history h has every acknowledged write. Such a
+// write is in the logs of a majority of the voters, and any two majorities overlap. So h has them
+// all if the logs of a majority were read, for every membership that may have been in effect.
 func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog.Topology) (Group, error) {
 	possible, err := h.memberships(ctx, g)
 	if err != nil {
@@ -29,28 +30,29 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		Absent:    []wire.NodeID{},
 		Keyspace:  g.Name,
 	}
-	majority := true
+	hasMajority := true
 	for _, m := range possible {
 		for _, voters := range [][]wire.NodeID{m.Voters, m.Outgoing} {
 			absent := slices.DeleteFunc(slices.Clone(voters), func(id wire.NodeID) bool {
 				return h.hasVoter(id, g, nodes)
 			})
-			majority = majority && (len(voters) == 0 || len(voters)-len(absent) >= quorum.Size(len(voters)))
+			hasMajority = hasMajority && (len(voters) == 0 || len(voters)-len(absent) >= quorum.Size(len(voters)))
 			out.Absent = append(out.Absent, absent...)
 		}
 	}
 
 	slices.Sort(out.Absent)
 	out.Absent = slices.Compact(out.Absent)
-	// An older copy lacks writes. If it was started, it may also have helped to overwrite them in
-	// the other logs.
+
+	// A reverted directory is an older copy, and lacks writes. If it was started, it may also have
+	// helped to overwrite them in the other logs.
 	reverted := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.reverted })
 	switch {
 	case h.diskState != nil && len(h.diskState.loss.Notes) > 0:
 		out.Verdict = Incomplete
 		out.Damaged = true
 		out.LostKeys = h.diskState.loss.Keys
-	case majority && !reverted && !h.cut && out.Index >= out.Committed:
+	case hasMajority && !reverted && !h.cut && out.Index >= out.Committed:
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:
 		out.Verdict = Missing
@@ -62,8 +64,8 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	return out, nil
 }
 
-// hasVoter reports whether a log holds all that voter id has acknowledged. The log on a replaced
-// disk does not, nor does a replica that was rebuilt and has not caught up.
+// hasVoter reports whether one of the logs holds all that the voter id has acknowledged. The log on
+// a replaced disk does not, nor does that of a replica that was rebuilt and has not caught up.
 func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
 	node, _ := nodes.Find(id)
 	return !slices.Contains(g.Lost, id) && slices.ContainsFunc(h.replicas, func(r *replica) bool {
@@ -72,8 +74,8 @@ func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topo
 	})
 }
 
-// memberships returns the last membership known to be committed, then those that later entries
-// make. Any may have been in effect.
+// memberships returns the memberships that may have been in effect: the last one that is known to
+// be committed, and then those that later entries make.
 func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Membership, error) {
 	last := g.Members
 	if h.snapshot != nil && h.snapshot.Header.Membership.Index > last.Index {
@@ -85,7 +87,9 @@ func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Mem
 		if r.Membership.Index > last.Index {
 			last = r.Membership
 		}
-		// a catalog can be ahead of the membership that its log has stored
+
+		// A catalog can be ahead of the membership that its log has stored, so read the entries in
+		// between too.
 		if h.view != nil && r.commit >= h.view.Applied {
 			ranges = append(ranges, logRange{r, max(r.First, r.Membership.Index+1), h.view.Applied})
 		}

@@ -40,6 +40,8 @@ type snapshot struct {
 
 func catalogPath(dir string) string { return filepath.Join(dir, "catalog.db") }
 
+// open opens all directories, checks that they are of one cluster, and lists their logs, snapshots
+// and machine states.
 func (j *job) open(ctx context.Context) error {
 	for _, path := range j.cfg.Dirs {
 		if err := context.Cause(ctx); err != nil {
@@ -70,8 +72,8 @@ func (j *job) open(ctx context.Context) error {
 	return nil
 }
 
-// dropDiverged leaves out the states of the replicas in d that were found to differ from their
-// group. Their logs are still used.
+// dropDiverged leaves out the snapshots and machine states of those replicas in d that a hash check
+// has found to differ from their group. Their logs are still used.
 func (j *job) dropDiverged(d *directory) error {
 	groups, err := hashcheck.MarkedIn(d.path, func(id wire.GroupID) wire.Index {
 		g, _ := d.view.FindGroup(id)
@@ -82,8 +84,8 @@ func (j *job) dropDiverged(d *directory) error {
 			g, d.path, hashcheck.MarkerPath(d.path, g))
 		delete(d.snapshots, g)
 		if len(j.diskStates[g]) > 0 {
-			j.diskStates[g] = slices.DeleteFunc(j.diskStates[g], func(k diskState) bool {
-				return k.dir == d
+			j.diskStates[g] = slices.DeleteFunc(j.diskStates[g], func(state diskState) bool {
+				return state.dir == d
 			})
 		}
 	}
@@ -92,7 +94,7 @@ func (j *job) dropDiverged(d *directory) error {
 
 func (j *job) openFiles(d *directory) (err error) {
 	d.log, err = logstore.OpenReader(filepath.Join(d.path, "log"), func(c logstore.Corrupted) {
-		// damage to one group is reported with that group
+		// Damage to one group is reported later, with that group.
 		if !c.Harmless && len(c.Err.Groups) == 0 {
 			j.addNote("%v", c.Err)
 		}
@@ -135,8 +137,10 @@ func (d *directory) replica(g wire.GroupID) *replica {
 		return nil
 	}
 	r := &replica{GroupState: state, dir: d, commit: max(state.HardState.Commit, state.First-1)}
-	// If the catalog came from a snapshot, a crash may have left the log with other entries at
-	// that index.
+
+	// The catalog, which is group 0's state, shows that the entries that it has applied are
+	// committed. That says nothing about this log if the catalog came from a snapshot, because a
+	// crash may have left the log with other entries at that index.
 	installed := slices.ContainsFunc(d.snapshots[g], func(s snapshot) bool {
 		return s.Header.Index == d.view.Applied
 	})

@@ -10,9 +10,9 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// A disk with ampleTimes the input and ampleBytes more needs no dry run. A keyspace's file can have
-// a key seven times, a restore has most of that twice, and the spool and the archive have it
-// once each.
+// A disk needs no dry run if its free space is at least ampleTimes the size of the input, plus
+// ampleBytes. The factor covers the worst case: a keyspace's file can hold a key seven times, a
+// restore holds most of that twice, and the spool file and the archive hold it once each.
 const (
 	ampleTimes = 16
 	ampleBytes = 1 << 20
@@ -21,8 +21,8 @@ const (
 // byteCounter counts the bytes that are written to it.
 type byteCounter int64
 
-func (t *byteCounter) Write(b []byte) (int, error) {
-	*t += byteCounter(len(b))
+func (c *byteCounter) Write(b []byte) (int, error) {
+	*c += byteCounter(len(b))
 	return len(b), nil
 }
 
@@ -37,9 +37,9 @@ func (h *history) baseBytes() int64 {
 	return 0
 }
 
-// checkSpace refuses a save that does not fit. One entry of a log can remove most of a state, so an
-// estimate would refuse some that do. It therefore decides only the clear cases, and leaves the
-// others to a dry run.
+// checkSpace refuses a save that does not fit on the archive's disk. One entry of a log can remove
+// most of a state, so an estimate would refuse some saves that do fit. checkSpace therefore decides
+// only the clear cases by size, and leaves the others to a dry run.
 func (j *job) checkSpace(ctx context.Context) error {
 	if j.cfg.FreeSpace == nil {
 		return nil
@@ -47,7 +47,7 @@ func (j *job) checkSpace(ctx context.Context) error {
 	dir := filepath.Dir(j.cfg.Archive)
 	free, err := j.cfg.FreeSpace(dir)
 	if err != nil {
-		return nil // if the directory is of no use, the creation of the archive says why
+		return nil // if the directory is unusable, creating the archive will say why
 	}
 
 	var input int64
@@ -79,8 +79,9 @@ func (j *job) checkSpace(ctx context.Context) error {
 	return err
 }
 
-// measureSpace rebuilds each group, and returns the most that write will have in dir at once: the
-// archive so far, the spool and the machine's files. free is the space before any of those.
+// measureSpace is the dry run. It rebuilds each group, and returns the most that job.write will
+// have in dir at one time: the archive so far, the group's spool file and the machine's files. free
+// is the free space before any of those exist.
 func (j *job) measureSpace(ctx context.Context, dir string, free int64) (need int64, _ error) {
 	var archived int64
 	for _, h := range j.histories {

@@ -21,17 +21,17 @@ type Kept struct {
 	// not known.
 	Index flotilla.Index
 	Term  flotilla.Term
-	// Doubtful says that the machine had quarantined the state as possibly damaged. It is used only
-	// if nothing else leads as far.
+	// Doubtful says that the machine had set the state aside as possibly damaged. It is used only
+	// if no other source reaches as far.
 	Doubtful bool
 	// Err, if not nil, says why the state cannot be used.
 	Err error
 	// Write writes the state as Frozen.WriteTo would, and fails if it is damaged. It may be called
 	// several times.
 	Write func(io.Writer) error
-	// Rescue, if not nil, repairs a state whose Write fails. It takes what is damaged from the
-	// group's states at the paths others. It writes a state even if parts are missing, and says
-	// which. It may be called several times.
+	// Rescue, if not nil, repairs a state whose Write fails. It takes the damaged parts from the
+	// group's other states, at the paths in others. It writes a state even if parts are missing,
+	// and describes those in the Loss. It may be called several times.
 	Rescue func(w io.Writer, others []string) (Loss, error)
 }
 
@@ -39,10 +39,11 @@ type Kept struct {
 type diskState struct {
 	Kept
 	dir  *directory
-	loss Loss        // what Write leaves out
-	size byteCounter // of what Write writes
+	loss Loss        // the data that Write leaves out
+	size byteCounter // the bytes that Write writes
 }
 
+// listDiskStates adds the machine states in d to j.diskStates, and notes those that cannot be used.
 func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.ClusterID) error {
 	if j.cfg.Kept == nil {
 		return nil
@@ -56,58 +57,64 @@ func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.Clu
 	_ = retryRead(ctx, func() error { // the errors of the last attempt are dealt with below
 		states, err = j.cfg.Kept(d.path, cluster)
 		all := err
-		for _, k := range states {
-			all = errors.Join(all, k.Err)
+		for _, state := range states {
+			all = errors.Join(all, state.Err)
 		}
 		return all
 	})
-	for _, k := range states {
-		if k.Err != nil {
-			j.addNote("group %d: %s is not used: %v", k.Group, k.Path, j.explain(k.Err))
-		} else if k.Group != wire.MetadataGroup {
-			j.diskStates[k.Group] = append(j.diskStates[k.Group], diskState{Kept: k, dir: d})
+	for _, state := range states {
+		if state.Err != nil {
+			j.addNote("group %d: %s is not used: %v", state.Group, state.Path, j.explain(state.Err))
+		} else if state.Group != wire.MetadataGroup {
+			j.diskStates[state.Group] = append(j.diskStates[state.Group], diskState{Kept: state, dir: d})
 		}
 	}
 	return err
 }
 
-// startAtDiskState makes the newest intact state of a machine the base, if it is ahead of the
-// committed entries in h. It reports whether it has done so. It considers either the Doubtful
-// states or the others.
-func (j *job) startAtDiskState(ctx context.Context, h *history, suspect bool) bool {
+// startAtDiskState looks for an intact machine state that is ahead of the committed entries in h.
+// If there is one, it makes the newest the base of h, the state to which log entries are applied,
+// and reports true. It considers only the states whose Doubtful equals doubtful.
+func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) bool {
 	all := j.diskStates[h.group]
 	slices.SortStableFunc(all, func(a, b diskState) int { return cmp.Compare(b.Index, a.Index) })
-	for _, k := range all {
-		if k.Doubtful != suspect || !j.leadsFurther(h, &k) {
+	for _, state := range all {
+		if state.Doubtful != doubtful || !j.leadsFurther(h, &state) {
 			continue
 		}
-		h.committed = max(h.committed, k.Index)
+		h.committed = max(h.committed, state.Index)
 		err := retryRead(ctx, func() error {
-			k.size = 0
-			return k.Write(&k.size)
+			state.size = 0
+			return state.Write(&state.size)
 		})
 		if err != nil {
-			j.addNote("group %d: %s is not used as it is: %v", h.group, k.Path, j.explain(err))
+			j.addNote("group %d: %s is not used as it is: %v", h.group, state.Path, j.explain(err))
 			continue
 		}
-		j.startAt(h, k)
+		j.startAt(h, state)
 		return true
 	}
 	return false
 }
 
-// leadsFurther reports whether k is a better base than that of h. A log that goes as far serves
-// better than a state whose term is unknown, because no log would continue that.
-func (j *job) leadsFurther(h *history, k *diskState) bool {
+// leadsFurther reports whether state is a better base than the one that h has. If the state's term
+// is unknown, no log can be shown to continue it, so a log that reaches as far is better.
+func (j *job) leadsFurther(h *history, state *diskState) bool {
 	tail := h.bestTail()
-	return k.Index > h.index && (k.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < k.Index)
+	return state.Index > h.index && (state.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < state.Index)
 }
 
-func (j *job) startAt(h *history, k diskState) {
-	if !j.terse || k.Doubtful {
-		j.addNote("group %d: the state up to entry %d is taken from %s", h.group, k.Index, k.Path)
+// startAt makes state the base of h, and drops the log entries that h had.
+func (j *job) startAt(h *history, state diskState) {
+	if !j.terse || state.Doubtful {
+		j.addNote("group %d: the state up to entry %d is taken from %s", h.group, state.Index, state.Path)
 	}
-	h.diskState, h.ranges, h.index, h.term, h.from, h.written = &k, nil, k.Index, k.Term, k.dir.path, modified(k.Path)
+	h.diskState = &state
+	h.ranges = nil
+	h.index, h.term = state.Index, state.Term
+	h.from, h.written = state.dir.path, modified(state.Path)
+
+	// The state may not know its term, but a log that has the entry committed does.
 	for _, r := range h.replicas {
 		if term, known := r.term(h.index); known && r.commit >= h.index {
 			h.term = term
@@ -117,8 +124,8 @@ func (j *job) startAt(h *history, k diskState) {
 }
 
 // restore gives the state to machine.
-func (k *diskState) restore(machine flotilla.Snapshotter) error {
-	return byteio.Pipe(k.Write, func(state io.Reader) error {
-		return restoreWhole(machine, k.Index, state)
+func (s *diskState) restore(machine flotilla.Snapshotter) error {
+	return byteio.Pipe(s.Write, func(state io.Reader) error {
+		return restoreWhole(machine, s.Index, state)
 	})
 }

@@ -13,11 +13,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// batchBytes bounds the entries that are in memory at once.
+// batchBytes bounds the entries that are in memory at a time.
 const batchBytes = 1 << 20
 
-// history is the path to a group's latest state: a base, then ranges of log entries that may lie in
-// different directories.
+// history is the recipe for a group's latest state: a base, which is a saved state, and then ranges
+// of log entries to apply to it. The base and the ranges may come from different directories:
+//
+//	snapshot in A    log in A    log in B          log in B
+//	(up to 100)      101..180    181..200          201..203
+//	base             committed   committed         tail: a new leader would commit it
 type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
@@ -36,9 +40,9 @@ type history struct {
 	term    wire.Term
 	from    string
 	written time.Time
-	// committed is the highest index that any file shows to be committed, even a damaged one.
+	// committed is the highest index that any file shows to be committed, even a damaged file.
 	committed wire.Index
-	// cut says that a log may continue the history and was not followed.
+	// cut says that some log may continue the history, but was not followed.
 	cut bool
 }
 
@@ -76,16 +80,20 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		j.startAtCatalog(h)
 	}
 
+	// Notes[before:after] are the notes of the last followCommitted.
 	before := len(j.report.Notes)
 	j.followCommitted(h)
 	after := len(j.report.Notes)
-	trusted, suspect := func(h *history) bool {
-		return j.startAtDiskState(ctx, h, false)
-	}, func(h *history) bool { return j.startAtDiskState(ctx, h, true) }
+
+	// A machine's own state may reach further than the snapshots and logs. Try those states, from
+	// the most to the least trustworthy.
+	trusted := func(h *history) bool { return j.startAtDiskState(ctx, h, false) }
+	doubtful := func(h *history) bool { return j.startAtDiskState(ctx, h, true) }
 	repaired := func(h *history) bool { return j.startAtRepaired(ctx, h) }
-	for _, start := range []func(*history) bool{trusted, suspect, repaired, j.startAtPartial} {
+	for _, start := range []func(*history) bool{trusted, doubtful, repaired, j.startAtPartial} {
 		if start(h) {
-			// the logs that were left out may continue the new base
+			// The logs that were left out may continue the new base. So withdraw the notes about
+			// them, and follow them again.
 			j.report.Notes = slices.Delete(j.report.Notes, before, after)
 			before = len(j.report.Notes)
 			j.followCommitted(h)
@@ -115,7 +123,8 @@ func (j *job) followCommitted(h *history) {
 	}
 }
 
-// followTail ends h with the entries that a new leader would commit.
+// followTail ends h with the entries that are not known to be committed, but that a new leader
+// would commit.
 func (j *job) followTail(h *history) {
 	if r := h.bestTail(); r != nil && j.cfg.CommittedOnly {
 		h.cut = true
@@ -145,7 +154,9 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 			j.addNote("group %d: %s is not used: %v", h.group, s.Path, j.explain(err))
 			continue
 		}
-		h.snapshot, h.index, h.term, h.from, h.written = &s, s.Header.Index, s.Header.Term, s.dir.path, modified(s.Path)
+		h.snapshot = &s
+		h.index, h.term = s.Header.Index, s.Header.Term
+		h.from, h.written = s.dir.path, modified(s.Path)
 		return
 	}
 }
@@ -158,7 +169,9 @@ func (j *job) startAtCatalog(h *history) {
 	if h.snapshot != nil && h.index >= d.view.Applied {
 		return
 	}
-	h.view, h.index, h.from, h.written = d.view, d.view.Applied, d.path, modified(catalogPath(d.path))
+	h.view = d.view
+	h.index = d.view.Applied
+	h.from, h.written = d.path, modified(catalogPath(d.path))
 	for _, r := range h.replicas {
 		if term, known := r.term(h.index); known && r.commit >= h.index {
 			h.term = term
@@ -186,8 +199,8 @@ func (h *history) checkAgreement() error {
 	return nil
 }
 
-// extents says how far the snapshot and each log go, so that an operator can choose between
-// histories.
+// extents describes how far the snapshot and each log go, so that an operator can choose between
+// conflicting histories.
 func (h *history) extents() string {
 	var all []string
 	if h.snapshot != nil {
@@ -200,7 +213,8 @@ func (h *history) extents() string {
 	return strings.Join(all, ", ")
 }
 
-// checkEntry compares r with an entry that is committed in dir.
+// checkEntry returns ErrMismatch if r has committed another entry at index than the one of that
+// term, which is committed in dir.
 func (r *replica) checkEntry(dir string, index wire.Index, term wire.Term) error {
 	if own, known := r.term(index); known && index <= r.commit && own != term {
 		return fmt.Errorf("%w: committed entry %d is of term %d in %s and of term %d in %s",
@@ -224,6 +238,7 @@ func (h *history) bestTail() (best *replica) {
 	return best
 }
 
+// extend continues h with the entries of r through last.
 func (h *history) extend(r *replica, last wire.Index) {
 	h.ranges = append(h.ranges, logRange{r, h.index + 1, last})
 	h.index, h.from, h.written = last, r.dir.path, r.dir.log.Written()

@@ -15,8 +15,8 @@ const (
 	readBackoff  = 100 * time.Millisecond
 )
 
-// retryRead calls read again if the disk fails it. Unlike a wrong checksum, that says nothing about
-// the stored bytes.
+// retryRead calls read, and calls it again if the disk fails it with EIO. Unlike a wrong checksum,
+// that error says nothing about the stored bytes.
 func retryRead(ctx context.Context, read func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := read()
@@ -26,7 +26,8 @@ func retryRead(ctx context.Context, read func() error) error {
 	}
 }
 
-// explain returns err for a note. If it is a failed read, the result and the report say so.
+// explain returns err as it should appear in a note. If err is a failed read of the disk, it says
+// that the failure may be temporary, and sets Report.Unreadable.
 func (j *job) explain(err error) error {
 	if !errors.Is(err, syscall.EIO) {
 		return err

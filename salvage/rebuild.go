@@ -94,7 +94,8 @@ func restoreWhole(machine flotilla.Snapshotter, at wire.Index, state io.Reader) 
 	return multiraft.CheckConsumed(state)
 }
 
-// writeState writes the state at the end of h to w.
+// writeState writes the state at the end of h to w. It restores the base of h into a new machine,
+// applies the log entries, and freezes the result.
 func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *history) error {
 	if g.ID == wire.MetadataGroup {
 		_, err := j.catalog.WriteState(w)
@@ -137,8 +138,8 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	return errors.Join(err, frozen.Close())
 }
 
-// add puts the state at the end of h into the archive.
-// A snapshot's header holds the checksum of its body, so the body goes to a nameless file first.
+// add puts the state at the end of h into the archive. A snapshot's header holds the checksum of
+// its body, so the body first goes to the spool, an unlinked temporary file.
 func (j *job) add(ctx context.Context, f *archive.File, h *history) error {
 	spool, err := os.CreateTemp(filepath.Dir(j.cfg.Archive), ".salvage-*")
 	if err != nil {

@@ -10,97 +10,108 @@ import (
 	"flotilla"
 )
 
-// maxLostShare is how much of a state may be missing for it to be preferred to an older one that
-// is whole.
+// maxLostShare is the largest share of a state that may be missing for it to be preferred to an
+// older state that is complete.
 const maxLostShare = 0.5
 
-// Loss is what Kept.Rescue has found in no directory. It is zero if the state is whole.
+// Loss describes the data that Kept.Rescue could not find in any directory. It is zero if the state
+// is complete.
 type Loss struct {
-	// Keys are those that the state lacks.
+	// Keys are the keys that the state lacks.
 	Keys [][]byte
-	// Notes say in words what is missing. There is one at least, unless the state is whole.
+	// Notes say in words what is missing. There is at least one, unless the state is complete.
 	Notes []string
 	// Share is the part of the state that is missing, from 0 to 1.
 	Share float64
 	// Finish has commands that are to be applied after the rest of the log.
 	Finish [][]byte
-	// Unread is a read that the disk has failed. Another attempt may then find more.
+	// Unread is the error of a read that the disk failed, if there was one. Another attempt may
+	// then recover more.
 	Unread error
 }
 
-// repair returns k as it is with the help of the group's other states.
-func (j *job) repair(ctx context.Context, k diskState) (_ diskState, err error) {
+// repair rescues a damaged state on trial, with the help of the group's other states. It returns a
+// copy of state that has the size and the loss of the result, and whose Write repeats the rescue.
+func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err error) {
 	var others []string
-	for _, other := range j.diskStates[k.Group] {
-		if other.Path != k.Path {
+	for _, other := range j.diskStates[state.Group] {
+		if other.Path != state.Path {
 			others = append(others, other.Path)
 		}
 	}
 
 	readErr := retryRead(ctx, func() error {
-		k.size = 0
-		k.loss, err = k.Rescue(&k.size, others)
-		return cmp.Or(err, k.loss.Unread)
+		state.size = 0
+		state.loss, err = state.Rescue(&state.size, others)
+		return cmp.Or(err, state.loss.Unread)
 	})
 	if err == nil && readErr != nil {
-		j.addNote("group %d: another attempt may find more of %s: %v", k.Group, k.Path, j.explain(readErr))
+		j.addNote("group %d: another attempt may find more of %s: %v", state.Group, state.Path, j.explain(readErr))
 	}
 
-	k.Write = func(w io.Writer) error {
-		loss, err := k.Rescue(w, others)
-		// the caller has accepted only the first
-		if err == nil && !slices.Equal(loss.Notes, k.loss.Notes) {
+	state.Write = func(w io.Writer) error {
+		loss, err := state.Rescue(w, others)
+
+		// The caller has accepted only the loss that the trial has shown.
+		if err == nil && !slices.Equal(loss.Notes, state.loss.Notes) {
 			return errors.New("the files read differently from one time to the next: copy them to a healthy disk")
 		}
 		return err
 	}
-	return k, err
+	return state, err
 }
 
-// startAtRepaired is startAtDiskState for the states that are damaged. It takes the newest that the
-// others make whole. It keeps the newest that they do not for startAtPartial.
+// startAtRepaired is startAtDiskState for damaged states. It takes the newest that can be repaired
+// completely. It saves the newest that can be repaired only in part in h.partial, for
+// startAtPartial.
 func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
-	for _, k := range j.diskStates[h.group] {
-		if k.Rescue == nil || !j.leadsFurther(h, &k) {
+	for _, state := range j.diskStates[h.group] {
+		if state.Rescue == nil || !j.leadsFurther(h, &state) {
 			continue
 		}
-		switch k, err := j.repair(ctx, k); {
+		switch state, err := j.repair(ctx, state); {
 		case err != nil:
-			j.addNote("group %d: %s cannot be repaired: %v", h.group, k.Path, j.explain(err))
-		case len(k.loss.Notes) == 0:
-			j.addNote("group %d: the damage in %s is repaired, and nothing is lost", h.group, k.Path)
-			j.startAt(h, k)
+			j.addNote("group %d: %s cannot be repaired: %v", h.group, state.Path, j.explain(err))
+		case len(state.loss.Notes) == 0:
+			j.addNote("group %d: the damage in %s is repaired, and nothing is lost", h.group, state.Path)
+			j.startAt(h, state)
 			return true
-		case h.partial == nil || k.Index == h.partial.Index && k.loss.Share < h.partial.loss.Share:
-			h.partial = &k
+		case h.partial == nil || state.Index == h.partial.Index && state.loss.Share < h.partial.loss.Share:
+			h.partial = &state
 		}
 	}
 	return false
 }
 
-// startAtPartial makes a state the base that lacks some keys, if nothing whole leads as far.
+// startAtPartial makes h.partial, a state that lacks some data, the base of h, if no complete
+// source reaches as far. It reports whether it has done so.
 func (j *job) startAtPartial(h *history) bool {
-	k := h.partial
-	if k == nil || !j.leadsFurther(h, k) || k.loss.Share >= 1 || h.index > 0 && k.loss.Share > maxLostShare {
+	state := h.partial
+	if state == nil || !j.leadsFurther(h, state) {
+		return false
+	}
+	hasOlderState := h.index > 0
+	if state.loss.Share >= 1 || hasOlderState && state.loss.Share > maxLostShare {
 		return false
 	}
 	if tail := h.bestTail(); tail != nil && !j.cfg.CommittedOnly {
-		// it has all entries that made the state
-		if term, known := tail.term(k.Index); known && term == k.Term {
+		// The tail has all entries that made the partial state, so it gives that state without
+		// a loss.
+		if term, known := tail.term(state.Index); known && term == state.Term {
 			return false
 		}
 	}
 
-	j.startAt(h, *k)
-	for _, note := range k.loss.Notes {
+	j.startAt(h, *state)
+	for _, note := range state.loss.Notes {
 		j.addNote("group %d: %s", h.group, note)
 	}
 
-	for _, key := range k.loss.Keys {
-		j.addNote("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, k.Index)
+	for _, key := range state.loss.Keys {
+		j.addNote("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, state.Index)
 	}
 	j.addNote("group %d: an entry after %d that depends on what is gone may now have a different result, and so affect other keys",
-		h.group, k.Index)
+		h.group, state.Index)
 	return true
 }
 

@@ -11,8 +11,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// findReverted marks the directories that would be found reverted if they were all started and met
-// each other.
+// findReverted marks the directories that are reverted: older copies or clones of a node's
+// directory. Each node records the starts of the others that it has seen. findReverted simulates a
+// start of each directory, and checks it against the records in all of them, as running nodes do
+// when they meet.
 func (j *job) findReverted(context.Context) error {
 	records := make([]starts.Record, len(j.dirs))
 	for i, d := range j.dirs {
@@ -21,7 +23,7 @@ func (j *job) findReverted(context.Context) error {
 
 	for i, d := range j.dirs {
 		if d.log == nil {
-			continue // it counts as no voter
+			continue // without a log, the directory does not count as a voter anyway
 		}
 		self, own := d.view.Identity, &records[i]
 		own.Begin(wire.Start{
@@ -40,7 +42,8 @@ func (j *job) findReverted(context.Context) error {
 	return nil
 }
 
-// readStarts returns the record of d. A missing or unreadable file counts as an empty record.
+// readStarts returns the record of starts in d. A missing or unreadable file counts as an
+// empty record.
 func (j *job) readStarts(d *directory) (r starts.Record) {
 	path := filepath.Join(d.path, starts.FileName)
 	b, err := os.ReadFile(path)

@@ -7,7 +7,11 @@
 // A machine that has run without Freeze and Restore can be given them for this, since its whole log
 // is there. internal/recovery/clusterrestore/machines.go shows what keyspaces need.
 //
-//	report, err := salvage.Save(ctx, salvage.Config{Dirs: []string{"data-1"}, Archive: "rescue.snap", NewMachine: newMachine})
+//	report, err := salvage.Save(ctx, salvage.Config{
+//		Dirs:       []string{"data-1"},
+//		Archive:    "rescue.snap",
+//		NewMachine: newMachine,
+//	})
 package salvage
 
 import (
@@ -65,7 +69,7 @@ var (
 	ErrMismatch = errors.New("the directories do not belong together")
 )
 
-// Verdict is the result for a group: how much of a group the directories hold.
+// Verdict says how much of a group the directories hold.
 type Verdict string
 
 // The values of Verdict, best first.
@@ -154,7 +158,7 @@ type job struct {
 	cfg        Config
 	dirs       []*directory
 	diskStates map[wire.GroupID][]diskState
-	catalog    *catalog.View // as it is saved
+	catalog    *catalog.View // the catalog as it goes into the archive
 	histories  []*history    // in the order of report.Groups
 	report     Report
 	// terse leaves out the notes that say only where an intact state was found.

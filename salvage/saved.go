@@ -37,7 +37,8 @@ func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 	return c, nil
 }
 
-// describe puts the verdict on a group into words.
+// describe turns the verdict on a group into a saved.Group, which says in words what the group may
+// lack, and can write its state.
 func (j *job) describe(h *history, found *Group) *saved.Group {
 	g := &saved.Group{
 		Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed},
@@ -55,8 +56,8 @@ func (j *job) describe(h *history, found *Group) *saved.Group {
 	case found.Verdict == Complete:
 		g.Committed = g.Index // a new leader would commit the end of the log
 	case len(found.Absent) > 0:
-		g.Lacks = "writes that reached only node " +
-			strings.ReplaceAll(strings.Trim(fmt.Sprint(found.Absent), "[]"), " ", " or ")
+		absent := strings.Trim(fmt.Sprint(found.Absent), "[]") // as in "2 3"
+		g.Lacks = "writes that reached only node " + strings.ReplaceAll(absent, " ", " or ")
 	default:
 		g.Lacks = fmt.Sprintf("writes after entry %d of its log", found.Committed)
 	}

@@ -21,6 +21,8 @@
 // A Machine has no lock, because a multiraft.StateMachine has one owner. Example:
 //
 //	m := kv.New()
-//	put := kv.Command{Op: kv.OpPut, Key: []byte("a"), Value: []byte("1"), Require: kv.AtRevision(0)}
-//	results, err := m.Apply([]multiraft.Command{{Index: 1, Term: 1, Data: kv.AppendCommand(nil, &put)}})
+//	put := kv.Command{Op: kv.OpPut, Key: []byte("a"), Value: []byte("1")}
+//	put.Require = kv.AtRevision(0)
+//	data := kv.AppendCommand(nil, &put)
+//	results, err := m.Apply([]multiraft.Command{{Index: 1, Term: 1, Data: data}})
 package kv

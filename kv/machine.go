@@ -34,7 +34,8 @@ func New() *Machine {
 // two differ.
 func (m *Machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	results := make([][]byte, len(batch))
-	// one allocation for all; it never grows, so slices of it stay
+
+	// One buffer holds all results. It never grows, so the slices of it stay valid.
 	buf := make([]byte, 0, len(batch)*resultBytes)
 	for i := range batch {
 		c, err := DecodeCommand(batch[i].Data)
@@ -71,7 +72,8 @@ func (m *Machine) execute(c *Command) Result {
 	}
 }
 
-// writeOnce executes a session's command unless it has been executed before.
+// writeOnce executes a session's command, or returns its kept result if it has been
+// executed before.
 func (m *Machine) writeOnce(c *Command) Result {
 	s := m.sessions.use(c.Session)
 	switch {

@@ -61,7 +61,8 @@ func (m *Machine) read(s *stateReader) error {
 	return err
 }
 
-// readSession reads a session, and checks that it is new to the table and fits in it.
+// readSession reads a session, and checks that it is new to the table and fits in it. The record is
+// an array of the id, the mark, the size of the ring, and two fields for each kept result.
 func (m *Machine) readSession(r *wire.Reader) *session {
 	n := r.ArrayLen(3 + 2*MaxWindow)
 	s := &session{id: SessionID(r.UintMax(uint64(m.sessions.last))), acked: Sequence(r.Uint())}
@@ -70,8 +71,10 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 	if r.Err() != nil {
 		return nil
 	}
-	if n%2 == 0 || kept < 0 || kept > size || size != 0 && size < firstResults || size&(size-1) != 0 ||
-		s.id == NoSession || s.acked == 0 || m.sessions.byID[s.id] != nil {
+	validLength := n%2 != 0 && kept >= 0 && kept <= size
+	validSize := size == 0 || size >= firstResults && size&(size-1) == 0 // a power of two
+	isNew := s.id != NoSession && m.sessions.byID[s.id] == nil
+	if !validLength || !validSize || !isNew || s.acked == 0 {
 		r.Fail("session", wire.ErrInvalid)
 		return nil
 	}
@@ -97,8 +100,8 @@ func (m *Machine) readItem(r *wire.Reader, last string) (key, value []byte, revi
 	r.Array(3)
 	key, value = r.Bytes(), r.Bytes()
 	revision = Revision(r.UintMax(uint64(m.revision)))
-	if r.Err() == nil &&
-		(len(key) > MaxKeyBytes || len(value) > MaxValueBytes || revision == 0 || string(key) <= last) {
+	tooLarge := len(key) > MaxKeyBytes || len(value) > MaxValueBytes
+	if r.Err() == nil && (tooLarge || revision == 0 || string(key) <= last) {
 		r.Fail("item", wire.ErrInvalid)
 	}
 	return key, value, revision

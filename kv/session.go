@@ -7,14 +7,17 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// outcome is the kept result of one sequence; a zero status means that it has not been applied.
+// outcome is the kept result of one write of a session. A zero status means that the write has not
+// been applied.
 type outcome struct {
 	revision Revision
 	status   Status
 }
 
-// session holds the outcomes of the sequences [acked, acked+len(ring)); sequence s lies at s modulo
-// len(ring), a power of two.
+// session remembers the outcomes of one client's recent writes, so that a repeated write is not
+// applied twice. acked is the client's mark: it never repeats a sequence number below that. ring
+// holds the outcomes of the sequences [acked, acked+len(ring)). Its length is a power of two, and
+// sequence q lies at q modulo that length.
 type session struct {
 	id    SessionID
 	acked Sequence
@@ -28,9 +31,11 @@ type session struct {
 // sessions is the table of a group's sessions. Never iterate over the map: its order is not
 // deterministic.
 type sessions struct {
-	byID    map[SessionID]*session
-	byUse   list.List // of *session, the most recently used first
-	last    SessionID
+	byID  map[SessionID]*session
+	byUse list.List // of *session, the most recently used first
+	// last is the highest id that was given out.
+	last SessionID
+	// results is the total length of all rings.
 	results int
 	// era counts how often the table was frozen.
 	era uint64

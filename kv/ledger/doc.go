@@ -9,7 +9,11 @@
 // before the node and close it after:
 //
 //	book, err := ledger.Open("data/ledger.db")
-//	host, err := flotilla.Open(ctx, flotilla.Config{NewMachine: book.Machine, Vet: ledger.Vet, ...})
+//	host, err := flotilla.Open(ctx, flotilla.Config{
+//		NewMachine: book.Machine,
+//		Vet:        ledger.Vet,
+//		...
+//	})
 //	...
 //	host.Close(ctx)
 //	book.Close()

@@ -13,8 +13,8 @@ import (
 	"flotilla"
 )
 
-// A state is version (1 byte) and the number of accounts (8), then of each account, in rising
-// order, its name (8) and balance (8).
+// An encoded state has the version (1 byte) and the number of accounts (8 bytes). Then follow, for
+// each account in rising order, its name (8 bytes) and its balance (8 bytes).
 const (
 	stateHeadSize = 1 + 8
 	stateItemSize = 8 + 8
@@ -46,7 +46,7 @@ func (f *frozen) Close() error { return f.tx.Rollback() }
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(to io.Writer) (int64, error) {
-	// wrapped, or bufio would adopt a buffer of the caller
+	// The wrapper keeps bufio from adopting a writer that is a bufio.Writer itself.
 	w := bufio.NewWriterSize(struct{ io.Writer }{to}, bufferBytes)
 	accepted, err := w.Write(binary.BigEndian.AppendUint64([]byte{version}, f.count))
 	if f.accounts != nil && err == nil {

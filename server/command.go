@@ -20,8 +20,24 @@ func command[Request, Reply any](
 	do func(context.Context, *task, Request) (Reply, error),
 	subject func(Request) (keyspace, target string),
 ) handler {
+	return bindCommand(c.Op, c, do, subject)
+}
+
+// commandCodec reads the requests of one command, and writes its replies.
+type commandCodec[Request, Reply any] interface {
+	DecodeRequest([]byte) (Request, error)
+	EncodeReply(Reply) ([]byte, error)
+}
+
+// bindCommand is command for an ops.Command or an ops.PartCommand.
+func bindCommand[Request, Reply any](
+	op *ops.Op,
+	c commandCodec[Request, Reply],
+	do func(context.Context, *task, Request) (Reply, error),
+	subject func(Request) (keyspace, target string),
+) handler {
 	typed := commandError
-	if c.Retry == ops.Read {
+	if op.Retry == ops.Read {
 		typed = queryError
 	}
 
@@ -47,9 +63,9 @@ func command[Request, Reply any](
 		reply.Kind = protocol.ReplyCommand
 		return reply, refusal
 	}
-	h := direct(c.Op, serve)
-	if c.Has(ops.Untimed) {
-		h = longRunning(c.Op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
+	h := direct(op, serve)
+	if op.Has(ops.Untimed) {
+		h = longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
 			return serve(out.ctx, t)
 		})
 	}

@@ -47,8 +47,7 @@
 //	keyspace*.go     creating, listing and deleting keyspaces; imports, exports and restores
 //	access.go        trusted CAs; opening and suspending a keyspace
 //	showaccess.go    who has access to a keyspace; the dry run of `flotilla apply`
-//	backuprecovery.go  what a recovery asks of the backup
-//	link.go          keyspaces that follow a source
+//	parts.go         passing commands to the parts that a program may leave out
 //	connect.go       the lines to paste with which a client reaches a keyspace
 //	diagnosis.go     diagnosing and compacting a keyspace
 //	bundle.go        the node's part of a debug bundle
@@ -109,6 +108,18 @@
 // The checks of rights and level, the retries and the audit log follow from the row. A test fails
 // for a row that lacks one of these, or a handler. The client looks for a node that knows the
 // command, and otherwise says that the nodes are too old.
+//
+// The backup, the links and the standby are parts that a program may leave out, so this package
+// does not import them. A command of theirs is not bound in handlers.go. Its row names the part and
+// the text for the audit log, and the part registers the handler in its init function:
+//
+//	var Pause = NewCommand[KeyspaceRequest, None](Op{...}).
+//		inPart(partRow[KeyspaceRequest, None]{part: linkPart, subject: pauseText})
+//
+//	ops.Register(ops.Pause, Admin.Pause)
+//
+// The handler needs no check that its part runs. A node that lacks the part refuses the command,
+// and one whose part has yet to start says so.
 //
 // A new method of the host goes into catalog/steward/admin.go. A new kind of change to the catalog
 // needs a Change in catalog/command.go. A new HTTP route is forbidden to restricted certificates

@@ -11,8 +11,8 @@ import (
 )
 
 // handlers binds each row of package ops to the code that carries it out. A new operation is bound
-// with command.
-var handlers = byRow(
+// with command, unless a part of the node registers its handler.
+var handlers = byRow(append(partHandlers(),
 	onNode(ops.AddNode, addNode).withAuditTarget(adminText),
 	onNode(ops.RemoveNode, removeNode(flotilla.Gently)),
 	onNode(ops.ForceRemoveNode, removeNode(flotilla.Force)),
@@ -89,24 +89,8 @@ var handlers = byRow(
 	command(ops.RecoverGroups, recoverGroups, lostGroupsText),
 	command(ops.PlanGroupRecovery, planGroupRecovery, lostGroupText),
 	command(ops.RecoverGroup, recoverGroup, lostGroupText),
-	command(ops.ReviewBackup, reviewBackup, nil),
-	command(ops.SettleBackup, settleBackup, livesText),
-	command(ops.RestoreGroup, restoreGroup, savedGroupText),
-
-	command(ops.Follow, follow, followText),
-	command(ops.Compare, onLinks(ops.Links.Compare), compareText),
-	command(ops.PlanSwitch, onLinks(ops.Links.PlanSwitch), switchText),
-	command(ops.Switch, onLinks(ops.Links.Switch), switchText),
-	command(ops.PlanPromotion, withSourceLost(ops.Links.PlanSwitch), nil),
-	command(ops.Promote, withSourceLost(ops.Links.Switch), switchText),
-	command(ops.Finish, onLinks(ops.Links.Finish), finishText),
-	command(ops.ShowLink, onLinks(ops.Links.Show), nil),
-
-	command(ops.ShowStandby, onStandby(ops.Standbys.Show), nil),
-	command(ops.PlanStandby, onStandby(ops.Standbys.Plan), nil),
-	command(ops.SetStandby, onStandby(ops.Standbys.Declare), standbyText),
 	command(ops.SetIssuers, setIssuers, issuersText),
-)
+)...)
 
 // showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an
 // upgrade may be what has cost it.

@@ -127,7 +127,7 @@ func readBackupSettings(_ context.Context, t *task, out io.Writer) (int64, error
 func configureBackup(ctx context.Context, t *task, _ io.Writer) (int64, error) {
 	configure := t.conn.server.cfg.ConfigureBackup
 	if configure == nil {
-		return 0, errNoBackup
+		return 0, ops.ErrNoBackup
 	}
 	var b catalog.Backup
 	if err := json.Unmarshal(t.payload, &b); err != nil {

@@ -12,14 +12,18 @@ import (
 
 // groupRecovery returns the director of the recoveries of data groups at this node.
 func (t *task) groupRecovery() recovery.Groups {
-	cfg := &t.conn.server.cfg
+	s := t.conn.server
 	var compare ops.CompareBackup
-	if cfg.Backup != nil {
-		compare = cfg.Backup.Compare
+	if parts := s.parts(); parts.Backup != nil {
+		compare = parts.Backup.Compare
+	} else if parts.Starting {
+		compare = func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
+			return ops.BackupComparison{}, ops.ErrStarting
+		}
 	}
 
 	return recovery.Groups{
-		At: t.host(), CompareBackup: compare, PrepareBackup: cfg.PrepareRecovery,
+		At: t.host(), CompareBackup: compare, PrepareBackup: s.cfg.PrepareRecovery,
 		// opening a session changes no key
 		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}),
 		CheckKV: func(ctx context.Context, id wire.GroupID) error {

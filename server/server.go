@@ -68,8 +68,8 @@ type Config struct {
 	// PrepareRecovery is called before a group is recovered of which the backup may have more. It
 	// is meant for Shipper.PrepareRecovery, and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
-	// Backup compares the backup with the survivors of a lost quorum. Only `flotilla serve` can
-	// set it.
+	// Backup compares the backup with the survivors of a lost quorum. A Shipper of package
+	// server/backup fits. It may be nil.
 	Backup ops.BackupRecovery
 	// Standby makes the cluster the standby of another. Only `flotilla serve` can set it.
 	Standby ops.Standbys
@@ -89,6 +89,9 @@ type Config struct {
 
 	// guard records panics. Open sets it.
 	guard *guard.Guard
+	// parts replaces Backup, Standby and Links at a node whose parts start after its Server. Open
+	// sets it, and it may be nil.
+	parts func() ops.Parts
 	// keyspaces is nil for a node without keyspaces. Open sets it.
 	keyspaces keyspaceNode
 	// clientSocket is that of a test's probe.Node, or nil. Open sets it.

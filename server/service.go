@@ -18,6 +18,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/node/hooks"
 	"flotilla/internal/testutil/probe"
@@ -74,6 +75,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	node.RestrictedClients = true
 	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
 	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
+	cfg.parts = ops.PartsFrom(ctx)
 	cfg.clientSocket = probe.From(ctx).ClientSocket
 	node.ClientConn = func(conn *quic.Conn) {
 		if s := serving.Load(); s != nil {

@@ -31,5 +31,5 @@ func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Desc
 }
 
 func showPast(ctx context.Context, t *task, q ops.PastRequest) (ops.Pasts, error) {
-	return dryrun.Past(ctx, t.host(), t.conn.server.cfg.Backup, q)
+	return dryrun.Past(ctx, t.host(), t.conn.server.parts(), q)
 }

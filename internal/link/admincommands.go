@@ -20,17 +20,35 @@ const reportTimeout = time.Second
 // Admin implements ops.Links and prometheus.Collector for one node.
 type Admin struct {
 	Keyspaces *keyspaces.Node
-	// Manager returns nil while the node starts.
+	// Manager returns nil while the node starts. The methods of ops.Links are not called then.
 	Manager func() *Manager
 }
 
-var errStarting = &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+func init() {
+	ops.Register(ops.Follow, ops.Links.Follow)
+	ops.Register(ops.Compare, ops.Links.Compare)
+	ops.Register(ops.PlanSwitch, ops.Links.PlanSwitch)
+	ops.Register(ops.Switch, ops.Links.Switch)
+	ops.Register(ops.PlanPromotion, planPromotion)
+	ops.Register(ops.Promote, promote)
+	ops.Register(ops.Finish, ops.Links.Finish)
+	ops.Register(ops.ShowLink, ops.Links.Show)
+}
+
+func planPromotion(links ops.Links, ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
+	q.SourceLost = true
+	return links.PlanSwitch(ctx, q)
+}
+
+// promote takes the source as lost, whatever the request says. The client repeats this command, and
+// a planned switch must not be repeated.
+func promote(links ops.Links, ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
+	q.SourceLost = true
+	return links.Switch(ctx, q)
+}
 
 // find needs no quorum of group 0 for a name that this node knows.
 func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) {
-	if a.Manager() == nil {
-		return 0, errStarting
-	}
 	g, err := a.Keyspaces.Host().Keyspace(ctx, name)
 	if err != nil {
 		return 0, err
@@ -44,9 +62,6 @@ func (a Admin) linksAllowed() bool { return a.Keyspaces.Host().View().Level() >=
 
 // Follow implements ops.Links.
 func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, error) {
-	if a.Manager() == nil {
-		return ops.Followed{}, errStarting
-	}
 	host := a.Keyspaces.Host()
 	_, exists := host.View().Keyspace(q.Keyspace)
 	reused := !exists && host.View().HadTenant(q.Keyspace)
@@ -211,9 +226,6 @@ func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
 // settle is Manager.Settle by name. It leaves an unknown name, and half of the time, to the
 // operation that follows.
 func (a Admin) settle(ctx context.Context, name string) (flotilla.GroupID, error) {
-	if a.Manager() == nil {
-		return 0, errStarting
-	}
 	id, known := a.Keyspaces.Host().View().Keyspace(name)
 	if !known || !a.linksAllowed() {
 		return 0, nil

@@ -10,9 +10,9 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
-	"flotilla/internal/status/bundle"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/textutil"
 	"flotilla/server/survey"
 )
 
@@ -112,7 +112,7 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 			[]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed},
 			Kind(code),
 		) {
-			text = bundle.Redact(text)
+			text = textutil.Redact(text)
 		}
 		if _, listed := problemOf(l, code); !listed {
 			l.Problems = append(l.Problems, protocol.LinkProblem{Code: code, Text: text})

@@ -89,7 +89,7 @@
 // What an operator sees. The status is open to callers who may not read keys, so its texts name
 // none, while the replies of commands may.
 //
-//	admincommands.go  carries out the commands, as ops.Links
+//	admincommands.go  the handlers of the administrative commands
 //	adminstatus.go    describes each link, and makes the findings
 //	adminmetrics.go   the metrics
 package link

@@ -13,7 +13,6 @@ import (
 	"flotilla/internal/link"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
-	"flotilla/server/backup"
 )
 
 func (n *Node) linkAdmin() link.Admin {
@@ -79,7 +78,7 @@ func (n *Node) configureBackup(ctx context.Context, b catalog.Backup) error {
 	if s := n.Shipper(); s != nil {
 		return s.Configure(ctx, b)
 	}
-	return &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+	return ops.ErrStarting
 }
 
 func (n *Node) prepareRecovery(
@@ -90,44 +89,20 @@ func (n *Node) prepareRecovery(
 	if s := n.Shipper(); s != nil {
 		return s.PrepareRecovery(ctx, id, keptUpTo)
 	}
-	return false, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+	return false, ops.ErrStarting
 }
 
-// backupRecovery passes the calls of the native server on to the shipper, which starts after it.
-type backupRecovery struct{ node *Node }
-
-func withShipper[T any](b backupRecovery, do func(*backup.Shipper) (T, error)) (zero T, _ error) {
-	if s := b.node.Shipper(); s != nil {
-		return do(s)
+// parts returns the parts that have started. The native server starts before all of them.
+func (n *Node) parts() ops.Parts {
+	parts := ops.Parts{Starting: true}
+	if s := n.Shipper(); s != nil {
+		parts.Backup = s
 	}
-	return zero, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
-}
-
-func (b backupRecovery) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
-	return withShipper(b, func(s *backup.Shipper) (ops.BackupComparison, error) {
-		return s.Compare(ctx, groups)
-	})
-}
-
-func (b backupRecovery) Review(ctx context.Context, keyspace string) (ops.BackupReview, error) {
-	return withShipper(b, func(s *backup.Shipper) (ops.BackupReview, error) {
-		return s.Review(ctx, keyspace)
-	})
-}
-
-func (b backupRecovery) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
-	return withShipper(b, func(s *backup.Shipper) (ops.Pasts, error) { return s.Past(ctx, q) })
-}
-
-func (b backupRecovery) Settle(ctx context.Context, lives []string) error {
-	_, err := withShipper(b, func(s *backup.Shipper) (ops.None, error) {
-		return ops.None{}, s.Settle(ctx, lives)
-	})
-	return err
-}
-
-func (b backupRecovery) RestoreGroup(ctx context.Context, q ops.SavedGroup) (flotilla.GroupID, error) {
-	return withShipper(b, func(s *backup.Shipper) (flotilla.GroupID, error) {
-		return s.RestoreGroup(ctx, q)
-	})
+	if n.Links() != nil {
+		parts.Links = n.linkAdmin()
+	}
+	if k := n.standby.Load(); k != nil {
+		parts.Standby = k
+	}
+	return parts
 }

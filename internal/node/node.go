@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"flotilla"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
 	"flotilla/internal/link/standby"
 	"flotilla/internal/status/bundle"
@@ -181,12 +182,12 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 	c.Metrics = registry
 	c.Registerer = registry
 	c.Audit = n.audit
-	c.Keyspaces, c.KeyspaceHistory, c.Links = n.linkAdmin().Figures, n.Keyspaces.Recent, n.linkAdmin()
+	c.Keyspaces = n.linkAdmin().Figures
+	c.KeyspaceHistory = n.Keyspaces.Recent
 	c.Findings = n.findings
 	c.Browse = n.browse
 	c.ConfigureBackup = n.configureBackup
 	c.PrepareRecovery = n.prepareRecovery
-	c.Backup, c.Standby = backupRecovery{n}, standby.Commands(n.standby.Load)
 	c.BundleDocuments = map[string]func() any{
 		"log":    func() any { return n.recorder.Lines() },
 		"events": func() any { return n.Keyspaces.Events() },
@@ -195,7 +196,7 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		c.BundleDocuments["flags"] = cfg.Flags
 	}
 
-	service, err := server.Open(ctx, cfg.Host, c)
+	service, err := server.Open(ops.WithParts(ctx, n.parts), cfg.Host, c)
 	if err != nil {
 		return err
 	}

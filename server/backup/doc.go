@@ -39,6 +39,7 @@
 // At the nodes:
 //
 //	shipper.go         Shipper: its rounds
+//	handlers.go        the administrative commands that it carries out
 //	report.go          its status, findings and metrics
 //	tracker.go         how far each group is shipped, and what it has applied since
 //	gossip.go          how the nodes share that, and keep it over a restart

@@ -21,6 +21,10 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
+	}).inPart(partRow[FollowRequest, Followed]{
+		part:    linkPart,
+		subject: followText,
+		admit:   admitFollow,
 	})
 	// Compare is a change, because the keyspace records its result.
 	Compare = NewCommand[CompareRequest, Comparison](Op{
@@ -31,7 +35,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).inPart(partRow[CompareRequest, Comparison]{part: linkPart, subject: compareText})
 	// PlanSwitch is a change, because it compares.
 	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --dry-run",
@@ -41,7 +45,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
 	Switch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch",
 		Action: "switch",
@@ -50,7 +54,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
 	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. Their work is bounded,
 	// so they need no connection of their own, and those for all keyspaces of a site can wait side
 	// by side. They pause no source, so the client repeats them.
@@ -62,7 +66,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	})
+	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart})
 	Promote = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --all --source-lost",
 		Action: "switch",
@@ -71,7 +75,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	})
+	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
 	Finish = NewCommand[FinishRequest, Finished](Op{
 		Name:   "keyspace finish",
 		Action: "finish",
@@ -80,7 +84,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).inPart(partRow[FinishRequest, Finished]{part: linkPart, subject: finishText})
 	// ShowLink may name a key. That reveals nothing new, because every role that may call it may
 	// also export the keyspace.
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
@@ -90,12 +94,20 @@ var (
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
-	})
+	}).inPart(partRow[KeyspaceRequest, Link]{part: linkPart})
 )
 
-// Links carries out the commands of this file at a node. Package server calls it, and package link
-// implements it, so that a program without keyspaces compiles no gRPC client. The methods block,
-// and are called concurrently.
+// admitFollow refuses a new keyspace at a drained node, because its first copy is made there.
+func admitFollow(at Node, q FollowRequest) error {
+	if _, exists := at.View.Keyspace(q.Keyspace); exists {
+		return nil
+	}
+	return at.CheckTakesReplicas()
+}
+
+// Links is a node's part of the links, which package link implements. The methods block, and are
+// called concurrently. It is the type of a field of server.Config, so its methods are fixed: the
+// handler of a new command takes a link.Admin.
 type Links interface {
 	Follow(context.Context, FollowRequest) (Followed, error)
 	Compare(context.Context, CompareRequest) (Comparison, error)

@@ -3,7 +3,8 @@
 // audited. The protocol, the client and the server all read these facts here.
 //
 // The handlers are bound to the rows in server/handlers.go, because a client must not import the
-// server. Package server describes how to add an operation.
+// server. The backup, the links and the standby bind theirs with Register. Package server describes
+// how to add an operation.
 //
 // # Files
 //
@@ -12,6 +13,7 @@
 //	describe.go the row and the records behind `flotilla apply`; past.go: which of its new names had data
 //	bundle.go   those behind `flotilla debug bundle`
 //	command.go  encodes and sends the typed request and reply of a command
+//	part.go     commands that an optional part of a node carries out; partaudit.go: their audit texts
 //	connect.go  those that say how a client reaches a keyspace
 //	diagnosis.go  the rows and records that explain a keyspace, and that compact it
 //	recovery.go those that bring groups back after the loss of their quorum; recoverybackup.go: what the backup has of them

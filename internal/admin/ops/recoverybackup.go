@@ -84,7 +84,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	})
+	}).inPart(partRow[KeyspaceRequest, BackupReview]{part: backupPart, withoutPart: reviewWithoutBackup})
 	// SettleBackup records that what recoveries have lost of some lives is back, or was named to
 	// the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
@@ -95,7 +95,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	})
+	}).inPart(partRow[Lives, None]{part: backupPart, subject: livesText})
 	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the
 	// backup, which the node reads.
 	RestoreGroup = NewCommand[SavedGroup, GroupRecovery](Op{
@@ -106,11 +106,33 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
+	}).inPart(partRow[SavedGroup, GroupRecovery]{
+		part:    backupPart,
+		subject: savedGroupText,
+		admit:   admitRestoreGroup,
 	})
 )
 
-// BackupRecovery carries out those commands, and the backup's part of ShowPast, at a node. A
-// *backup.Shipper is one.
+// reviewWithoutBackup is empty in a program that has no backup. A backup that has yet to start
+// counts as one that cannot be read.
+func reviewWithoutBackup(p Parts) BackupReview {
+	if p.Starting {
+		return BackupReview{Error: ErrStarting.Error()}
+	}
+	return BackupReview{}
+}
+
+// admitRestoreGroup refuses at a drained node, because the group's first replica is made there.
+func admitRestoreGroup(at Node, _ SavedGroup) error {
+	if at.Backup == nil && !at.Starting {
+		return ErrNoBackup
+	}
+	return at.CheckTakesReplicas()
+}
+
+// BackupRecovery is a node's part of the backup, as recoveries and ShowPast use it. A
+// *backup.Shipper is one. It is the type of a field of server.Config, so its methods are fixed: the
+// handler of a new command takes a *backup.Shipper.
 type BackupRecovery interface {
 	Compare(context.Context, []Remains) (BackupComparison, error)
 	Review(ctx context.Context, keyspace string) (BackupReview, error)

@@ -22,7 +22,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	})
+	}).inPart(partRow[StandbyRequest, StandbyPlan]{part: standbyPart})
 	// PlanStandby does so for a declaration that is not stored. It has a node show credentials to
 	// any address, so it needs all rights.
 	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
@@ -33,7 +33,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	})
+	}).inPart(partRow[catalog.Standby, StandbyPlan]{part: standbyPart})
 	// SetStandby stores a declaration. The zero value takes it away.
 	SetStandby = NewCommand[catalog.Standby, None](Op{
 		Name:   "standby declare",
@@ -42,7 +42,7 @@ var (
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
-	})
+	}).inPart(partRow[catalog.Standby, None]{part: standbyPart, subject: standbyText})
 	// SetIssuers gives a restored keyspace its catalog.Access.Issuers back.
 	SetIssuers = NewCommand[IssuersRequest, None](Op{
 		Name:   "keyspace issuers",
@@ -54,8 +54,9 @@ var (
 	})
 )
 
-// Standbys carries out the first three of those at a node. Package internal/link/standby implements
-// it. The methods block, and are called concurrently.
+// Standbys is a node's part of the standby, which *standby.Keeper implements. The methods block,
+// and are called concurrently. It is the type of a field of server.Config, so its methods are
+// fixed: the handler of a new command takes a *standby.Keeper.
 type Standbys interface {
 	Show(context.Context, StandbyRequest) (StandbyPlan, error)
 	Plan(context.Context, catalog.Standby) (StandbyPlan, error)

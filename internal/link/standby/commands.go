@@ -19,17 +19,14 @@ import (
 	"flotilla/server/survey"
 )
 
-// Commands implements ops.Standbys at any node. The function returns nil while the node starts.
-type Commands func() *Keeper
-
-var errStarting = &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+func init() {
+	ops.Register(ops.ShowStandby, ops.Standbys.Show)
+	ops.Register(ops.PlanStandby, ops.Standbys.Plan)
+	ops.Register(ops.SetStandby, ops.Standbys.Declare)
+}
 
 // Show implements ops.Standbys.
-func (keeper Commands) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
-	k := keeper()
-	if k == nil {
-		return ops.StandbyPlan{}, errStarting
-	}
+func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
 	if _, err := k.local.Settings(ctx); err != nil { // this catches up with group 0
 		return ops.StandbyPlan{}, err
 	}
@@ -71,11 +68,7 @@ func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 }
 
 // Plan implements ops.Standbys.
-func (keeper Commands) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
-	k := keeper()
-	if k == nil {
-		return ops.StandbyPlan{}, errStarting
-	}
+func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
 	d, err := normalize(d)
 	if err != nil {
 		return ops.StandbyPlan{}, err
@@ -85,11 +78,7 @@ func (keeper Commands) Plan(ctx context.Context, d catalog.Standby) (ops.Standby
 }
 
 // Declare implements ops.Standbys. It does not read the source, which Plan has done.
-func (keeper Commands) Declare(ctx context.Context, d catalog.Standby) (ops.None, error) {
-	k := keeper()
-	if k == nil {
-		return ops.None{}, errStarting
-	}
+func (k *Keeper) Declare(ctx context.Context, d catalog.Standby) (ops.None, error) {
 	d, err := normalize(d)
 	if err != nil {
 		return ops.None{}, err

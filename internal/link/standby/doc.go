@@ -24,6 +24,6 @@
 //	terms.go       quota, settings and access, by way of package declared
 //	mirror.go      the revocations and bindings that go with them
 //	clients.go     what clients would notice after a failover
-//	commands.go    the commands behind `flotilla apply`, as ops.Standbys
+//	commands.go    the handlers of the commands behind `flotilla apply`
 //	limits.go      intervals and bounds
 package standby

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"flotilla/internal/util/textutil"
 )
 
 const (
@@ -20,8 +22,8 @@ const (
 	maxText, maxStack = 1 << 10, 8 << 10
 )
 
-// textAttributes are those whose text is kept, after Redact. Of any other only numbers are, so a
-// new log line cannot leak by default.
+// textAttributes are those whose text is kept, after textutil.Redact. Of any other only numbers
+// are, so a new log line cannot leak by default.
 var textAttributes = []string{
 	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace",
 	"listen", "method", "next", "path", "reason",
@@ -107,7 +109,7 @@ func (h recording) Handle(_ context.Context, r slog.Record) error {
 	l := Line{
 		Time:       r.Time.UTC(),
 		Level:      r.Level,
-		Message:    cut(Redact(r.Message), maxText),
+		Message:    cut(textutil.Redact(r.Message), maxText),
 		Attributes: slices.Clip(h.attributes),
 	}
 	for a := range r.Attrs {
@@ -119,7 +121,7 @@ func (h recording) Handle(_ context.Context, r slog.Record) error {
 
 func appendAttributes(list []string, group string, attrs ...slog.Attr) []string {
 	for _, a := range attrs {
-		text := redacted
+		text := textutil.Redacted
 		switch v := a.Value.Resolve(); {
 		case v.Kind() == slog.KindGroup:
 			list = appendAttributes(list, group+a.Key+".", v.Group()...)
@@ -127,7 +129,7 @@ func appendAttributes(list []string, group string, attrs ...slog.Attr) []string 
 		case a.Key == "stack":
 			text = cut(stackArguments.ReplaceAllString(v.String(), "(...)"), maxStack)
 		case v.Kind() == slog.KindTime, isNumeric(reflect.ValueOf(v.Any())), slices.Contains(textAttributes, a.Key):
-			text = cut(Redact(fmt.Sprint(v.Any())), maxText)
+			text = cut(textutil.Redact(fmt.Sprint(v.Any())), maxText)
 		}
 		list = append(list, group+a.Key+"="+text)
 	}

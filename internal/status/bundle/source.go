@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
 
@@ -89,7 +90,7 @@ func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile
 	}
 	f, err := fileService.Call(ctx, s.host, q.Node, q)
 	if err != nil {
-		f.Problem = Redact(err.Error())
+		f.Problem = textutil.Redact(err.Error())
 	}
 	return f
 }
@@ -125,7 +126,7 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	case result := <-shared.DoChan(q.File, func() (any, error) { return compress(write) }):
 		s.large.first(&f, result.Val.([]byte))
 		if result.Err != nil {
-			f.Problem = Redact(result.Err.Error())
+			f.Problem = textutil.Redact(result.Err.Error())
 		}
 	case <-ctx.Done():
 		f.Problem = "the node has not finished it in time"

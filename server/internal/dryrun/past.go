@@ -13,11 +13,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Past carries out ops.ShowPast. backup is nil in a program that has none.
+// Past carries out ops.ShowPast.
 func Past(
 	ctx context.Context,
 	host *flotilla.Host,
-	backup ops.BackupRecovery,
+	parts ops.Parts,
 	q ops.PastRequest,
 ) (pasts ops.Pasts, err error) {
 	if len(q.Keyspaces) > ops.MaxPastNames {
@@ -35,11 +35,13 @@ func Past(
 	if _, err := host.Admin().Settings(ctx); err != nil { // catches up with group 0
 		return pasts, err
 	}
-	if backup != nil {
-		pasts, err = backup.Past(ctx, q)
+	if parts.Backup != nil {
+		pasts, err = parts.Backup.Past(ctx, q)
 		if err != nil {
 			return pasts, err
 		}
+	} else if parts.Starting {
+		return pasts, ops.ErrStarting
 	}
 
 	view := host.View()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"flotilla/internal/status/bundle"
+	"flotilla/internal/util/textutil"
 )
 
 // maxFile bounds a file once it is unpacked. It is several times the status of the largest cluster.
@@ -87,7 +88,7 @@ func (a *archive) add(name string, read func() ([]byte, error)) {
 	defer a.mu.Unlock()
 	content, err := read()
 	if err != nil {
-		a.manifest.Missing = append(a.manifest.Missing, Gap{name, bundle.Redact(err.Error())})
+		a.manifest.Missing = append(a.manifest.Missing, Gap{name, textutil.Redact(err.Error())})
 		return
 	}
 

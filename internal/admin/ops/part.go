@@ -1,0 +1,204 @@
+package ops
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// part is a part of a node that a program may leave out. Package server does not import the parts,
+// so that a program without keyspaces compiles neither a gRPC client nor one for buckets.
+type part uint8
+
+const (
+	backupPart part = iota + 1
+	linkPart
+	standbyPart
+)
+
+var (
+	// ErrStarting is the answer of a node whose part has not started yet. It counts as the lack of
+	// a leader, so the request is tried again.
+	ErrStarting = &wire.Error{Code: wire.CodeNoLeader, Detail: "the node is starting"}
+
+	// ErrNoBackup is the answer of a program that leaves out the backup.
+	ErrNoBackup = &wire.Error{
+		Code:   wire.CodeBadRequest,
+		Detail: "this program has no continuous backup: see package server/backup",
+	}
+	errNoLinks = &wire.Error{
+		Code:   wire.CodeBadRequest,
+		Detail: "this program cannot follow a source: ask a node of `flotilla serve`",
+	}
+	errNoStandby = &wire.Error{
+		Code:   wire.CodeBadRequest,
+		Detail: "this program cannot be a standby: ask a node of `flotilla serve`",
+	}
+)
+
+// Parts are the optional parts that one node runs at one moment.
+type Parts struct {
+	Backup  BackupRecovery
+	Links   Links
+	Standby Standbys
+	// Starting says that the parts which are nil have yet to start. Otherwise the program leaves
+	// them out.
+	Starting bool
+}
+
+// find returns a part, which may be nil, and the refusal to give if it cannot be used.
+func (p Parts) find(which part) (running any, refusal *wire.Error) {
+	switch which {
+	case backupPart:
+		running, refusal = p.Backup, ErrNoBackup
+	case linkPart:
+		running, refusal = p.Links, errNoLinks
+	case standbyPart:
+		running, refusal = p.Standby, errNoStandby
+	}
+	if running == nil && p.Starting {
+		return nil, ErrStarting
+	}
+	return running, refusal
+}
+
+type partsKey struct{}
+
+// WithParts returns a context for server.Open. That server calls parts for each request, and
+// ignores the parts in its Config. This is for a node whose parts start after its server.
+func WithParts(ctx context.Context, parts func() Parts) context.Context {
+	return context.WithValue(ctx, partsKey{}, parts)
+}
+
+// PartsFrom returns the function given to WithParts, or nil.
+func PartsFrom(ctx context.Context) func() Parts {
+	parts, _ := ctx.Value(partsKey{}).(func() Parts)
+	return parts
+}
+
+// Node is what a PartCommand needs of the node that has received it.
+type Node struct {
+	Parts
+	View *catalog.View
+	// CheckTakesReplicas fails if the node is drained.
+	CheckTakesReplicas func() error
+}
+
+// partRow has the further columns of a command that a part carries out. They are here and not
+// beside the handler, because they also hold in a program that leaves the part out.
+type partRow[Request, Reply any] struct {
+	part part
+	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It
+	// must return no secret.
+	subject func(Request) (keyspace, target string)
+	// admit may refuse a request before the part is looked for. It may be nil.
+	admit func(Node, Request) error
+	// withoutPart is the reply of a node at which the part does not run. If it is nil, such a node
+	// refuses the command.
+	withoutPart func(Parts) Reply
+}
+
+// PartCommand is a Command that a part carries out, with the types of its records left open.
+// Package server binds all of them alike.
+type PartCommand interface {
+	Row() *Op
+	// DecodeRequest and EncodeReply are those of the Command.
+	DecodeRequest(encoded []byte) (request any, _ error)
+	EncodeReply(reply any) ([]byte, error)
+	// Subject returns the keyspace and the arguments that the audit log shows.
+	Subject(request any) (keyspace, target string)
+	// Do calls the handler that the part has registered.
+	Do(ctx context.Context, at Node, request any) (reply any, _ error)
+	// Registered reports whether the program has that handler.
+	Registered() bool
+}
+
+// partCommands is filled while the program starts, and only read afterwards.
+var partCommands []PartCommand
+
+// PartCommands returns the commands that parts carry out.
+func PartCommands() iter.Seq[PartCommand] { return slices.Values(partCommands) }
+
+// inPart says that a part carries out c. Call it only to initialize a package variable.
+func (c Command[Request, Reply]) inPart(row partRow[Request, Reply]) Command[Request, Reply] {
+	partCommands = append(partCommands, &partCommand[Request, Reply]{command: c, partRow: row})
+	return c
+}
+
+// Register makes do the handler of a command that a part carries out. Call it only from that part's
+// init function. Part is the type of the part's field in Parts, or the concrete type in that field.
+//
+// The handler is called concurrently, and only at a node where the part runs. If it fails for lack
+// of a leader it may be called again, so it must have had no effect then. Its refusals should be
+// *wire.Error, flotilla.ErrNoKeyspace or flotilla.ErrKeyspaceExists. Any other error of a change
+// counts as an unknown outcome.
+func Register[Part, Request, Reply any](
+	c Command[Request, Reply],
+	do func(Part, context.Context, Request) (Reply, error),
+) {
+	i := slices.IndexFunc(partCommands, func(p PartCommand) bool { return p.Row() == c.Op })
+	if i < 0 || partCommands[i].Registered() {
+		panic("ops: `" + c.Name + "` belongs to no part, or has a handler already")
+	}
+
+	bound := partCommands[i].(*partCommand[Request, Reply])
+	bound.handler = func(ctx context.Context, parts Parts, q Request) (Reply, error) {
+		running, _ := parts.find(bound.part)
+		if p, ok := running.(Part); ok {
+			return do(p, ctx, q)
+		}
+		return bound.unavailable(parts)
+	}
+}
+
+// partCommand implements PartCommand.
+type partCommand[Request, Reply any] struct {
+	partRow[Request, Reply]
+	command Command[Request, Reply]
+	// handler is nil in a program that does not import the part.
+	handler func(context.Context, Parts, Request) (Reply, error)
+}
+
+func (p *partCommand[Request, Reply]) Row() *Op { return p.command.Op }
+
+func (p *partCommand[Request, Reply]) Registered() bool { return p.handler != nil }
+
+func (p *partCommand[Request, Reply]) DecodeRequest(encoded []byte) (any, error) {
+	return p.command.DecodeRequest(encoded)
+}
+
+func (p *partCommand[Request, Reply]) EncodeReply(reply any) ([]byte, error) {
+	return p.command.EncodeReply(reply.(Reply))
+}
+
+func (p *partCommand[Request, Reply]) Subject(request any) (keyspace, target string) {
+	if p.subject == nil {
+		return "", ""
+	}
+	return p.subject(request.(Request))
+}
+
+func (p *partCommand[Request, Reply]) Do(ctx context.Context, at Node, request any) (any, error) {
+	q := request.(Request)
+	if p.admit != nil {
+		if err := p.admit(at, q); err != nil {
+			return nil, err
+		}
+	}
+	if p.handler == nil {
+		return p.unavailable(at.Parts)
+	}
+	return p.handler(ctx, at.Parts, q)
+}
+
+// unavailable is the answer of a node at which the part does not run.
+func (p *partCommand[Request, Reply]) unavailable(parts Parts) (none Reply, _ error) {
+	if p.withoutPart != nil {
+		return p.withoutPart(parts), nil
+	}
+	_, refusal := parts.find(p.part)
+	return none, refusal
+}

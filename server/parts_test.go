@@ -1,0 +1,55 @@
+package server
+
+import (
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/quictransport/pki"
+)
+
+func TestANodeWithoutAPartRefusesAndAuditsItsCommands(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		n := startAuditedNode(t)
+		admin := n.dial(pki.AllRights())
+
+		_, err := ops.Finish.Call(t.Context(), admin, ops.FinishRequest{Keyspace: "a", Force: true})
+		wantText(t, err, "this program cannot follow a source")
+		wantText(t, n.newEvents(), `"keyspace finish" keyspace="a" target="--force" failed`)
+
+		_, err = ops.SetStandby.Call(t.Context(), admin, catalog.Standby{})
+		wantText(t, err, "this program cannot be a standby")
+		wantText(t, n.newEvents(), `"standby declare" keyspace="" target="none" failed`)
+
+		_, err = ops.RestoreGroup.Call(t.Context(), admin, ops.SavedGroup{Group: 7})
+		wantText(t, err, "this program has no continuous backup")
+		wantText(t, n.newEvents(), `"group restore" keyspace="" target="group 7" failed`)
+
+		review, err := ops.ReviewBackup.Call(t.Context(), admin, ops.KeyspaceRequest{})
+		if err != nil || review.Error != "" {
+			t.Errorf("the review of no backup must be empty: %+v, %v", review, err)
+		}
+	})
+}
+
+func TestANodeWhosePartsHaveYetToStartSaysSo(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		n := startAuditedNode(t)
+		n.Server.cfg.parts = func() ops.Parts { return ops.Parts{Starting: true} }
+		admin := n.dial(pki.AllRights())
+
+		review, err := ops.ReviewBackup.Call(t.Context(), admin, ops.KeyspaceRequest{})
+		testenv.Must(t, err)
+		wantText(t, review.Error, "the node is starting")
+
+		// The client tries again until its context ends.
+		_, err = ops.Finish.Call(testenv.Context(t, time.Second), admin, ops.FinishRequest{Keyspace: "a"})
+		wantText(t, err, "the node is starting")
+
+		guarded := afterLinkCheck(ops.Links.BeforeDelete, deleteKeyspace)
+		err = guarded(t.Context(), &task{conn: &clientConn{server: n.Server}})
+		wantText(t, err, "the node is starting")
+	})
+}

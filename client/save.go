@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -137,10 +138,6 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	return nil
 }
 
-// emptyKV is the state of a new machine of package kv, in version 1 of its format
-// (docs/internals/format.md).
-const emptyKV = "\x95\x01\x00\x00\x00\x00"
-
 // addEmpty adds g to the file as a group of kv without keys.
 func (s *saveRun) addEmpty(g wire.GroupID) error {
 	meta := s.groups[0] // a restore replaces the members
@@ -152,7 +149,7 @@ func (s *saveRun) addEmpty(g wire.GroupID) error {
 		Membership: wire.Membership{Voters: meta.Membership.Voters},
 	}
 	var snapshot bytes.Buffer
-	if err := archive.Encode(&snapshot, at, strings.NewReader(emptyKV)); err != nil {
+	if err := archive.Encode(&snapshot, at, strings.NewReader(saved.EmptyKV)); err != nil {
 		return err
 	}
 	return s.addSnapshot(&snapshot)

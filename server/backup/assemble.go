@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/byteio"
-	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -133,14 +133,14 @@ func (a *assembly) write(
 		return err
 	}
 
-	saved := cmp.Or(a.moment.Time.UTC(), time.Now().UTC()).Truncate(time.Second)
+	savedAt := cmp.Or(a.moment.Time.UTC(), time.Now().UTC()).Truncate(time.Second)
 	f, err := archive.Create(
 		path,
 		archive.Manifest{
 			ClusterID: a.Cluster(),
 			Cluster:   name,
 			Epoch:     a.catalog.Epoch,
-			Saved:     saved,
+			Saved:     savedAt,
 			Program:   program,
 		},
 		policy,
@@ -176,10 +176,10 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, r
 		var err error
 		if a.keyspaces[id] != nil {
 			err = a.addKeyspace(ctx, id, add)
-		} else if saved, found := a.snapshots[id]; !found {
-			err = a.addState(id, 0, 0, writeEmptyKV, add)
+		} else if snapshot, found := a.snapshots[id]; !found {
+			err = a.addState(id, 0, 0, saved.WriteEmptyKV, add)
 		} else {
-			err = a.readPieces(ctx, []piece{saved}, func(_ extent, content io.Reader) error {
+			err = a.readPieces(ctx, []piece{snapshot}, func(_ extent, content io.Reader) error {
 				return add(content)
 			})
 		}
@@ -259,14 +259,6 @@ func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io
 	}
 	a.result.Avoided = append(a.result.Avoided, s.Avoided...)
 	return a.addState(id, s.index, s.term, s.machine.WriteState, add)
-}
-
-func writeEmptyKV(w io.Writer) error {
-	empty, err := kv.New().Freeze()
-	if err == nil {
-		_, err = empty.WriteTo(w)
-	}
-	return err
 }
 
 // addState writes the state twice, because a snapshot begins with its length and checksum, and a

@@ -12,7 +12,6 @@ import (
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/byteio"
-	"flotilla/kv"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -111,7 +110,7 @@ func (s *stream) open(c *choice) (saved.State, error) {
 			return state, err
 		}
 	}
-	return saved.State{Write: writeEmptyKV}, nil
+	return saved.State{Write: saved.WriteEmptyKV}, nil
 }
 
 func closeState(state saved.State) error {
@@ -119,14 +118,6 @@ func closeState(state saved.State) error {
 		return nil
 	}
 	return state.Close()
-}
-
-func writeEmptyKV(w io.Writer) error {
-	empty, err := kv.New().Freeze()
-	if err == nil {
-		_, err = empty.WriteTo(w)
-	}
-	return err
 }
 
 // pass gives write the snapshot of a state.

@@ -44,8 +44,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	result.Notes = []string{
 		mayBeMissing(report),
 		"the revision is bumped and the history compacted, so watchers list again; each lease gets its full TTL",
-		fmt.Sprintf("a lease that the source granted in its last seconds may be missing, or have a TTL of %d s in place of its own",
-			linkwire.PlaceholderTTL),
+		linkwire.LeaseWarning("a lease that the source granted in its last seconds"),
 		"a source that is only cut off takes writes until one of the keyspace's voters can reach and fence it: keep clients away from it",
 	}
 	if revisions.Long(report.Revision + bump) {

@@ -2,6 +2,7 @@ package linkwire
 
 import (
 	"encoding/binary"
+	"fmt"
 	"hash/crc64"
 	"slices"
 
@@ -11,6 +12,12 @@ import (
 // PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants by itself, because a
 // replayed put names it.
 const PlaceholderTTL = 61
+
+// LeaseWarning says what may have become of a lease that a source granted just before its keyspace
+// stopped following it. The argument names that lease, and begins the sentence.
+func LeaseWarning(lease string) string {
+	return fmt.Sprintf("%s may be missing, or have a TTL of %d s in place of its own", lease, PlaceholderTTL)
+}
 
 // The message of mvccwire.OpReplay is a list of these fields. They are applied in order, and all or
 // none of them.

@@ -8,7 +8,6 @@ package carry
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -69,11 +68,8 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	o.Follows, o.Notes = now.Follows(), linkNotes(path, was, now)
 	// only a link replaces a placeholder by the real TTL
 	if hadLeases := saved.Stamp > 0; hadLeases && was.Follows() && !now.Follows() {
-		o.Notes = append(o.Notes, fmt.Sprintf(
-			"the original was following a source: a lease that was granted there in the last seconds "+
-				"may be missing, or have a TTL of %d s in place of its own",
-			linkwire.PlaceholderTTL,
-		))
+		o.Notes = append(o.Notes, "the original was following a source: "+
+			linkwire.LeaseWarning("a lease that was granted there in the last seconds"))
 	}
 
 	// A live keyspace without a link has ended the saved one on purpose.

@@ -49,6 +49,24 @@ var toggleEffects = map[string]string{
 	"suspended false": "the suspension ends, and clients are let in again",
 }
 
+// costlySettings are the settings whose change can give something up.
+var costlySettings = map[string]struct {
+	// mayCost reports whether a change to this value can, whatever the present value is.
+	mayCost func(value string) bool
+	// cost says what a change gives up, or returns "". Neither of its values is "default".
+	cost func(Change) string
+}{
+	"replication":   {isAnyValue, replicationCost},
+	"read-replicas": {isAnyValue, readReplicasCost},
+	"compaction":    {isNotOff, compactionCost},
+	"replace-after": {isOff, replaceAfterCost},
+	"audit-writes":  {isOff, auditWritesCost},
+}
+
+func isAnyValue(string) bool     { return true }
+func isOff(value string) bool    { return strings.TrimSpace(value) == "off" }
+func isNotOff(value string) bool { return !isOff(value) }
+
 // settingCost says what a change of a setting gives up, or returns "". before and after are the
 // settings of the cluster.
 func settingCost(c Change, before, after map[string]string) string {
@@ -58,24 +76,43 @@ func settingCost(c Change, before, after map[string]string) string {
 	if c.To == "default" {
 		c.To = after[c.Field]
 	}
-	if c.Field == "compaction" {
-		return compactionCost(c)
-	}
-
-	from, _ := strconv.Atoi(c.From)
-	to, _ := strconv.Atoi(c.To)
-	switch {
-	case c.Field == "replication" && to < from:
-		return fmt.Sprintf("replication falls from %d to %d, so %s", from, to, faultTolerance(to))
-	case c.Field == "read-replicas" && to < from:
-		return fmt.Sprintf("read replicas fall from %d to %d", from, to)
-	case c.Field == "replace-after" && c.To == "off":
-		return "the replicas of a dead node are no longer replaced after " + c.From +
-			", so its groups stay under-replicated until you remove it"
-	case c.Field == "audit-writes" && c.To == "off":
-		return "the audit log no longer records writes"
+	if setting, costly := costlySettings[c.Field]; costly {
+		return setting.cost(c)
 	}
 	return ""
+}
+
+func replicationCost(c Change) string {
+	from, _ := strconv.Atoi(c.From)
+	to, _ := strconv.Atoi(c.To)
+	if to >= from {
+		return ""
+	}
+	return fmt.Sprintf("replication falls from %d to %d, so %s", from, to, faultTolerance(to))
+}
+
+func readReplicasCost(c Change) string {
+	from, _ := strconv.Atoi(c.From)
+	to, _ := strconv.Atoi(c.To)
+	if to >= from {
+		return ""
+	}
+	return fmt.Sprintf("read replicas fall from %d to %d", from, to)
+}
+
+func replaceAfterCost(c Change) string {
+	if c.To != "off" {
+		return ""
+	}
+	return "the replicas of a dead node are no longer replaced after " + c.From +
+		", so its groups stay under-replicated until you remove it"
+}
+
+func auditWritesCost(c Change) string {
+	if c.To != "off" {
+		return ""
+	}
+	return "the audit log no longer records writes"
 }
 
 // MayCost reports whether a setting of f can give something up, whatever the present values are. It
@@ -87,10 +124,7 @@ func (f File) MayCost() bool {
 
 func mayCost(settings map[string]string) bool {
 	for name, value := range settings {
-		switch off := strings.TrimSpace(value) == "off"; {
-		case name == "replication", name == "read-replicas", name == "compaction" && !off:
-			return true
-		case off && (name == "replace-after" || name == "audit-writes"):
+		if setting, costly := costlySettings[name]; costly && setting.mayCost(value) {
 			return true
 		}
 	}

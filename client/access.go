@@ -6,6 +6,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 )
 
 // KeyspaceAccess says who may access a keyspace besides the holders of the cluster's certificates.
@@ -79,7 +80,7 @@ func (c *Client) changeAccess(ctx context.Context, what protocol.KeyspaceOp, nam
 		Value:    value,
 	}
 	if len(value) > protocol.MaxPieceBytes {
-		op := operationOf(&q).Action
+		op := requestop.Of(&q).Action
 		return &Error{
 			Op:  op,
 			Key: name,

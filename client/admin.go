@@ -8,6 +8,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/raft/wire"
 )
 
@@ -120,23 +121,9 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 	return err
 }
 
-// operationOf returns the entry of an administrative request in the table of operations, and nil
-// for any other request.
-func operationOf(q *protocol.Request) *ops.Op {
-	switch q.Kind {
-	case protocol.KindAdmin:
-		return ops.Admin(uint8(q.Admin.Op))
-	case protocol.KindKeyspace:
-		return ops.Keyspace(uint8(q.Keyspace.Op))
-	case protocol.KindCommand:
-		return ops.Named(q.Command)
-	}
-	return nil
-}
-
 // change sends q by the rules of Administer, and expects a reply of the kind want.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
-	operation, p := operationOf(q), newBackoff()
+	operation, p := requestop.Of(q), newBackoff()
 	op := operation.Action
 	reads := q.Kind == protocol.KindCommand && operation.Retry == ops.Read
 	var uncertain error // the error of the first try that may have been carried out

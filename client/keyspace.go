@@ -6,6 +6,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/raft/wire"
 )
 
@@ -68,7 +69,7 @@ func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (p
 	if e, failed := errors.AsType[*Error](err); failed {
 		return r, aboutKeyspace(k.Name, e)
 	}
-	return r, keyspaceOutcome(operationOf(q).Action, k.Name, &r)
+	return r, keyspaceOutcome(requestop.Of(q).Action, k.Name, &r)
 }
 
 const listHint = "see what there is: flotilla keyspace list"

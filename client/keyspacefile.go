@@ -10,6 +10,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/raft/wire"
 )
 
@@ -89,7 +90,7 @@ func (m *longOp) request() *protocol.Request {
 	}
 }
 
-func (m *longOp) operation() *ops.Op { return operationOf(m.request()) }
+func (m *longOp) operation() *ops.Op { return requestop.Of(m.request()) }
 
 // isFinal reports whether a command was refused for a reason other than the state of the node that
 // was asked. Such a command has waited and retried at the node already, so another try would only

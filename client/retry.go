@@ -8,6 +8,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -83,7 +84,7 @@ func (c *Client) try(
 	}
 
 	q.Timeout = attemptTimeout
-	switch op := operationOf(q); {
+	switch op := requestop.Of(q); {
 	case op == nil:
 	case !op.AllowedIn(uint16(cn.version)):
 		// stands for the answer of a newer node that lacks the command

@@ -6,6 +6,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/raft/wire"
 )
@@ -43,19 +44,6 @@ func (h handler) withAuditTarget(target func(*task) string) handler {
 	return h
 }
 
-// operationOf returns the row of an administrative request, and nil for any other request.
-func operationOf(q *protocol.Request) *ops.Op {
-	switch q.Kind {
-	case protocol.KindAdmin:
-		return ops.Admin(uint8(q.Admin.Op))
-	case protocol.KindKeyspace:
-		return ops.Keyspace(uint8(q.Keyspace.Op))
-	case protocol.KindCommand:
-		return ops.Named(q.Command)
-	}
-	return nil
-}
-
 // answering returns nil if the node takes requests. One that has started alone does not serve, so
 // that load balancers pass it over, but it answers like one that was left alone later: it may be
 // the last survivor.
@@ -69,7 +57,7 @@ func (s *Server) answering() error {
 
 // servedWhenNotReady reports whether even a node that does not serve answers q.
 func servedWhenNotReady(q *protocol.Request) bool {
-	op := operationOf(q)
+	op := requestop.Of(q)
 	return q.Kind == protocol.KindReport || q.Kind == protocol.KindSurvey || op != nil && op.Has(ops.Anytime)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -64,12 +65,12 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindCloseSession:
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: q.Session})
 	case protocol.KindKeyspace, protocol.KindCommand:
-		t.op = operationOf(q)
+		t.op = requestop.Of(q)
 		t.keyspace = q.Keyspace
 		t.payload = slices.Clone(q.Value)
 		return t, nil
 	case protocol.KindAdmin:
-		t.op = operationOf(q)
+		t.op = requestop.Of(q)
 		t.admin = q.Admin
 		t.group = q.Admin.Group
 		return t, nil

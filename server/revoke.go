@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/status/findings"
@@ -122,7 +123,7 @@ func (c *clientConn) needsContact(q *protocol.Request) bool {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
 		return false
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
-		return !c.rights.All() && operationOf(q).Rights != ops.StatusReaders
+		return !c.rights.All() && requestop.Of(q).Rights != ops.StatusReaders
 	case protocol.KindExport:
 		return !c.rights.All()
 	}

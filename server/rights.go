@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/ops/requestop"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -61,7 +62,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 		protocol.KindRoutes, protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
 		reads = true
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
-		allowed := operationOf(q).Rights
+		allowed := requestop.Of(q).Rights
 		reads = allowed == ops.DataReaders || allowed == ops.StatusReaders
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"

@@ -134,7 +134,7 @@ func copiesOf(groups []*ops.GroupRecovery) (copies []ops.BackupCopy) {
 }
 
 // Check implements Backup.
-func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (notes []string, _ error) {
+func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (BackupPlan, error) {
 	for _, g := range groups {
 		if g.Backup.Doubt != "" {
 			g.Problem = g.Backup.Describe() +
@@ -161,11 +161,11 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (notes 
 		}
 	}
 
-	notes, err := b.planRestrictions(ctx)
+	plan, err := b.planRestrictions(ctx)
 	if err != nil && ctx.Err() == nil {
-		notes = append(notes, err.Error())
+		plan.Notes = append(plan.Notes, err.Error())
 	}
-	return notes, ctx.Err()
+	return plan, ctx.Err()
 }
 
 // markDeleted leaves out the keyspaces that the lost nodes have created and deleted again. Only the

@@ -199,35 +199,38 @@ func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (cha
 	return changes
 }
 
-const (
-	repeatedNote = "repeated from the backup's later catalog: "
-	lostNote     = "lost with the gone nodes, and not repeated: "
-)
+// note tells the operator what the recovery does about c.
+func (c lostChange) note() string {
+	if c.repeat == nil {
+		return "lost with the gone nodes, and not repeated: " + c.what
+	}
+	return "repeated from the backup's later catalog: " + c.what
+}
 
-// planRestrictions returns the notes that Restrict would.
-func (b *Bucket) planRestrictions(ctx context.Context) (notes []string, _ error) {
+// planRestrictions returns what Restrict would do.
+func (b *Bucket) planRestrictions(ctx context.Context) (BackupPlan, error) {
+	var plan BackupPlan
 	changes, err := b.findLostChanges(ctx)
 	for _, c := range changes {
+		plan.Notes = append(plan.Notes, c.note())
 		if c.repeat != nil {
-			notes = append(notes, repeatedNote+c.what)
-		} else {
-			notes = append(notes, lostNote+c.what)
+			plan.Restricts = true
 		}
 	}
-	return notes, err
+	return plan, err
 }
 
 // Restrict implements Backup.
 func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	changes, failures := b.findLostChanges(ctx)
 	for _, c := range changes {
-		if c.repeat == nil {
-			notes = append(notes, lostNote+c.what)
-		} else if err := b.call(ctx, c.repeat); err != nil {
-			failures = errors.Join(failures, fmt.Errorf("repeat %s: %w", c.what, err))
-		} else {
-			notes = append(notes, repeatedNote+c.what)
+		if c.repeat != nil {
+			if err := b.call(ctx, c.repeat); err != nil {
+				failures = errors.Join(failures, fmt.Errorf("repeat %s: %w", c.what, err))
+				continue
+			}
 		}
+		notes = append(notes, c.note())
 	}
 	return notes, failures
 }

@@ -151,8 +151,9 @@ func (r *run) checkBackup(ctx context.Context) error {
 		}
 		return nil
 	}
-	notes, err := r.request.Backup.Check(ctx, groups)
-	r.note(notes...)
+	plan, err := r.request.Backup.Check(ctx, groups)
+	r.note(plan.Notes...)
+	r.restricts = plan.Restricts
 	r.Groups = slices.DeleteFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Done })
 	return err
 }

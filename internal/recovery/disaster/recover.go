@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -25,6 +24,8 @@ type run struct {
 	lost ops.LostNodes
 	// needsLevel says that a keyspace waits for the upgrade to be finalized.
 	needsLevel bool
+	// restricts is BackupPlan.Restricts of the latest plan.
+	restricts bool
 	// drained are the survivors that have to take replicas again.
 	drained []wire.NodeID
 }
@@ -65,11 +66,8 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 // changesSomething reports whether the plan needs the operator's consent. A repeated restriction
 // does, because it may undo what the operator has allowed since the last run.
 func (r *run) changesSomething() bool {
-	return !r.Done || r.needsLevel ||
-		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" }) ||
-		slices.ContainsFunc(r.Notes, func(note string) bool {
-			return strings.HasPrefix(note, repeatedNote)
-		})
+	return !r.Done || r.needsLevel || r.restricts ||
+		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" })
 }
 
 func (r *run) bounded(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -44,7 +44,7 @@ type Backup interface {
 	// Check is part of each plan, and changes nothing. groups are those that come ops.FromBackup,
 	// and may be none. An error refuses the whole recovery. A group that cannot come back gets a
 	// Problem, and one that needs nothing gets Done.
-	Check(ctx context.Context, groups []*ops.GroupRecovery) (notes []string, _ error)
+	Check(ctx context.Context, groups []*ops.GroupRecovery) (BackupPlan, error)
 	// Restrict runs once group 0 is back, before any other group. Its error stops nothing, and is
 	// returned at the end.
 	Restrict(ctx context.Context) (notes []string, _ error)
@@ -53,6 +53,14 @@ type Backup interface {
 	Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string)
 	// Finish runs last, if all groups are back.
 	Finish(ctx context.Context) (notes []string, _ error)
+}
+
+// BackupPlan is what Backup.Check finds besides the state of each group.
+type BackupPlan struct {
+	// Notes are for the operator.
+	Notes []string
+	// Restricts says that Backup.Restrict would repeat a revocation or another restriction.
+	Restricts bool
 }
 
 // Result is a plan, or what has become of it. Done says that group 0 works without the lost nodes.

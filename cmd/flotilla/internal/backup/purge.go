@@ -62,7 +62,11 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			l := shell.Loss{
 				Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids),
 			}
-			l.Costs = purgeCosts(c.BaseCtx, r, name, ids)
+			history, err := describeHistory(c.BaseCtx, r, name, ids)
+			if err != nil {
+				l.Costs = connect.UnknownCost(err)
+			}
+			l.Deletions = history
 			if err := sh.ConfirmLoss(c.BaseCtx, l); err != nil {
 				return err
 			}
@@ -92,19 +96,21 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// purgeCosts describes the history that the backup has of the groups ids, which had that name.
-func purgeCosts(ctx context.Context, r *backup.Reader, name string, ids []wire.GroupID) (costs []string) {
+// describeHistory names the history that the backup has of the groups ids, which had that name.
+func describeHistory(ctx context.Context, r *backup.Reader, name string, ids []wire.GroupID) ([]string, error) {
 	spans, err := r.List(ctx, name)
 	if err != nil {
-		return connect.UnknownCost(err)
+		return nil, err
 	}
+
+	var history []string
 	for _, span := range spans {
 		if slices.Contains(ids, span.Group) {
-			costs = append(costs, fmt.Sprintf("this deletes the history from %s to %s, %s",
+			history = append(history, fmt.Sprintf("the history from %s to %s, %s",
 				span.From.Format(TimeLayout), span.To.Format(TimeLayout), progress.Size(span.Bytes)))
 		}
 	}
-	return costs
+	return history, nil
 }
 
 // notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a

@@ -23,9 +23,13 @@ func (x *restorer) confirmReplace(what string) error {
 		return nil
 	}
 
+	content, costs := x.Content(x.name)
+	for _, data := range content {
+		costs = append(costs, "this replaces "+data)
+	}
 	l := shell.Loss{
 		Question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what),
-		Costs:    x.ContentCosts("replaces", x.name),
+		Costs:    costs,
 	}
 	l.Rights = x.Effects(effectOfRestore(x.head), x.name)
 	if x.options.Renumber {

@@ -182,7 +182,13 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		l := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
-		l.Costs = c.Costs(ctx, func(st *client.Status) []string { return groupCosts(st, group) })
+		var state []string
+		l.Costs = c.Costs(ctx, func(st *client.Status) []string {
+			state = describeState(st, group)
+			return nil
+		})
+		l.Deletions = state
+
 		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
 			return remove(c.Client, ctx, group)
 		})
@@ -241,12 +247,12 @@ func snapshotReplica(
 	)
 }
 
-// groupCosts describes the deletion of a group. The cluster refuses that for group 0 and for
-// keyspaces.
-func groupCosts(st *client.Status, id wire.GroupID) []string {
+// describeState names what the deletion of a group deletes. The cluster refuses to delete group 0
+// and keyspaces this way.
+func describeState(st *client.Status, id wire.GroupID) []string {
 	for _, g := range st.Groups {
 		if g.ID == id && id != wire.MetadataGroup && g.Kind != catalog.KeyspaceKind {
-			return []string{fmt.Sprintf("this deletes the state of group %d, at log index %d, from its %s",
+			return []string{fmt.Sprintf("the state of group %d, at log index %d, from its %s",
 				id, g.Commit, shell.Plural(len(g.Voters)+len(g.Learners), "replica"))}
 		}
 	}

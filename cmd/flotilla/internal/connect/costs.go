@@ -70,12 +70,12 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 	return costs
 }
 
-// ContentCosts says what the keyspaces with these names hold. verb is what the command does
-// to that.
-func (c Connection) ContentCosts(verb string, names ...string) []string {
+// Content names the data in the keyspaces with these names, for a command that deletes or replaces
+// it. costs say what else that gives up.
+func (c Connection) Content(names ...string) (content, costs []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	return c.Costs(ctx, func(st *client.Status) (costs []string) {
+	costs = c.Costs(ctx, func(st *client.Status) (costs []string) {
 		var keys, bytes int64
 		var measured, unreported []string
 		for _, k := range st.Keyspaces {
@@ -94,15 +94,16 @@ func (c Connection) ContentCosts(verb string, names ...string) []string {
 		}
 
 		if bytes > 0 {
-			costs = append(costs, fmt.Sprintf("this %s %s, %s with their history, in %s",
-				verb, shell.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
+			content = append(content, fmt.Sprintf("%s, %s with their history, in %s",
+				shell.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
 		}
 		if len(unreported) > 0 {
-			costs = append(costs, fmt.Sprintf("this %s all of %s, whose size no replica has reported",
-				verb, survey.Names("keyspace", unreported)))
+			content = append(content, fmt.Sprintf("all of %s, whose size no replica has reported",
+				survey.Names("keyspace", unreported)))
 		}
 		return costs
 	})
+	return content, costs
 }
 
 // linkCosts says what becomes of the source of k if k is deleted or replaced.

@@ -188,7 +188,11 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 				pb.KVClient.Range,
 				&pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, CountOnly: true},
 			)
-			l.Costs = keyCosts(k, found.GetCount(), err)
+			if err != nil {
+				l.Costs = connect.UnknownCost(err)
+			} else if count := found.GetCount(); count != 0 {
+				l.Deletions = []string{shell.Plural(count, "key") + " of keyspace " + k.Name}
+			}
 		}
 
 		var r *pb.DeleteRangeResponse
@@ -250,15 +254,4 @@ func pairAsJSON(p *mvccpb.KeyValue) pairJSON {
 		keyAsJSON(p.Key), protocol.AsText(p.Value), protocol.EncodingOf(p.Value),
 		p.ModRevision, p.CreateRevision, p.Version, leaseID(p.Lease).String(),
 	}
-}
-
-// keyCosts describes the deletion of so many keys. err is that of counting them.
-func keyCosts(k *etcdclient.Client, keys int64, err error) []string {
-	switch {
-	case err != nil:
-		return connect.UnknownCost(err)
-	case keys == 0:
-		return nil
-	}
-	return []string{fmt.Sprintf("this deletes %s of keyspace %s", shell.Plural(keys, "key"), k.Name)}
 }

@@ -271,17 +271,14 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		l := shell.Loss{
 			Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?",
-			Costs: c.ContentCosts("deletes",
-				names...),
-			Strict: true,
-			Yes:    yes,
+			Strict:   true,
+			Yes:      yes,
 		}
-		// scripts written for 0.3 take output on stderr for an error, so only a link's
-		// warnings remain
+		l.Deletions, l.Costs = c.Content(names...)
+		// Scripts written for 0.3 take output on stderr for an error, so only a link's warnings
+		// remain.
 		if yes && c.Mode == "json" {
-			l.Costs = slices.DeleteFunc(l.Costs, func(cost string) bool {
-				return strings.HasPrefix(cost, "this deletes ")
-			})
+			l.Deletions = nil
 		}
 
 		return sh.ConfirmAndRun(c.BaseCtx, l, func() error {

@@ -18,9 +18,12 @@ import (
 // it changes on the way.
 type Loss struct {
 	Question string
-	// Costs say how much is lost, a sentence each. A loss without costs or rights is none, unless
-	// it is strict.
+	// Costs say how much is lost, a sentence each. A loss without costs, deletions or rights is
+	// none, unless it is strict.
 	Costs []string
+	// Deletions name the data that the command deletes, such as "3 keys of keyspace a". They are
+	// printed after the costs, in the tense that fits.
+	Deletions []string
 	// Rights say who gains or loses a right as a side effect, a sentence each. They are always
 	// printed before the command acts.
 	Rights []string
@@ -31,6 +34,9 @@ type Loss struct {
 	Yes bool
 }
 
+// isEmpty reports whether l has nothing to tell.
+func (l Loss) isEmpty() bool { return len(l.Costs)+len(l.Deletions)+len(l.Rights) == 0 }
+
 // YesFlag is the flag of a command whose loss is not strict.
 func YesFlag() cli.Flag {
 	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up, or rights change; nothing is asked without a terminal")
@@ -40,7 +46,7 @@ func YesFlag() cli.Flag {
 // Otherwise the costs are printed as warnings afterwards, so that a script finds only the error on
 // stderr if do fails. ctx is as for Confirm.
 func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
-	asks := !l.Yes && (l.Strict || sh.Interactive && len(l.Costs)+len(l.Rights) > 0)
+	asks := !l.Yes && (l.Strict || sh.Interactive && !l.isEmpty())
 	if asks {
 		if err := sh.ConfirmLoss(ctx, l); err != nil {
 			return err
@@ -50,9 +56,7 @@ func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) err
 	}
 	err := do()
 	if err == nil && !asks {
-		for _, cost := range l.Costs {
-			sh.Warn([]string{strings.Replace(cost, "this deletes ", "this has deleted ", 1)})
-		}
+		sh.warnOfCosts(l, "this has deleted ")
 	}
 	return err
 }
@@ -61,10 +65,18 @@ func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) err
 // what it gave up needs only this step of ConfirmAndRun.
 func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 	if sh.Interactive {
-		sh.Warn(l.Costs)
+		sh.warnOfCosts(l, "this deletes ")
 		sh.Warn(l.Rights)
 	}
 	return sh.Confirm(ctx, l.Question)
+}
+
+// warnOfCosts prints the costs of l, and then each of its deletions after lead.
+func (sh *Shell) warnOfCosts(l Loss, lead string) {
+	sh.Warn(l.Costs)
+	for _, what := range l.Deletions {
+		sh.Warn([]string{lead + what})
+	}
 }
 
 // ConfirmRights is ConfirmAndRun for a command that only changes rights. If it returns nil, the

@@ -71,6 +71,9 @@ func TestConfirmAndRunAsksPeopleAndWarnsScripts(t *testing.T) {
 		{"a script whose command fails", "", Loss{Costs: costs}, io.EOF, true, ""},
 		{"a person declines a change of rights", "n", Loss{Rights: costs}, nil, false, warning + question},
 		{"a script hears of rights beforehand", "", Loss{Rights: costs}, io.EOF, true, warning},
+		{"a person declines a deletion", "n", Loss{Costs: costs, Deletions: []string{"a key"}}, nil, false, warning + "flotilla: warning: this deletes a key\n" + question},
+		{"a deletion alone is asked about", "y", Loss{Deletions: []string{"a key"}}, nil, true, "flotilla: warning: this deletes a key\n" + question},
+		{"a script hears of a deletion afterwards", "", Loss{Deletions: []string{"a key"}}, nil, true, "flotilla: warning: this has deleted a key\n"},
 		{"a script that needs --yes", "", Loss{Costs: costs, Strict: true}, nil, false, ""},
 	} {
 		var stderr bytes.Buffer

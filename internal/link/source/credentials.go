@@ -147,7 +147,7 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 		// a Secret of Kubernetes has no directories, so the files may be DIR.ca.crt and so on
 		prefix = filepath.Clean(dir) + "."
 	case dirErr != nil:
-		return f, fmt.Errorf("%w: the directory must exist at every node", dirErr)
+		return f, refuseDirectory(dirErr, "")
 	case !info.IsDir():
 		return f, fmt.Errorf("%s is a file: name the directory that holds it", dir)
 	}
@@ -175,8 +175,7 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 	}
 
 	if f == (credentialFiles{}) && dirErr != nil {
-		return f, fmt.Errorf("%w: the directory must exist at every node, or else files such as %sca.crt",
-			dirErr, prefix)
+		return f, refuseDirectory(dirErr, ", or else files such as "+prefix+"ca.crt")
 	} else if f == (credentialFiles{}) {
 		return f, fmt.Errorf("%s has none of the files ca.crt, client.crt and client.key, user and password", dir)
 	}

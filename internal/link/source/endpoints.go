@@ -2,7 +2,6 @@ package source
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -25,13 +24,18 @@ func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
 	// before splitting, because a password may contain separators
 	if strings.ContainsAny(all, "@?") {
-		return nil, errors.New("a source's URL cannot have a user, a password or a query: put the files `user` and `password` into the directory of credentials")
+		return nil, refuseInput(func(w wording) string {
+			return w.aSource + "'s URL cannot have a user, a password or a query: " +
+				"put the files `user` and `password` into the directory of credentials"
+		})
 	}
 
 	lower, scheme := strings.ToLower(all), "http"
 	switch plain, secure := strings.Contains(lower, "http://"), strings.Contains(lower, "https://"); {
 	case plain && secure:
-		return nil, errors.New("the source's URLs mix http and https: use one scheme for all members")
+		return nil, refuseInput(func(w wording) string {
+			return w.theSource + "'s URLs mix http and https: use one scheme for all members"
+		})
 	case secure, withTLS && !plain:
 		scheme = "https"
 	}
@@ -49,12 +53,16 @@ func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 			endpoints = append(endpoints, endpoint)
 		}
 		if len(endpoints) > maxEndpoints {
-			return nil, fmt.Errorf("a source can have at most %d URLs", maxEndpoints)
+			return nil, refuseInput(func(w wording) string {
+				return fmt.Sprintf("%s can have at most %d URLs", w.aSource, maxEndpoints)
+			})
 		}
 	}
 
 	if len(endpoints) == 0 {
-		return nil, errors.New("the source has no URL: name the client URLs of its members, such as https://etcd-1:2379")
+		return nil, refuseInput(func(w wording) string {
+			return w.theSource + " has no URL: name the client URLs of its members, such as https://etcd-1:2379"
+		})
 	}
 	return endpoints, nil
 }
@@ -64,9 +72,15 @@ func separatesURLs(r rune) bool {
 }
 
 func parseEndpoint(word, scheme string) (string, error) {
-	refuse := func(why string) (string, error) {
-		return "", fmt.Errorf("the source's URL %.100q %s", word, why)
+	refuseWith := func(why func(wording) string) (string, error) {
+		return "", refuseInput(func(w wording) string {
+			return fmt.Sprintf("%s's URL %.100q %s", w.theSource, word, why(w))
+		})
 	}
+	refuse := func(why string) (string, error) {
+		return refuseWith(func(wording) string { return why })
+	}
+
 	text := word
 	if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() {
 		text = "[" + text + "]"
@@ -82,7 +96,7 @@ func parseEndpoint(word, scheme string) (string, error) {
 	case err != nil:
 		return refuse("is not of the form https://HOST:PORT")
 	case u.Scheme != scheme:
-		return refuse("must begin with http:// or https://, because every node has to reach it over TCP")
+		return refuseWith(func(w wording) string { return "must begin with http:// or https://" + w.whyTCP })
 	}
 
 	path, valid := pathOf(u)
@@ -97,7 +111,9 @@ func parseEndpoint(word, scheme string) (string, error) {
 	if ip, err := netip.ParseAddr(u.Hostname()); err == nil {
 		host = ip.String()
 		if ip.IsUnspecified() {
-			return refuse("is an address to listen on: give one at which the nodes reach the member")
+			return refuseWith(func(w wording) string {
+				return "is an address to listen on: give one at which " + w.weReach + " the member"
+			})
 		}
 	} else if !hostName.MatchString(host) {
 		return refuse("has no valid host name")

@@ -113,10 +113,26 @@ var (
 		"auth: user not found",
 	}
 	// A request that is refused with one of these has not entered the log.
-	leaderlessTexts = []string{rpctypes.ErrNoLeader.Error(), "flotilla: no leader", "raft proposal dropped"}
+	leaderlessTexts = []string{rpctypes.ErrNoLeader.Error(), flotillaNoLeader, "raft proposal dropped"}
 )
 
-const tooLargePrefix = "grpc: received message larger than max"
+const (
+	// etcdPrefix begins the texts of etcd's own errors.
+	etcdPrefix = "etcdserver: "
+	// tooLargePrefix is gRPC's.
+	tooLargePrefix = "grpc: received message larger than max"
+)
+
+// A source may be a keyspace of flotilla, of any release. It speaks etcd's API, so it sends only a
+// code and a text, and these parts of its texts never change.
+const (
+	flotillaPrefix   = "flotilla: "
+	flotillaNoLeader = flotillaPrefix + "no leader"
+	flotillaFollower = flotillaPrefix + "the keyspace follows a source"
+	// The name of the keyspace stands between these two.
+	flotillaKeyspace  = flotillaPrefix + "keyspace "
+	flotillaSuspended = " is suspended"
+)
 
 // classify returns the kind of a status, and the operator's next step.
 func classify(s *status.Status) (_ Kind, advice string) {
@@ -128,10 +144,9 @@ func classify(s *status.Status) (_ Kind, advice string) {
 	case text == rpctypes.ErrAuthFailed.Error(), strings.HasPrefix(text, "auth: authentication failed"):
 		return Credentials, "check the files user and password; spaces and quotes count as part of the password"
 	case code == codes.PermissionDenied &&
-		strings.HasPrefix(text, "flotilla: keyspace ") &&
-		strings.Contains(text, " is suspended"):
-		// Only the text tells this from wrong credentials, and a source of version 0.4 sends
-		// nothing else.
+		strings.HasPrefix(text, flotillaKeyspace) &&
+		strings.Contains(text, flotillaSuspended):
+		// Only the text tells this from wrong credentials.
 		return Suspended, ""
 	case code == codes.Unauthenticated, code == codes.PermissionDenied:
 		return Credentials, ""
@@ -143,11 +158,11 @@ func classify(s *status.Status) (_ Kind, advice string) {
 		return FutureRevision, ""
 	case text == rpctypes.ErrCorrupt.Error():
 		return Corrupt, ""
-	case code == codes.NotFound && strings.HasPrefix(text, "flotilla: "):
+	case code == codes.NotFound && strings.HasPrefix(text, flotillaPrefix):
 		return Replaced, ""
 	case code == codes.ResourceExhausted && strings.HasPrefix(text, tooLargePrefix):
 		return TooLarge, ""
-	case strings.HasPrefix(text, "flotilla: the keyspace follows a source"):
+	case strings.HasPrefix(text, flotillaFollower):
 		return Unsupported, "it is a follower itself, so name its source"
 	case code == codes.Unimplemented:
 		return Unsupported, "name the client port of etcd 3.4 or later, or the etcd port of flotilla"

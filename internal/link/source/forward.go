@@ -85,7 +85,7 @@ func (c *Client) isRejection(err error, size int) bool {
 	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.FailedPrecondition, codes.ResourceExhausted:
 		// gRPC makes up some of these codes when a stream is reset.
 		return !isMemberFault(err) &&
-			(strings.HasPrefix(s.Message(), "etcdserver: ") || strings.HasPrefix(s.Message(), "flotilla: "))
+			(strings.HasPrefix(s.Message(), etcdPrefix) || strings.HasPrefix(s.Message(), flotillaPrefix))
 	}
 	return false
 }

@@ -21,11 +21,17 @@ type statusError interface {
 	GRPCStatus() *status.Status
 }
 
+// withoutGRPCFrame returns the text of err, which wraps refusal, without the "rpc error: code = ..."
+// that gRPC puts before the message of refusal.
+func withoutGRPCFrame(err error, refusal statusError) error {
+	return errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
+}
+
 // classifyError gives the error that has ended a run its exit code and next step.
 func (b *loadRun) classifyError(err error) error {
 	refusal, refused := errors.AsType[statusError](err)
 	if refused {
-		err = errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
+		err = withoutGRPCFrame(err, refusal)
 	}
 
 	access := "--credentials"

@@ -35,7 +35,7 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 		id := identities[i%len(identities)]
 		urls, err := source.ParseEndpoints([]string{arg}, id.WantsTLS)
 		if err != nil {
-			s.Refuse("argument %d: %s", i+1, rewordForBench.Replace(err.Error()))
+			s.Refuse("argument %d: %s", i+1, source.DirectText(err))
 			continue
 		}
 
@@ -108,20 +108,6 @@ func (b *loadRun) addUnnamedMembers() {
 	}
 }
 
-// rewordForBench takes out of a message of package source what holds only for "keyspace follow".
-var rewordForBench = strings.NewReplacer(
-	"a source",
-	"an etcd",
-	"the source",
-	"the etcd",
-	", because every node has to reach it over TCP",
-	"",
-	"the nodes reach",
-	"this machine reaches",
-	": the directory must exist at every node",
-	"",
-)
-
 // readIdentities returns the content of each directory of --credentials, or one empty Identity.
 func readIdentities(s *cmdline.Settings) []source.Identity {
 	x, dirs := s.Find("credentials"), s.Paths("credentials")
@@ -136,7 +122,7 @@ func readIdentities(s *cmdline.Settings) []source.Identity {
 			identities[i], err = source.ReadIdentity(dir)
 		}
 		if err != nil {
-			s.Invalid(x, "%s", rewordForBench.Replace(err.Error()))
+			s.Invalid(x, "%s", source.DirectText(err))
 		}
 	}
 	return identities

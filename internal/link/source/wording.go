@@ -1,0 +1,60 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+)
+
+// wording has the phrases of an inputError that depend on who connects to the etcd.
+type wording struct {
+	aSource, theSource string
+	// weReach says who connects.
+	weReach string
+	// whyTCP and mustExist end a sentence about a URL and a directory. They may be empty.
+	whyTCP, mustExist string
+}
+
+var (
+	// linkWording is for a link, whose source every node connects to.
+	linkWording = wording{
+		aSource:   "a source",
+		theSource: "the source",
+		weReach:   "the nodes reach",
+		whyTCP:    ", because every node has to reach it over TCP",
+		mustExist: ": the directory must exist at every node",
+	}
+	// directWording is for a command that connects to an etcd itself.
+	directWording = wording{
+		aSource:   "an etcd",
+		theSource: "the etcd",
+		weReach:   "this machine reaches",
+	}
+)
+
+// inputError refuses the URLs or the directory of credentials that a user has given.
+type inputError struct {
+	word  func(wording) string
+	cause error // may be nil
+}
+
+func refuseInput(word func(wording) string) error { return &inputError{word: word} }
+
+// refuseDirectory reports that the directory of credentials cannot be found. more ends the text.
+func refuseDirectory(cause error, more string) error {
+	return &inputError{
+		word:  func(w wording) string { return fmt.Sprintf("%v%s%s", cause, w.mustExist, more) },
+		cause: cause,
+	}
+}
+
+func (e *inputError) Error() string { return e.word(linkWording) }
+func (e *inputError) Unwrap() error { return e.cause }
+
+// DirectText words an error of ParseEndpoints or ReadIdentity for a command that connects to an
+// etcd itself, so that there are no nodes and no source.
+func DirectText(err error) string {
+	if e, ok := errors.AsType[*inputError](err); ok {
+		return e.word(directWording)
+	}
+	return err.Error()
+}

@@ -28,39 +28,69 @@ const (
 	eventsListed = 40_000
 )
 
+// event is a protocol.KeyspaceEvent whose text can still change.
+type event struct {
+	protocol.KeyspaceEvent
+	// keptAs is the name of the keyspace that this event has replaced, for as long as that exists.
+	keptAs string
+}
+
+func newEvent(code, format string, args ...any) event {
+	return event{KeyspaceEvent: protocol.KeyspaceEvent{
+		UnixMS: time.Now().UnixMilli(),
+		Code:   code,
+		Text:   fmt.Sprintf(format, args...),
+	}}
+}
+
+// worded returns list with the texts that hold now.
+func worded(list []event) []protocol.KeyspaceEvent {
+	if list == nil {
+		return nil
+	}
+	result := make([]protocol.KeyspaceEvent, len(list))
+	for i, e := range list {
+		result[i] = e.KeyspaceEvent
+		if e.keptAs != "" {
+			result[i].Text += ", which is kept as " + e.keptAs
+		}
+	}
+	return result
+}
+
 // events has what this node has seen happen to each keyspace. They are kept by name, so that they
 // survive a change of its group.
 type events struct {
 	mu sync.Mutex
 	// byName has the oldest event first.
-	byName map[string][]protocol.KeyspaceEvent
+	byName map[string][]event
 	// deletedNames are the latest names that were deleted, oldest first.
 	deletedNames []string
 }
 
-// record adds an event. A compaction replaces the one before, because a client may compact so often
-// that nothing else would stay.
+// record adds an event that happens now.
 func (e *events) record(name, code, format string, args ...any) {
-	event := protocol.KeyspaceEvent{
-		UnixMS: time.Now().UnixMilli(),
-		Code:   code,
-		Text:   fmt.Sprintf(format, args...),
-	}
+	e.add(name, newEvent(code, format, args...))
+}
+
+// add appends an event to those of a name. A compaction replaces the one before, because a client
+// may compact so often that nothing else would stay.
+func (e *events) add(name string, added event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	list := slices.DeleteFunc(e.byName[name], func(old protocol.KeyspaceEvent) bool {
-		return code == "compacted" && old.Code == code
+	list := slices.DeleteFunc(e.byName[name], func(old event) bool {
+		return added.Code == "compacted" && old.Code == added.Code
 	})
 	if e.byName == nil {
-		e.byName = map[string][]protocol.KeyspaceEvent{}
+		e.byName = map[string][]event{}
 	}
-	e.byName[name] = append(slices.Delete(list, 0, max(len(list)+1-eventsKept, 0)), event)
+	e.byName[name] = append(slices.Delete(list, 0, max(len(list)+1-eventsKept, 0)), added)
 }
 
 func (e *events) of(name string) []protocol.KeyspaceEvent {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.Clone(e.byName[name])
+	return worded(e.byName[name])
 }
 
 // Events returns the latest events that this node has seen, by keyspace. With thousands of
@@ -70,7 +100,7 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	defer n.events.mu.Unlock()
 	all := map[string][]protocol.KeyspaceEvent{}
 	for name, list := range n.events.byName {
-		all[name] = slices.Clone(list[max(len(list)-eventsListed/len(n.events.byName), 0):])
+		all[name] = worded(list[max(len(list)-eventsListed/len(n.events.byName), 0):])
 	}
 	return all
 }
@@ -95,7 +125,7 @@ func (e *events) forgetUnseen(now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if len(e.byName) > len(now.Names)+2*deletedNamesKept {
-		maps.DeleteFunc(e.byName, func(name string, _ []protocol.KeyspaceEvent) bool {
+		maps.DeleteFunc(e.byName, func(name string, _ []event) bool {
 			_, exists := now.Keyspace(name)
 			return !exists && !slices.Contains(e.deletedNames, name)
 		})
@@ -146,11 +176,11 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 
 	switch before, existed := was.Keyspace(g.Name); {
 	case existed && before != g.ID:
-		text := fmt.Sprintf("replaced: the name now stands for group %d, and no longer for group %d", g.ID, before)
-		if kept, _ := now.FindGroup(before); kept.Name != "" {
-			text += keptAs + kept.Name
-		}
-		e.record(g.Name, "replaced", "%s", text)
+		replaced := newEvent("replaced",
+			"replaced: the name now stands for group %d, and no longer for group %d", g.ID, before)
+		kept, _ := now.FindGroup(before)
+		replaced.keptAs = kept.Name
+		e.add(g.Name, replaced)
 	case !existed && old.Name != "":
 		e.record(g.Name, "renamed", "group %d has got this name; it was keyspace %s", g.ID, old.Name)
 	case !existed:
@@ -160,18 +190,16 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	}
 }
 
-// keptAs precedes the name of the replaced keyspace at the end of an event.
-const keptAs = ", which is kept as "
-
 // noLongerKept takes a replaced keyspace that is gone out of the event that names it. It looks at
 // all names, because a long one is shortened in the name that is derived from it.
 func (e *events) noLongerKept(name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	suffix := keptAs + name
 	for _, list := range e.byName {
 		for i := range list {
-			list[i].Text = strings.TrimSuffix(list[i].Text, suffix)
+			if list[i].keptAs == name {
+				list[i].keptAs = ""
+			}
 		}
 	}
 }

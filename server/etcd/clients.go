@@ -196,7 +196,7 @@ func (c *call) failureOf(err error) string {
 		return ""
 	case c.ctx.Err() != nil && c.timedOut(err):
 		return context.DeadlineExceeded.Error()
-	case strings.HasPrefix(s.Message(), "etcdserver: "):
+	case strings.HasPrefix(s.Message(), etcdPrefix):
 		return s.Message()
 	default:
 		return s.Code().String()

@@ -13,6 +13,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
+// etcdPrefix begins the texts of etcd's own errors.
+const etcdPrefix = "etcdserver: "
+
 // statusOf returns the gRPC status that tells a client of err. Where etcd has such an error, code
 // and text are etcd's.
 func statusOf(err error) error {
@@ -30,7 +33,7 @@ func statusOf(err error) error {
 		if !refusal.Final() {
 			return overloadStatus(refusal)
 		}
-		return exhausted(refusal.Error())
+		return memoryError{status.Convert(exhausted(refusal.Error()))}
 	}
 	if _, ok := status.FromError(err); ok {
 		return err
@@ -54,6 +57,15 @@ func readError(err error) error {
 }
 
 func exhausted(why string) error { return status.Error(codes.ResourceExhausted, "flotilla: "+why) }
+
+// memoryError refuses a call that needs more memory than this node's budget can ever give it.
+type memoryError struct{ status *status.Status }
+
+func (e memoryError) Error() string { return e.status.String() }
+func (e memoryError) Unwrap() error { return e.status.Err() }
+
+// GRPCStatus makes the error a gRPC status.
+func (e memoryError) GRPCStatus() *status.Status { return e.status }
 
 func statusOfHost(e *flotilla.Error) error {
 	code := codes.Internal

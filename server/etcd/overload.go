@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"flotilla/internal/util/budget"
 )
 
 // This file reports transient failures so that clients try again. The rules are those of etcd's
@@ -27,10 +29,13 @@ import (
 type overloadError struct {
 	code codes.Code
 	text string
+	// memory says that the resource is the memory budget.
+	memory bool
 }
 
 func overloadStatus(why error) error {
-	return overloadError{codes.ResourceExhausted, "flotilla: " + why.Error()}
+	_, memory := errors.AsType[*budget.Error](why)
+	return overloadError{code: codes.ResourceExhausted, text: "flotilla: " + why.Error(), memory: memory}
 }
 
 func (e overloadError) Error() string { return e.GRPCStatus().String() }
@@ -58,6 +63,12 @@ func isOverload(err error) bool {
 // last call.
 func (m *method) repeatable() bool { return m.stream != nil || !m.writes && !m.needsSlot }
 
+// withoutEtcdPrefix returns the message of s in a form that etcd's client does not take for one of
+// etcd's own texts.
+func withoutEtcdPrefix(s *status.Status) string {
+	return strings.Replace(s.Message(), etcdPrefix, "flotilla: ", 1)
+}
+
 // forClient returns what the client is told if a call of m ends with the gRPC status err.
 // needsLeader says that it has asked to be told of a missing leader.
 func (m *method) forClient(err error, needsLeader bool) error {
@@ -65,10 +76,10 @@ func (m *method) forClient(err error, needsLeader bool) error {
 		return err
 	}
 	s := status.Convert(err)
-	text := strings.Replace(s.Message(), "etcdserver: ", "flotilla: ", 1)
+	text := withoutEtcdPrefix(s)
 	switch {
 	case isOverload(err):
-		return overloadError{codes.Unavailable, text}
+		return overloadError{code: codes.Unavailable, text: text}
 	case m.name != pb.Auth_Authenticate_FullMethodName && m.name != pb.Watch_Watch_FullMethodName:
 		return err
 	case s.Code() != codes.Unavailable, needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader):

@@ -32,22 +32,35 @@ func (c *call) refusingLimit(err error) activity.Limit {
 		return activity.Bytes
 	case is(mvccwire.ErrNoSpace):
 		return activity.Space
-	case (is(mvccwire.ErrTooManyOps) ||
-		s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: ")) &&
-		c.isLink():
+	case (is(mvccwire.ErrTooManyOps) || isMessageTooLarge(s)) && c.isLink():
 		// This is how a link finds out the limits.
 	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps),
 		is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
 		return activity.Size
-	case s.Code() != codes.ResourceExhausted:
-	case strings.HasPrefix(s.Message(), "grpc: "):
-		// a message that is too large to be read, in gRPC's own words
+	case isMessageTooLarge(s):
 		return activity.Size
-	case strings.Contains(s.Message(), "memory"):
-		// the refusal may come from another node, and is only text by now
+	case isMemoryRefusal(err), isRelayedMemoryRefusal(s):
 		return activity.Memory
 	}
 	return ""
+}
+
+// isMessageTooLarge reports whether gRPC has refused to read a message. Only its text says so.
+func isMessageTooLarge(s *status.Status) bool {
+	return s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: ")
+}
+
+// isMemoryRefusal reports whether the gRPC status err is a refusal by this node's memory budget.
+func isMemoryRefusal(err error) bool {
+	overload, _ := errors.AsType[overloadError](err)
+	_, final := errors.AsType[memoryError](err)
+	return overload.memory || final
+}
+
+// isRelayedMemoryRefusal reports whether s passes on a refusal by the memory budget of another
+// node: the one that has the replica, or a link's source. Released nodes send only its text.
+func isRelayedMemoryRefusal(s *status.Status) bool {
+	return s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "memory")
 }
 
 // refused counts a refusal for a keyspace, and for the node.

@@ -294,7 +294,7 @@ func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
 		w.stream.Refuse(why, now)
 		return
 	}
-	w.abort(overloadError{codes.Unavailable, why})
+	w.abort(overloadError{code: codes.Unavailable, text: why})
 }
 
 func (w *watchCall) run() error {

@@ -103,8 +103,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 		args = append(args, "error", e.Err)
 	}
 	if e.Kind == quictransport.EventSmallBuffer { // it is about this node, and no peer
-		h.log.Log(context.Background(), level, "the UDP receive buffer is too small, which can lower throughput",
-			"addr", e.Addr, "error", e.Err)
+		h.log.Log(context.Background(), level, nodelog.SmallBufferMessage, "addr", e.Addr, "error", e.Err)
 	} else {
 		h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	}

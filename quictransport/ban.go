@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// bannedLabel precedes the list of nodes in the text of a ban. Release 0.4 sends no list, and
-	// shows it as any other text.
+	// bannedLabel precedes the list of nodes in the text of a ban. QUIC closes a connection with
+	// only a code and a text, and released nodes look for this label, so it never changes. Release
+	// 0.4 sends no list, and shows it as any other text.
 	bannedLabel = "; refused are nodes "
 	// maxBannedNamed bounds that list, because the text must fit into one packet. The highest ids
 	// are named.

@@ -17,8 +17,8 @@ import (
 // the peer that reported it.
 const splitFile = "split"
 
-// The text of a Refusal ends with one of these. Release 0.4 does not know them, but refuses the
-// directory too, and quotes the text.
+// The stored text of a Refusal ends with one of these, so they never change. Release 0.4 does not
+// know them, but refuses the directory too, and quotes the text.
 const (
 	shutOutSuffix = " (which has shut it out)"
 	removedSuffix = " (which has removed it)"

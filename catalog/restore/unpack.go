@@ -8,11 +8,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
+	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
@@ -165,7 +165,7 @@ func (m *builder) build(dir, building string) (Restored, error) {
 		Nodes:    len(m.cfg.Nodes),
 		Here:     len(m.bases),
 		Revision: m.revision,
-		Notes:    strings.Join(m.notes(), "\n"),
+		Notes:    carry.JoinNotes(m.notes()),
 	}
 	for g := range view.Live() {
 		r.Groups++

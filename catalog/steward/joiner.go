@@ -48,8 +48,7 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
-		refused, ok := errors.AsType[*wire.Error](err)
-		if ok && j.Keyspaces && refused.Detail == errNeedsKeyspaces.Detail {
+		if j.Keyspaces && isNeedsKeyspaces(err) {
 			q.Keyspaces = true
 			reply, err = j.Ask(ctx, addr, q.append(nil))
 		}

@@ -2,6 +2,7 @@ package steward
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -17,11 +18,18 @@ var (
 	ErrKeyspaceExists = wire.NewVerdict("the keyspace exists")
 )
 
-// errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Joiners compare the
-// detail, so it never changes.
+// errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Its detail never
+// changes: see isNeedsKeyspaces.
 var errNeedsKeyspaces = &wire.Error{
 	Code:   wire.CodeConflict,
 	Detail: "the cluster uses keyspaces: join with a program that has them",
+}
+
+// isNeedsKeyspaces reports whether err is a member's errNeedsKeyspaces. Released members send
+// nothing but the detail to tell it from other conflicts.
+func isNeedsKeyspaces(err error) bool {
+	refused, ok := errors.AsType[*wire.Error](err)
+	return ok && refused.Detail == errNeedsKeyspaces.Detail
 }
 
 // KeyspaceHost is what the administration of keyspaces needs of a node.

@@ -203,6 +203,11 @@ func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkw
 // compareStep returns the first difference in some part, or nil.
 type compareStep func(context.Context) (*Difference, error)
 
+// sameAs reports whether two runs of one step have found the same difference. Kind and Key do not
+// suffice, because only Detail says how the two sides differ. So a Detail must have nothing that
+// varies between runs, such as a time.
+func (d *Difference) sameAs(other *Difference) bool { return d.Detail == other.Detail }
+
 // confirmed runs step, and returns a difference only if a second run in the same session finds
 // it too.
 func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference, error) {
@@ -221,7 +226,7 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 	if err != nil {
 		return nil, err
 	}
-	if second == nil || second.Detail != first.Detail || c.live && (s == nil || s.ctx.Err() != nil) {
+	if second == nil || !second.sameAs(first) || c.live && (s == nil || s.ctx.Err() != nil) {
 		return nil, errRaced
 	}
 	return second, nil

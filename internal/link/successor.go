@@ -20,7 +20,8 @@ import (
 
 const copyingSuccessor = "copying the source's successor"
 
-// successorBehind is the leaderState.Restored of a copy that only an operator may give up.
+// successorBehind is the leaderState.Restored of a copy that only an operator may give up. Released
+// nodes store and compare it, so it never changes.
 const successorBehind = "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"
 
 // wentBack reports whether a keyspace of the source's tenant is, or has been, behind a copy. A

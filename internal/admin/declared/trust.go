@@ -66,7 +66,7 @@ func nameOf(ca *x509.Certificate) string {
 }
 
 // addWarnings adds the cluster's warnings to the plan, with the file's word in place of the
-// command's flag.
+// command's flag. Released nodes send only the sentences.
 func (p *planner) addWarnings(warnings []string) {
 	for _, w := range warnings {
 		p.plan.Rights = append(p.plan.Rights, strings.ReplaceAll(w, "--move-clients", "`home: true`"))

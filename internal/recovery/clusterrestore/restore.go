@@ -133,9 +133,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	q.Node.BumpRevision, q.Node.BumpTime = 0, time.Now()
 	restored, err := restore.RunFrom(q.Node, newStream(ctx, p, &q))
 	r = p.result()
-	if restored.Notes != "" {
-		r.Notes = append(r.Notes, strings.Split(restored.Notes, "\n")...)
-	}
+	r.Notes = append(r.Notes, carry.SplitNotes(restored.Notes)...)
 
 	r.Restored = restored
 	if revisions.Long(restored.Revision) {

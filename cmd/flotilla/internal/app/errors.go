@@ -45,7 +45,8 @@ func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
 }
 
 // refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the
-// JSON form say the same.
+// JSON form say the same. It is found in the text, because released nodes send it as part of their
+// messages, also of those that quote other refusals.
 var refusalPrefix = regexp.MustCompile(
 	`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `,
 )

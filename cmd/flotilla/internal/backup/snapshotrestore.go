@@ -15,6 +15,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/epoch"
+	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
@@ -78,9 +79,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			sh.PrintNotes([]string{revisions.Warning})
 		}
 
-		if r.Notes != "" {
-			sh.PrintNotes(strings.Split(r.Notes, "\n"))
-		}
+		sh.PrintNotes(carry.SplitNotes(r.Notes))
 		if strings.HasSuffix(r.From.Program, saved.PartialSuffix) {
 			sh.PrintNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
 		}

@@ -18,6 +18,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/node"
+	"flotilla/internal/node/nodelog"
 )
 
 // callName returns the command that starts this program in another terminal. That is arg0, unless
@@ -95,11 +96,17 @@ func (d *devCluster) welcome(notFoundReason string) {
 type withoutBufferWarnings struct{ slog.Handler }
 
 func (h withoutBufferWarnings) Handle(ctx context.Context, r slog.Record) error {
-	// the latter is quic-go's
-	if strings.Contains(r.Message, "UDP receive buffer") || strings.Contains(r.Message, "UDP-Buffer-Sizes") {
+	if isBufferWarning(r) {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)
+}
+
+// isBufferWarning reports whether r is the node's warning of small UDP buffers, or quic-go's. The
+// latter is only a line of text, with a link to this page of its wiki.
+func isBufferWarning(r slog.Record) bool {
+	const quicGoPage = "UDP-Buffer-Sizes"
+	return r.Message == nodelog.SmallBufferMessage || strings.Contains(r.Message, quicGoPage)
 }
 
 func (h withoutBufferWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {

@@ -28,17 +28,22 @@ var parsed []sourceFile
 // sources parses every Go file of this module; modules nested in it are not part of it.
 func sources(t *testing.T) []sourceFile {
 	t.Helper()
-	if parsed != nil {
-		return parsed
+	if parsed == nil {
+		parsed = parseModule(t, ".")
 	}
+	return parsed
+}
 
+// parseModule parses the Go files of the module in the folder root.
+func parseModule(t *testing.T, root string) []sourceFile {
+	t.Helper()
 	var files []sourceFile
-	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		if d.IsDir() {
-			if p != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || isModule(p)) {
+			if p != root && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || isModule(p)) {
 				return filepath.SkipDir
 			}
 			return nil
@@ -61,7 +66,6 @@ func sources(t *testing.T) []sourceFile {
 	if len(files) == 0 {
 		t.Fatal("no Go file found: this test would check nothing")
 	}
-	parsed = files
 	return files
 }
 

@@ -9,17 +9,19 @@ import (
 )
 
 // Access says who may access a keyspace besides the holders of the cluster's own certificates. The
-// zero value lets nobody in. It is part of the keyspace's group, so it ends with the keyspace, and
-// a later one of the same name starts without it.
+// zero value lets nobody in. Access is stored in the keyspace's Group, so it is deleted with the
+// keyspace, and a later keyspace of the same name does not inherit it.
+//
+// Group 0 has an Access too, which holds the revocations of the whole cluster.
 type Access struct {
 	// Open lets callers without a certificate in while the keyspace has Auth off.
 	Open bool
-	// Authorities are those whose client certificates the keyspace accepts, sorted and distinct.
+	// Authorities are the CAs whose client certificates the keyspace accepts, sorted and distinct.
 	Authorities []Authority `max:"authorities" binary:"authority"`
 	// Suspended keeps every client of the keyspace out, whatever its certificate.
 	Suspended bool `record:",optional"`
 
-	// Group 0 has only the next two fields, and no other group has them.
+	// Revoked and Former are set only in group 0.
 
 	// Revoked is sorted by kind and name. From upgrade level 5 on, the revocations of keyspaces go
 	// into RevokedNames instead.
@@ -28,8 +30,8 @@ type Access struct {
 	// latest last.
 	Former []string `max:"former" binary:"name" record:",optional"`
 
-	// Issuers are the other clusters whose certificates for its name a keyspace accepts. Group 0
-	// has none.
+	// Issuers are the other clusters whose certificates the keyspace accepts, if they were issued
+	// for its name. Group 0 has no issuers.
 	Issuers []Issuer `max:"authorities" record:",optional"`
 	// RevokedNames is set only in group 0.
 	RevokedNames RevokedNames `binary:"page" record:",optional"`
@@ -58,8 +60,8 @@ func (s *View) IsOpen(id wire.GroupID) bool {
 	return found && s.Groups[i].Access.Open
 }
 
-// The commands below name the keyspace by its group, so one that is delayed never reaches a later
-// keyspace of the same name.
+// The commands below identify the keyspace by its group id, so a delayed command never changes a
+// later keyspace of the same name.
 
 // Trust adds CAs to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and
 // Result.Value is that limit: MaxAuthorities or MaxTrustBytes.
@@ -101,9 +103,8 @@ func (c Distrust) apply(s *pendingView, _ wire.Term) Result {
 		named := func(ca Authority) bool {
 			return len(c.Fingerprints) == 0 || slices.Contains(c.Fingerprints, ca.Fingerprint())
 		}
-		a.Authorities, a.Issuers = without(a.Authorities, named), without(a.Issuers, func(i Issuer) bool {
-			return named(i.CA)
-		})
+		a.Authorities = without(a.Authorities, named)
+		a.Issuers = without(a.Issuers, func(i Issuer) bool { return named(i.CA) })
 	})
 }
 
@@ -135,6 +136,7 @@ func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 	return Result{Done, s.Topology.Version}
 }
 
+// bytes returns how much a counts towards MaxTrustBytes.
 func (a Access) bytes() (n int) {
 	for _, ca := range a.Authorities {
 		n += len(ca)
@@ -145,6 +147,7 @@ func (a Access) bytes() (n int) {
 	return n
 }
 
+// trustBytes returns how much of MaxTrustBytes all keyspaces use together.
 func (s *View) trustBytes() (n int) {
 	for i := range s.Groups {
 		n += s.Groups[i].Access.bytes()
@@ -152,8 +155,8 @@ func (s *View) trustBytes() (n int) {
 	return n
 }
 
-// validAccess checks that only keyspaces and group 0 have an Access, and only in a state that older
-// versions refuse.
+// validAccess checks that only keyspaces and group 0 have an Access, and only in an upgraded
+// cluster, whose state older versions refuse to read.
 func validAccess(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {

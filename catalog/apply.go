@@ -14,23 +14,23 @@ type Command struct {
 	Data []byte
 }
 
-// Apply applies commands in log order and moves the applied index to through, at least the last
-// one's index, all in one transaction. It returns one Result in bytes for each. Commands at or
-// below the applied index have been applied before: they are skipped with a nil result, so replay
-// is harmless; all commands of one entry must come in one call.
+// Apply applies commands in log order and moves the applied index to through, all in one
+// transaction. through must be at least the index of the last command, and all commands of one
+// entry must come in one call. Apply returns an encoded Result for each command. Commands at or
+// below the applied index are skipped with a nil result, so replay is harmless.
 //
-// One command that cannot be understood fails the whole call with a *CommandError, and nothing of
-// it is applied. So does wire.ErrNoSpace, after which the same call may be made again. After
-// ErrFenced the outcome is unknown.
+// If a command cannot be parsed, the whole call fails with a *CommandError and no command is
+// applied. Nothing is applied after wire.ErrNoSpace either, and the same call may be made again.
+// After ErrFenced the outcome is unknown.
 func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	var results [][]byte
 	err := c.change("apply metadata", func(s View) (next View, err error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
-		d := pendingView{table: c.mu.table}
-		next, results, err = s.after(&d, through, cmds)
-		c.mu.table = d.table
+		pending := pendingView{table: c.mu.table}
+		next, results, err = s.after(&pending, through, cmds)
+		c.mu.table = pending.table
 		if err == nil && next.Applied == s.Applied {
 			err = errUnchanged
 		}
@@ -48,14 +48,15 @@ func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error)
 	return s.after(&pendingView{}, through, cmds)
 }
 
-func (s *View) after(d *pendingView, through wire.Index, cmds []Command) (View, [][]byte, error) {
+// after implements After. The commands change a copy of s through pending.
+func (s *View) after(pending *pendingView, through wire.Index, cmds []Command) (View, [][]byte, error) {
 	next, results := *s, make([][]byte, len(cmds))
 	if through <= s.Applied {
 		return next, results, nil
 	}
 
 	last := wire.Index(0)
-	d.View = &next
+	pending.View = &next
 	for i, cmd := range cmds {
 		assert.That(last <= cmd.Index && cmd.Index <= through, "catalog: command at %d after %d, through %d",
 			cmd.Index, last, through)
@@ -67,8 +68,8 @@ func (s *View) after(d *pendingView, through wire.Index, cmds []Command) (View, 
 		if err != nil {
 			return *s, nil, &CommandError{Index: cmd.Index, Cause: err}
 		}
-		d.index = cmd.Index
-		results[i] = change.apply(d, cmd.Term).Append(nil)
+		pending.index = cmd.Index
+		results[i] = change.apply(pending, cmd.Term).Append(nil)
 	}
 	next.Applied = through
 	return next, results, nil

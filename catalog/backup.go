@@ -6,8 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Backup says where the cluster's continuous backup goes. The zero value says that there is none.
-// The catalog only keeps it: package server/backup checks and follows it. It holds no secret.
+// Backup says where the cluster's continuous backup goes. The zero value means no backup. The
+// catalog only stores these settings; package server/backup checks them and acts on them. They hold
+// no secret.
 type Backup struct {
 	// To is an absolute directory that all nodes share, or s3://BUCKET/PREFIX.
 	To string `max:"text" json:"to"`
@@ -17,18 +18,19 @@ type Backup struct {
 	// Credentials is the path of a file at each node, the word "metadata", or empty for each node's
 	// environment.
 	Credentials string `max:"text" json:"credentials,omitzero"`
-	// Recipients are the public keys of age to which all is encrypted. Without one, nothing is.
+	// Recipients are the age public keys to which the backup is encrypted. If there are none, it is
+	// not encrypted.
 	Recipients []string `max:"recipients" binary:"recipient" json:"recipients,omitzero"`
 	// KeepSeconds is how far back a keyspace can be restored. EverySeconds is the time between two
-	// saves of a group that is no keyspace.
+	// saves of a group that is not a keyspace.
 	KeepSeconds  int64 `max:"seconds" json:"keep_seconds"`
 	EverySeconds int64 `max:"seconds" json:"every_seconds"`
-	// Series changes when what was shipped so far no longer counts, as after a change of To. Every
-	// keyspace then gets a new base.
+	// Series changes when the data uploaded so far does not count any more, as after a change of
+	// To. Every keyspace then gets a new base, which is a full copy.
 	Series uint64 `json:"series,string"`
-	// Life identifies the backup's history: it names the cluster's folder at that place, in 32
-	// hexadecimal digits. If it is empty, the cluster's id does. It is set when that folder has
-	// another history, such as that of a lost cluster with the same id.
+	// Life identifies the backup's history. It is the name of the cluster's folder under To, in 32
+	// hexadecimal digits. If Life is empty, the folder is named after the cluster's id. Life is set
+	// when that folder holds another history, such as that of a lost cluster with the same id.
 	Life string `max:"text" record:",optional" json:"life,omitzero"`
 }
 

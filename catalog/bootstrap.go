@@ -47,7 +47,7 @@ func (s *View) validate() error {
 	return errors.Join(append(errs, s.validateShared())...)
 }
 
-// validateShared is validate for what all nodes share.
+// validateShared validates group 0's state, which is the part of s that all nodes share.
 func (s *View) validateShared() error {
 	return errors.Join(
 		validSettings(s.Settings),
@@ -89,7 +89,7 @@ func (b *Birth) view() View {
 	return s
 }
 
-// The validators below hold for every state the catalog writes or reads.
+// Every state that the catalog writes or reads must pass the validators below.
 
 func validText(s string) bool { return s != "" && len(s) <= maxText }
 
@@ -97,7 +97,7 @@ func validText(s string) bool { return s != "" && len(s) <= maxText }
 // nodes and are printed to terminals.
 func ValidVersion(v string) bool { return len(v) <= maxVersion && Visible(v) }
 
-// Visible reports whether s is of visible ASCII characters alone.
+// Visible reports whether s consists only of visible ASCII characters.
 func Visible(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }
@@ -118,11 +118,11 @@ func validTopology(t *Topology) error {
 		if n.ID <= last || n.ID > wire.MaxNodeID {
 			return fmt.Errorf("topology: node %d after node %d", n.ID, last)
 		}
-		if !n.State.Valid() ||
-			!validText(n.Addr) ||
-			len(n.HTTP) > maxText ||
-			!ValidVersion(n.Version) ||
-			(n.Generation == 0) != (n.State == NodeListed) && n.State != NodeRemoved {
+		textsValid := validText(n.Addr) && len(n.HTTP) <= maxText && ValidVersion(n.Version)
+		// A node has no generation exactly while it is listed. It can be removed with or
+		// without one.
+		generationValid := (n.Generation == 0) == (n.State == NodeListed) || n.State == NodeRemoved
+		if !n.State.Valid() || !textsValid || !generationValid {
 			return fmt.Errorf("topology: node %d at %q is %s with generation %d", n.ID, n.Addr, n.State, n.Generation)
 		}
 		last = n.ID
@@ -148,6 +148,8 @@ func validGroups(groups []Group) error {
 	return nil
 }
 
+// validGroup checks one row of the group table. In particular, Since, Left and Lost must be sorted
+// by node and agree with Members.
 func validGroup(g *Group) error {
 	if g.Deleted {
 		if g.ID == wire.MetadataGroup || g.ID > wire.MaxNumber || !g.isEmpty() {
@@ -215,7 +217,8 @@ func isStableMembership(m *wire.Membership) bool {
 	return m.WellFormed() && !m.Joint() && len(m.Voters) > 0
 }
 
-// validWanted checks what placement says of a group.
+// validWanted checks the fields of g that are chosen when it is created or placed: its id, kind and
+// name, and its wanted voters, learners and leader.
 func validWanted(g *Group) error {
 	if g.ID > wire.MaxNumber ||
 		len(g.Voters) == 0 ||

@@ -31,7 +31,9 @@ type Options struct {
 	beforeCommit func() error
 }
 
-// Catalog is an open catalog.db. See the package comment.
+// Catalog is an open catalog.db, the bbolt file with a node's identity and group 0's state. Readers
+// get an immutable View from memory. Each change computes the next View, commits the difference to
+// the file, and only then publishes that View. See also the package comment.
 type Catalog struct {
 	path string
 	opts Options
@@ -181,11 +183,13 @@ func (c *Catalog) Close() error {
 	return nil
 }
 
-// errUnchanged is returned by a step of change that leaves everything as it is: nothing is written.
+// errUnchanged is returned by the step function of change if the state stays as it is. Nothing is
+// written then.
 var errUnchanged = errors.New("unchanged")
 
-// change runs one step from state to state and makes it durable. step gets a copy whose slices are
-// shared with the view: it replaces them, never writes to them.
+// change calls step to compute the next state from the current one, and makes the result durable.
+// step gets a copy whose slices are shared with the published view, so it must replace them and
+// never write to them. what names the operation in errors.
 func (c *Catalog) change(what string, step func(View) (View, error)) error {
 	if err := c.changeLocked(step); err != nil && !errors.Is(err, errUnchanged) {
 		return fmt.Errorf("%s: %w", what, err)
@@ -193,6 +197,7 @@ func (c *Catalog) change(what string, step func(View) (View, error)) error {
 	return nil
 }
 
+// changeLocked takes c.mu and does the work of change.
 func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -267,7 +272,7 @@ func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 	return err == nil && last < id
 }
 
-// write makes u durable in one transaction. wire.ErrNoSpace says that nothing was committed; after
+// write makes u durable in one transaction. wire.ErrNoSpace means that nothing was committed. After
 // any other error the outcome is unknown, so the catalog is halted.
 func (c *Catalog) write(u update) error {
 	if err := c.checkSpace(u); err != nil {

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// commandVersion is the first value of every command. Fields are never added to a kind: a new
-// kind is.
+// commandVersion is the first value of every encoded command. To extend a command, add a new kind
+// rather than fields to an existing kind.
 const commandVersion = 1
 
 // errUnknownCommand says that a command is of a kind or version that this version of flotilla does
@@ -138,8 +138,8 @@ func Encode(c Change) ([]byte, error) {
 	return b, nil
 }
 
-// VetChange validates that the bytes are a command of group 0. If not, an application most likely
-// meant them for a data group.
+// VetChange returns an error unless command is a command of group 0. An application that proposes
+// other bytes most likely meant them for a data group.
 func VetChange(command []byte) error {
 	if _, err := ParseChange(command); err != nil {
 		return fmt.Errorf("group 0 is the cluster's own, data groups begin at 1: %w", err)
@@ -147,8 +147,8 @@ func VetChange(command []byte) error {
 	return nil
 }
 
-// ParseChange reads what Append appends. Whatever it cannot read is an error: skipping it would
-// make replicas differ.
+// ParseChange decodes what Change.Append wrote. An unknown or malformed command is an error,
+// because skipping it would make replicas differ.
 func ParseChange(b []byte) (Change, error) {
 	r := wire.NewReader(b)
 	fields := r.ArrayLen(maxText)
@@ -178,16 +178,16 @@ func appendChange(dst []byte, kind uint64, c Change) []byte {
 	return codec.Append(dst, c, commandVersion, kind)
 }
 
-// read reads a command that has that many fields. Its texts may be of any length: apply refuses a
-// long one.
+// read decodes a command of type C that has the given number of fields. Texts may be of any length
+// here; apply refuses those that are too long.
 func read[C Change](r *wire.Reader, fields int) Change {
 	var c C
 	codec.ReadFields(r, &c, fields)
 	return c
 }
 
-// hasName reports whether c names a keyspace. It has a kind of its own then, because 0.1 cannot
-// read the name.
+// hasName reports whether c creates or imports a keyspace by name. Such a command has a kind of its
+// own, because version 0.1 cannot read the name.
 func hasName(c Change) bool {
 	create, _ := c.(CreateGroup)
 	begin, _ := c.(BeginImport)

@@ -6,9 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateGroup creates a group with the members that are wanted. ID 0 stands for the lowest id that
-// never was a group's. Result.Value is the group's id; an id that is or was taken by another group
-// is refused.
+// CreateGroup creates a group with the given members. ID 0 stands for the lowest id that no group
+// has ever had. An id that another group has or had is refused. Result.Value is the group's id.
 type CreateGroup struct {
 	ID               wire.GroupID
 	Kind             string
@@ -22,8 +21,8 @@ type CreateGroup struct {
 // routed to the group. Result.Value is the topology's version.
 type DeleteGroup struct{ ID wire.GroupID }
 
-// PlaceGroup says where a group is wanted. IfVersion is as in SetNodeState. Result.Value is the
-// topology's version.
+// PlaceGroup sets the wanted voters, learners and leader of a group. IfVersion is as in
+// SetNodeState. Result.Value is the topology's version.
 type PlaceGroup struct {
 	ID               wire.GroupID
 	Voters, Learners []wire.NodeID
@@ -188,7 +187,8 @@ func (c ReportMembers) apply(s *pendingView, _ wire.Term) Result {
 	}
 
 	g = g.withMembers(c.Members)
-	// a removed node reports nothing any more, and is never added again
+	// A node that was removed from the cluster will never report ReplicaEnded, and is never added
+	// again. So the group need not wait for it to delete its replica.
 	for _, left := range g.Left {
 		if n, _ := s.Topology.Find(left.Node); n.State == NodeRemoved {
 			g = g.withReplicaDestroyed(left.Node)
@@ -231,7 +231,7 @@ func (c AssignShards) apply(s *pendingView, _ wire.Term) Result {
 	if c.IfVersion != 0 && c.IfVersion != s.Routing.Version {
 		return Result{RefusedVersion, s.Routing.Version}
 	}
-	next := s.Routing // an array: a copy
+	next := s.Routing // Shards is an array, so this copies it
 	for _, assignment := range c.Claims {
 		i, found := s.searchGroup(assignment.Group)
 		if !found || assignment.Group == wire.MetadataGroup || s.Groups[i].Deleted {

@@ -34,7 +34,7 @@ func (c ListNode) apply(s *pendingView, _ wire.Term) Result {
 
 // RegisterNode records a listed node's data directory (Generation), addresses and program version.
 // Version must pass ValidVersion, and not be too old (View.Bars). The first generation to register
-// wins; others are refused. Result.Value is the registered generation.
+// wins, and others are refused. Result.Value is the registered generation.
 type RegisterNode struct {
 	ID         wire.NodeID
 	Generation wire.Generation
@@ -75,9 +75,9 @@ func (c RegisterNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, uint64(n.Generation)}
 }
 
-// SetNodeState drains a node, ends its drain, or removes it permanently. IfVersion, when not 0, is
-// the topology version it was decided on; it is refused on another. Result.Value is the topology's
-// version.
+// SetNodeState drains a node, ends its drain, or removes it permanently. If IfVersion is not 0, it
+// is the version of the topology that the proposer saw, and the command is refused if the version
+// has changed since. Result.Value is the topology's version.
 type SetNodeState struct {
 	ID        wire.NodeID
 	State     NodeState
@@ -103,7 +103,7 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	}
 
 	n.State = c.State
-	if n.State == NodeRemoved { // it never comes back
+	if n.State == NodeRemoved { // a removed node never comes back
 		s.forgetRemovedReplicas(n.ID)
 		s.cancelImports(n.ID)
 	}
@@ -190,8 +190,8 @@ func (c MoveNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// forgetRemovedReplicas drops n from every group's removed members (Left), because its disk is
-// lost. Afterwards s owns its groups.
+// forgetRemovedReplicas drops n from Group.Left of every group, because n's disk is lost and its
+// old replicas with it. Afterwards the elements of s.Groups are writable (see ownGroups).
 func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {

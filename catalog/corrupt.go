@@ -7,14 +7,16 @@ import (
 )
 
 // ReplicaBroken reports that Node's replica of a group is corrupt on disk and out of service.
-// Generation names the data directory, and Since, the join index (Group.SinceOf), names the
-// replica, so a late report cannot hit a newer one.
+// Generation identifies the data directory, and Since, the join index (Group.SinceOf), identifies
+// the replica. So a late report cannot affect a newer replica on the same node.
 //
 // The replica then counts as lost: the group removes the node, the node destroys the replica, and
-// the group adds it again. If the other voters are no quorum, the outcome is RefusedQuorum and the
-// replica is kept for salvage. That check knows only of the corruption that was reported before, so
-// Done does not prove a quorum: the node keeps the replica until the group has removed it.
-// Result.Value is Since.
+// the group adds the node again. If the other voters are not a quorum, the outcome is RefusedQuorum
+// and the replica is kept for salvage.
+//
+// That check knows only of corruption that was reported earlier, so Done does not prove that there
+// is a quorum. The node therefore keeps the replica until the group has removed it. Result.Value
+// is Since.
 type ReplicaBroken struct {
 	ID         wire.GroupID
 	Node       wire.NodeID
@@ -32,7 +34,7 @@ func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.ID)}
 	case c.ID == wire.MetadataGroup:
-		// group 0 is repaired by replacing the whole disk (ReplaceNode)
+		// A replica of group 0 is repaired by replacing the whole disk (ReplaceNode).
 		return Result{RefusedInvalid, uint64(c.ID)}
 	case n.Generation != c.Generation:
 		return Result{RefusedGeneration, uint64(n.Generation)}
@@ -41,7 +43,7 @@ func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 	g := s.Groups[i]
 	switch {
 	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since:
-		// a late report about a replica that was already marked lost
+		// The report is late: it is about a replica that was already marked as lost.
 		return Result{Unchanged, uint64(c.Since)}
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
 		return Result{RefusedQuorum, uint64(c.Since)}
@@ -72,8 +74,8 @@ func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 // it before it can be added again.
 func (g Group) withCorruptReplica(n wire.NodeID) Group {
 	g = g.withLost(n)
-	// record the removal index, which is unique: a node that is added again is reported at a
-	// higher one
+	// Record the removal index. It identifies this removal, because a node that is added again is
+	// reported at a higher index.
 	if g.LeftAt(n) == 0 {
 		g.Left = insertNodeIndex(g.Left, Since{n, max(g.Members.Index, 1)})
 	}

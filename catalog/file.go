@@ -26,7 +26,7 @@ const tmpInfix = ".new-"
 // harmless.
 func createFile(path string, format uint64) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return err // nil: it is there
+		return err // nil if the file exists
 	}
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, filepath.Base(path)+tmpInfix+"*") // mode 0600
@@ -51,7 +51,7 @@ func createFile(path string, format uint64) error {
 		return err
 	}
 	if err := os.Link(tmp, path); err != nil {
-		// else another was faster: its file serves as well
+		// If path exists by now, a concurrent call has created it, and that file will do.
 		if _, raced := os.Lstat(path); raced != nil {
 			return err
 		}
@@ -62,7 +62,7 @@ func createFile(path string, format uint64) error {
 // removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds
 // path's lock.
 func removeTempFiles(path string) error {
-	dir := filepath.Dir(path) // it may contain characters that are special in a pattern
+	dir := filepath.Dir(path) // kept out of the pattern, since it may contain special characters
 	found, err := fs.Glob(os.DirFS(dir), filepath.Base(path)+tmpInfix+"*")
 	for _, name := range found {
 		if rm := os.Remove(filepath.Join(dir, name)); rm != nil && !errors.Is(rm, fs.ErrNotExist) {
@@ -80,8 +80,8 @@ const (
 	forReading
 )
 
-// openFile opens the bbolt file at path, which must exist, after its length has been compared with
-// its meta pages. It also returns bbolt's own descriptor, for abandon.
+// openFile opens the bbolt file at path, which must exist. checkLength vets the file before bbolt
+// maps it. openFile also returns bbolt's own descriptor, which abandon needs.
 func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file *os.File, err error) {
 	opts := &bbolt.Options{
 		Timeout: timeout, ReadOnly: a == forReading,
@@ -112,7 +112,8 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		return nil, nil, &InUseError{Path: path, PID: holderOf(path)}
 	case errors.As(err, &corrupt):
-		// the check ran before the lock was taken, so it may have seen a write in progress
+		// checkLength ran before the lock was taken, so it may have seen another process's write in
+		// progress.
 		if pid := holderOf(path); pid != 0 {
 			return nil, nil, &InUseError{Path: path, PID: pid}
 		}
@@ -128,15 +129,16 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 // then, and its Close would wait forever. The mapping stays until the process ends.
 func abandon(file *os.File) error { return errors.Join(unlock(file), file.Close()) }
 
-// guard runs f, which may read damaged pages. Where bbolt trusts a flipped bit it panics, or
-// touches memory outside the map: both become a CorruptionError instead of the end of the process.
+// guard runs f, which may read damaged pages. When bbolt trusts a flipped bit, it panics or touches
+// memory outside its mapping. guard turns both into a CorruptionError, so that the process
+// survives.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
 		case *assert.Violation:
-			panic(p) // ours, not the file's
+			panic(p) // a failed assertion is our bug, not damage to the file
 		default:
 			err = &CorruptionError{Reason: fmt.Sprintf("its pages are invalid: %v", p)}
 		}
@@ -202,7 +204,7 @@ func checkLength(f *os.File) error {
 				info.Size(), needed, pageSize),
 		}
 	}
-	// bbolt reads through a mapping, where a read that the disk fails would look like a
+	// Read the whole file once. bbolt reads through a mapping, where an I/O error would look like a
 	// damaged page.
 	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, needed*pageSize))
 	return err

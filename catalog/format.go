@@ -8,22 +8,23 @@ import (
 )
 
 const (
-	// currentFormat is the version of the records in catalog.db. It has a record for each group.
+	// currentFormat is the format of catalog.db below upgrade level 3. It stores each group in a
+	// record of its own.
 	currentFormat = 4
-	// formatUpgraded is that of upgrade level 3. From there on each level has a format of its own,
-	// which takes the place of all others, in the file and between nodes. It is how the level is
-	// stored, and makes older versions refuse the state. The records are those of format 4, with or
-	// without that of keyspaces.
+	// formatUpgraded is the format of upgrade level 3. From that level on, each level has one
+	// format number, which is used both in the file and between nodes. The number is how the level
+	// is stored, and it makes older versions refuse the state. The records are those of format 4,
+	// with or without the "keyspaces" record.
 	formatUpgraded = 5
-	// sharedFormat has all groups in one record. Nodes send each other group 0's state in it. A
-	// file of this format is converted by its first change. No released version wrote a file of an
-	// earlier one.
+	// sharedFormat has all groups in one record. Nodes send each other group 0's state in this
+	// format. A file of this format is converted by its first change. No released version wrote a
+	// file of an earlier format.
 	sharedFormat = 3
-	// formatWithKeyspaces is sharedFormat with names and the record of keyspaces. Only a cluster
-	// that uses keyspaces sends it.
+	// formatWithKeyspaces is sharedFormat plus the groups' names and the "keyspaces" record. Only a
+	// cluster that uses keyspaces sends it.
 	formatWithKeyspaces = 4
-	// formatWithoutImports is sharedFormat without the record of imports. Snapshots of group 0, and
-	// so archives, have it whenever no import is under way.
+	// formatWithoutImports is sharedFormat without the "imports" record. Snapshots of group 0, and
+	// so archives, use it whenever no import is under way.
 	formatWithoutImports = 2
 )
 
@@ -33,13 +34,14 @@ const formatName = "catalog"
 // newestFormat returns the highest format that this version reads.
 func newestFormat() uint64 { return level.Top.Format(formatName) }
 
-// setLevelByFormat gives s the level that a state of this format has.
+// setLevelByFormat sets the upgrade level of s to the level that the format number stands for.
 func (s *View) setLevelByFormat(format uint64) {
 	l, _ := level.OfFormat(formatName, format)
 	s.setLevel(l)
 }
 
-// formatOr returns the format of the cluster's level from level 3 on, else format.
+// formatOr returns the format of the cluster's upgrade level if that is 3 or higher. Otherwise it
+// returns its argument.
 func (s *View) formatOr(format uint64) uint64 {
 	if s.Upgraded {
 		return s.Level().Format(formatName)

@@ -8,22 +8,33 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group holds the wanted placement of a group and its last reported membership. The membership in
-// effect is in the group's own log. It is immutable, like all of a View.
+// Group is a row of the group table. It holds the wanted placement of a group and its last reported
+// membership. The membership in effect is in the group's own log. A Group is immutable, like all of
+// a View.
+//
+// A node's replica goes through these stages:
+//   - Placement wants it: the node is in Voters or Learners.
+//   - The group's leader adds the node and reports that (ReportMembers): the node is in Members,
+//     and Since has its join index.
+//   - The leader removes the node and reports that: the node is in Left, with its removal index.
+//   - The node deletes the replica (ReplicaEnded): it is dropped from Left, and may be added again.
+//
+// Group 0's row also carries state of the whole cluster, such as Backup and Recovery.
 type Group struct {
 	ID wire.GroupID
 	// Kind names the state machine; "" is the default kind.
 	Kind string `max:"kind"`
-	// Voters and Learners are wanted, Leader is the voter that is wanted to lead, NoNode for any.
+	// Voters and Learners are the members that placement wants. Leader is the voter that should
+	// lead, or NoNode for any.
 	Voters, Learners []wire.NodeID
 	Leader           wire.NodeID
 	// Origin is the membership that the group's log begins with; its Index is 0. It never changes.
 	Origin wire.Membership
-	// Members are those in effect as the group's leader reported last; Origin before the
-	// first report.
+	// Members is the membership that the group's leader has reported last. It equals Origin before
+	// the first report.
 	Members wire.Membership
-	// Since has the join index of each member added after Origin: that of the first reported
-	// membership with it. Sorted by node.
+	// Since has the join index of each member that was added after Origin: the index of the first
+	// reported membership that includes the node. It is sorted by node.
 	Since []Since `max:"members"`
 	// Lost are members whose disk is lost, sorted: they are removed before they are placed again.
 	Lost []wire.NodeID
@@ -33,10 +44,11 @@ type Group struct {
 	// its removal late, delete a replica that has voted since its return, and vote again with a new
 	// one. Left is empty for group 0, whose replicas are never deleted.
 	Left []Since `max:"nodes"`
-	// Deleted is a tombstone: the id never comes back. All other fields are zero then.
+	// Deleted marks a tombstone, which keeps the id from being used again. All fields but ID are
+	// zero then.
 	Deleted bool
-	// Name is that of a keyspace, and empty for other groups. It stands here because the fields are
-	// stored in this order.
+	// Name is the name of a keyspace, and empty for other groups. The fields are stored in the
+	// order of this struct, which is why it comes so late.
 	Name string `max:"name" record:",optional"`
 	// Spreading is set while an imported keyspace is copied, until it first has a majority of its
 	// voters. See View.AwaitsVoters.
@@ -85,13 +97,16 @@ func (g *Group) Hosted(n wire.NodeID) bool {
 // 20. At index 5 its new replica would take itself for a voter of the old membership (ADR 0006).
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 
-// ReplicaSince returns raft.Config.Since for n's replica. If the replica is due for deletion, the
-// catalog no longer has its join index, and it may not have caught up. It then gets the highest
-// index, so it never counts. A replica that was reported as damaged counts until its removal: if it
-// runs, the damage has passed, and the group may need its vote.
+// ReplicaSince returns raft.Config.Since for n's replica, which is normally its join index.
+//
+// If the replica is due for deletion, the catalog has dropped its join index, and the replica may
+// never have caught up. It then gets the highest possible index, so that it never counts as a
+// voter. The exception is a replica that was reported as damaged, which counts until its removal:
+// if it runs, the damage has passed, and the group may need its vote.
 func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	known := g.Deleted || len(g.Members.Voters) > 0
-	// an earlier index is that of a removal
+	// Did n report damage (ReplicaBroken)? An index in Left that is below the join index stems from
+	// an earlier removal instead.
 	reported := g.Members.Contains(n) && g.LeftAt(n) >= max(g.SinceOf(n), 1)
 	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) && !reported {
 		return wire.MaxNumber
@@ -99,7 +114,8 @@ func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	return g.SinceOf(n)
 }
 
-// LeftAt returns the removal index: that of the report that removed n, or 0 if n is not in Left.
+// LeftAt returns n's removal index, which is the index of the reported membership that removed n.
+// It returns 0 if n is not in Left.
 func (g *Group) LeftAt(n wire.NodeID) wire.Index { return indexOf(g.Left, n) }
 
 func indexOf(list []Since, n wire.NodeID) wire.Index {
@@ -118,7 +134,8 @@ func (g *Group) Settled() bool {
 		len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
 }
 
-// withMembers returns g after members were reported.
+// withMembers returns g with a newly reported membership, and with Since, Lost and Left brought up
+// to date.
 func (g Group) withMembers(members wire.Membership) Group {
 	g = g.withRemoved(members)
 	var since []Since
@@ -130,7 +147,8 @@ func (g Group) withMembers(members wire.Membership) Group {
 		case at != 0:
 			since = append(since, Since{n, at})
 		}
-		// Added again before its replica was destroyed: that one may be destroyed at any time.
+		// If n was added again before it destroyed its old replica, it may still do so at any time.
+		// So the replica counts as lost.
 		early := !g.Members.Contains(n) && g.LeftAt(n) != 0
 		if slices.Contains(g.Lost, n) || early {
 			lost = append(lost, n)
@@ -151,7 +169,7 @@ func (g Group) withRemoved(members wire.Membership) Group {
 	return g
 }
 
-// insertNodeIndex returns a new list that has s, too, sorted.
+// insertNodeIndex returns a sorted copy of list with s added.
 func insertNodeIndex(list []Since, s Since) []Since {
 	list = append(slices.Clone(list), s)
 	slices.SortFunc(list, func(a, b Since) int { return cmp.Compare(a.Node, b.Node) })
@@ -189,7 +207,7 @@ func (s *View) Live() iter.Seq[*Group] {
 // Only returns s with only those of its groups that are among ids, which must be sorted.
 func (s *View) Only(ids []wire.GroupID) *View {
 	v := *s
-	v.Spent = 0 // or the groups that are left out would count as deleted
+	v.Spent = 0 // otherwise the groups that are left out would count as deleted
 	v.Groups = make([]Group, 0, len(ids))
 	for _, id := range ids {
 		if g, found := s.FindGroup(id); found {

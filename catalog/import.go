@@ -98,7 +98,8 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// finishImport turns i into a group, or a tombstone.
+// finishImport ends the import i. It adds the new group to the table if created is true, and a
+// tombstone otherwise.
 func (s *pendingView) finishImport(i Import, created bool) {
 	at, _ := s.searchImport(i.ID)
 	s.Imports = slices.Delete(slices.Clone(s.Imports), at, at+1)
@@ -157,7 +158,8 @@ func validImport(i *Import) error {
 	return validName(i.Name, i.Kind)
 }
 
-// validImports checks that imports are sorted, and that no group has what they have reserved.
+// validImports checks that the imports are sorted by id, and that no group has an id that an import
+// has reserved.
 func validImports(s *View) error {
 	if len(s.Imports) > maxImports {
 		return fmt.Errorf("%d imports, %d at most", len(s.Imports), maxImports)

@@ -49,7 +49,7 @@ func (s *View) NameOf(id wire.GroupID) string {
 // changed.
 func (s *View) Keyspaces() []Keyspace { return slices.Clip(s.Names) }
 
-// NameHolder returns the keyspace or the import that has a name.
+// NameHolder returns the group id of the keyspace or the import that has this name.
 func (s *View) NameHolder(name string) (wire.GroupID, bool) {
 	for _, i := range s.Imports {
 		if name != "" && i.Name == name {
@@ -59,9 +59,9 @@ func (s *View) NameHolder(name string) (wire.GroupID, bool) {
 	return s.Keyspace(name)
 }
 
-// AwaitsVoters reports whether g is an imported keyspace that has yet to reach a majority of the
-// voters that a group should have. It must take no command then, because too few disks would
-// hold it.
+// AwaitsVoters reports whether g is an imported keyspace that does not yet have a majority of the
+// voters that it should have. It must accept no command until then, because too few disks would
+// hold the command.
 func (s *View) AwaitsVoters(g *Group) bool {
 	if !g.Spreading {
 		return false

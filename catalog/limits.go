@@ -22,7 +22,8 @@ const (
 	maxName = 63
 	// maxUsedID bounds View.Spent, so that the ids after it are valid.
 	maxUsedID = 1 << 62
-	// maxTokens bounds the join tokens that can be spent at a time: a person asks for each.
+	// maxTokens bounds the join tokens that are valid at one time. It is low because a person asks
+	// for each token.
 	maxTokens = 64
 	// maxNodes bounds the topology, tombstones of removed nodes included: 64 nodes are tested, and
 	// a tombstone stays forever.
@@ -32,9 +33,9 @@ const (
 	maxGroups = 1 << 14
 	// maxImports bounds concurrent imports. Each has a waiting caller.
 	maxImports = 256
-	// maxShared bounds what a joiner receives of group 0's state. It is that of a snapshot, so that
-	// no state keeps a node from being replaced. A transport's reply has to hold it and a
-	// little more.
+	// maxShared bounds the state of group 0 that a joining node receives. It equals the bound of a
+	// snapshot, so that no state is too large to replace a node. A transport's reply has to hold
+	// that many bytes and a little more.
 	maxShared = MaxState
 	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated.
 	// WriteState enforces it too, so that every snapshot can be restored. With every table at its
@@ -43,7 +44,8 @@ const (
 	// MaxAuthorities bounds the CAs that one keyspace trusts: two chains during a rotation, with
 	// a margin.
 	MaxAuthorities = 16
-	// MaxAuthorityBytes bounds the certificate of one. That of an RSA key of 4096 bits has 1.4 KiB.
+	// MaxAuthorityBytes bounds the certificate of one CA. A certificate with an RSA key of 4096
+	// bits has 1.4 KiB.
 	MaxAuthorityBytes = 8 << 10
 	// MaxTrustBytes bounds the CAs of all keyspaces together, so that the state stays within
 	// maxShared.
@@ -51,16 +53,17 @@ const (
 	// MaxRevocations bounds Access.Revoked, so that it fits one reply to a client, and the state
 	// stays within maxShared.
 	MaxRevocations = 10_000
-	// MaxRevocationNote bounds Revocation.Note, and maxRevoked its Name: a SHA-256 in hexadecimal.
+	// MaxRevocationNote bounds Revocation.Note. maxRevoked bounds Revocation.Name, and is the
+	// length of a SHA-256 in hexadecimal.
 	MaxRevocationNote = 48
 	maxRevoked        = 64
-	// maxRevokedNamesBytes is the size of Access.RevokedNames from which no tenant is deleted with
-	// a revocation. It holds 50,000 of the longest names, and ten times as many numbered ones.
-	// revokedNamesReserve more are kept for emergencies and restores.
+	// maxRevokedNamesBytes is the size of Access.RevokedNames at which deleting a tenant with a
+	// revocation is refused. It holds 50,000 of the longest names, and ten times as many numbered
+	// names. Another revokedNamesReserve bytes are kept for emergencies and restores.
 	maxRevokedNamesBytes = 4 << 20
 	revokedNamesReserve  = 1 << 20
-	// namesPerPage bounds what a lookup reads and a change writes of Access.RevokedNames.
-	// maxPageBytes holds that many of the largest.
+	// namesPerPage bounds the entries in a page of Access.RevokedNames, and so what a lookup reads
+	// and a change writes. maxPageBytes holds that many entries of the largest size.
 	namesPerPage = 128
 	maxPageBytes = 32 << 10
 	// revocationMargin is the seconds for which a revocation outlives its certificate, because the
@@ -85,10 +88,10 @@ const (
 	// maxAssignments bounds the runs of one AssignShards: each shard could be its own run.
 	maxAssignments = 1024
 
-	// A recovery moves the counters by these amounts, which must exceed what the lost nodes did
-	// without any survivor hearing of it. That of the epoch is well below the lag at which a node
-	// is no longer heard (epoch.MaxJump/2), and that of the routing well below the lead by which
-	// clients recognize a restored cluster.
+	// A recovery of group 0 advances the counters by these amounts. Each must exceed what the lost
+	// nodes can have counted without any survivor hearing of it. The epoch's jump is well below the
+	// lag at which a node is ignored (epoch.MaxJump/2). The routing's jump is well below the lead
+	// by which clients recognize a restored cluster.
 	recoveryEpochJump    = 10_000
 	recoveryGroupJump    = 1_000_000
 	recoveryTopologyJump = 100_000
@@ -138,5 +141,5 @@ var codec = record.Codec{Limits: record.Limits{
 	"hint":        maxHint,
 	"urls":        maxURLs,
 	"patterns":    maxPatterns,
-	"level":       uint64(level.Top), // a higher one is a command that this version cannot apply
+	"level":       uint64(level.Top), // this version cannot apply a command with a higher level
 }}

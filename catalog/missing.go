@@ -15,10 +15,11 @@ import (
 // suspension. Status reports it until an operator sets that property, to any value.
 // docs/reference/properties.md has the names.
 type Missing struct {
-	// Keyspace is empty for a property of the cluster. It is a name and no group, so that it can be
-	// recorded before the keyspace exists.
+	// Keyspace is empty for a property of the cluster. It is a name rather than a group id, so that
+	// it can be recorded before the keyspace exists.
 	Keyspace string `max:"name"`
-	Name     string `max:"name"`
+	// Name is the name of the property.
+	Name string `max:"name"`
 	// Value says what the property was. It may be empty.
 	Value string `max:"hint"`
 }
@@ -27,9 +28,9 @@ func (m Missing) compare(o Missing) int {
 	return cmp.Or(strings.Compare(m.Keyspace, o.Keyspace), strings.Compare(m.Name, o.Name))
 }
 
-// WithMissing returns a sorted copy of list that has the added records too, in place of any for the
-// same property. It leaves out a Value that is too long to be stored, and the records beyond the
-// catalog's limit.
+// WithMissing returns a copy of the sorted list with the added records inserted. An added record
+// replaces an existing one for the same property. A Value that is too long to be stored is cleared,
+// and records beyond the catalog's limit are dropped.
 func WithMissing(list []Missing, added ...Missing) []Missing {
 	list = slices.Clone(list)
 	for _, m := range added {
@@ -45,8 +46,9 @@ func WithMissing(list []Missing, added ...Missing) []Missing {
 	return list
 }
 
-// Missing returns what the cluster and its keyspaces are missing now, sorted. Keys are missing only
-// while no keyspace has the name, and all else only while one has.
+// Missing returns the sorted records that currently apply. A record that a keyspace's keys are
+// missing applies only while no keyspace has that name. A record of any other property of a
+// keyspace applies only while the keyspace exists.
 func (s *View) Missing() []Missing {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	return without(meta.Missing, func(m Missing) bool {
@@ -55,8 +57,8 @@ func (s *View) Missing() []Missing {
 	})
 }
 
-// SetMissing removes the records with the Keyspace and Name of those in Back, and then adds those
-// in Missing. If they do not fit, the outcome is RefusedInvalid.
+// SetMissing first removes the records that match an element of Back by Keyspace and Name, and then
+// adds the records in Missing. If they exceed the catalog's limit, the outcome is RefusedInvalid.
 type SetMissing struct {
 	Back, Missing []Missing `max:"missing"`
 }
@@ -97,10 +99,11 @@ func (s *pendingView) forgetMissing(keyspace string) {
 func validMissing(s *View) error {
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		if len(g.Missing) > 0 &&
-			(g.ID != wire.MetadataGroup ||
-				s.Level() < level.Version05 ||
-				!slices.IsSortedFunc(g.Missing, Missing.compare)) {
+		if len(g.Missing) == 0 {
+			continue
+		}
+		allowed := g.ID == wire.MetadataGroup && s.Level() >= level.Version05
+		if !allowed || !slices.IsSortedFunc(g.Missing, Missing.compare) {
 			return fmt.Errorf("group %d lists what is missing, but out of order, or is not group 0 of a cluster at level 5",
 				g.ID)
 		}

@@ -11,12 +11,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pagesBucket holds a record for each page of Access.RevokedNames, under its first name. So a
-// revocation writes one page, however many there are. The record keyPages seals them as keyGroups
-// seals the groups. A file that has never had a page has neither.
+// pagesBucket is the bbolt bucket for Access.RevokedNames, which is a list of pages of revocations
+// (not bbolt's pages). Each page is a record whose key is the first name in the page. So a
+// revocation writes one page, however many there are.
+//
+// The record keyPages is the bucket's seal: it holds the number of pages and the sum of their
+// checksums, which exposes a missing or outdated page. A file that has never had a page has neither
+// the bucket nor the seal.
 var pagesBucket = []byte("revoked names")
 
-// marshalRow returns the record of g in tableBucket, which leaves the pages out.
+// marshalRow returns the record of g in tableBucket. It leaves out the revoked names, which are
+// stored in pagesBucket.
 func marshalRow(g Group) []byte {
 	g.Access.RevokedNames = nil
 	return codec.Marshal(&g)
@@ -25,8 +30,8 @@ func marshalRow(g Group) []byte {
 // pageUpdate has the pages that one transaction removes and writes.
 type pageUpdate struct{ dropped, added RevokedNames }
 
-// withPages returns u with the change of the pages from was, which the file holds as old describes,
-// to now.
+// withPages extends u by the pages that differ between the views was and now, and by their new
+// seal. old describes the file, which holds was.
 func (u update) withPages(old stored, was, now *View) update {
 	pages := now.ClusterAccess().RevokedNames
 	if len(pages) == 0 && old.records[keyPages] == nil {
@@ -88,7 +93,8 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		// with a damaged branch page, the next write would store the page twice
+		// If a branch page of bbolt is damaged, a lookup misses the record, and the next write
+		// would store it twice.
 		if !bytes.Equal(b.Get(k), v) {
 			return nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}
@@ -102,7 +108,8 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 	return pages, nil
 }
 
-// parseFile is parseState for what load and loadPages have read.
+// parseFile builds and validates the view from the records that load has read and the pages that
+// loadPages has read.
 func parseFile(whole records, pages RevokedNames) (*View, error) {
 	whole = maps.Clone(whole)
 	delete(whole, keyPages)

@@ -7,15 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pendingView is a view that a batch of commands is changing. A batch that alters groups copies
-// their table once.
+// pendingView is a view that a batch of commands is changing. It starts as a shallow copy of the
+// published view, whose slices must never be written to. Groups and Names are copied on the first
+// write, so at most once for each batch.
 type pendingView struct {
 	*View
-	index     wire.Index // of the command that is being applied
+	index     wire.Index // the log index of the command that is being applied
 	owned     bool       // no other view shares Groups
-	ownsNames bool       // nor Names
-	// table is the slice that groups were last appended to. If Groups is a prefix of it, the next
-	// group is appended in place. That is safe because no published view is longer than Groups.
+	ownsNames bool       // no other view shares Names
+	// table is the slice that groups were last appended to. The Catalog keeps it from batch to
+	// batch, so that creating a group need not copy the table. If Groups is a prefix of table, the
+	// next group is appended in place. That is safe because no published view is longer
+	// than Groups.
 	table []Group
 }
 
@@ -41,7 +44,7 @@ func (s *pendingView) putGroup(g Group) {
 		s.Groups = slices.Insert(s.Groups, i, g)
 	default:
 		if !extends(s.table, s.Groups) {
-			s.table, s.owned = slices.Clip(s.Groups), true // append copies it
+			s.table, s.owned = slices.Clip(s.Groups), true // clipped, so that append copies it
 		}
 		s.table = append(s.table[:i], g)
 		s.Groups = slices.Clip(s.table)
@@ -49,9 +52,9 @@ func (s *pendingView) putGroup(g Group) {
 	s.Topology.Version++
 }
 
-// ChangedSince yields the groups of s that are missing or different in was, by id. It skips a table
-// that the views share. Then it yields a tombstone for each group that exists in was and was
-// garbage-collected in s.
+// ChangedSince yields the groups of s that are missing or different in was, in the order of their
+// ids. The rows that the two views share in memory are skipped without comparing them. Then it
+// yields a tombstone for each group that exists in was and was garbage-collected in s.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups
@@ -110,6 +113,7 @@ func equalMembers(a, b *wire.Membership) bool {
 	return a.Index == b.Index && equalLists(a.Voters, b.Voters) && equalLists(a.Learners, b.Learners)
 }
 
+// equalLists is slices.Equal with a shortcut for slices that share their array.
 func equalLists[T comparable](a, b []T) bool {
 	return len(a) == len(b) && (extends(a, b) || slices.Equal(a, b))
 }

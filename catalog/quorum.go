@@ -47,7 +47,8 @@ func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wi
 	}
 	members := g.Members
 	if how != Wiped {
-		members.Voters, members.Outgoing = afterDeparture(members.Voters, n), afterDeparture(members.Outgoing, n)
+		members.Voters = afterDeparture(members.Voters, n)
+		members.Outgoing = afterDeparture(members.Outgoing, n)
 	}
 	return voters.CountMembers(&members, factsOf).HasQuorum()
 }
@@ -88,7 +89,7 @@ func (s *View) VotersDue() func(*Group) int {
 		}
 	}
 	return func(g *Group) int {
-		if g.ID == wire.MetadataGroup { // the replication factor does not apply to it
+		if g.ID == wire.MetadataGroup { // the replication factor does not apply to group 0
 			return len(g.Voters)
 		}
 		return max(len(g.Voters), int(min(s.ReplicationOf(g), nodes)))

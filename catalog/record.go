@@ -17,7 +17,8 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// The records of the newest format; docs/internals/format.md has the bodies.
+// The catalog's file is a bbolt bucket of records, each a checksum followed by a body. These are
+// the keys of the records in the newest format. docs/internals/format.md describes the bodies.
 const (
 	keyFormat      = "format"
 	keyIdentity    = "identity"
@@ -30,23 +31,23 @@ const (
 	keyTokens      = "tokens"
 	keyImports     = "imports"
 	keyKeyspaces   = "keyspaces" // only with View.UsesKeyspaces
-	keyPages       = "revoked"   // only in a file, and once it has had Access.RevokedNames
+	keyPages       = "revoked"   // only in a file, and only once it has had Access.RevokedNames
 	keySeal        = "seal"
-	maxRecords     = 64 // a handful today; more is not ours
+	maxRecords     = 64 // far more than a catalog has; a file with more is corrupt
 	checksumLength = 4
 )
 
 // records are the bodies of all records but the seal, by key.
 type records map[string][]byte
 
-// checksum covers key and body, so that a body under another record's key is found.
+// checksum covers both key and body, so that a body under the wrong key is detected.
 func checksum(key string, body []byte) uint32 {
 	sum := crc32.Update(0, castagnoli, []byte(key))
 	sum = crc32.Update(sum, castagnoli, []byte{0})
 	return crc32.Update(sum, castagnoli, body)
 }
 
-// frame is what stands on disk: checksum, then body.
+// frame returns a record as it is stored: the checksum, then the body.
 func frame(key string, body []byte) []byte {
 	b := binary.BigEndian.AppendUint32(make([]byte, 0, checksumLength+len(body)), checksum(key, body))
 	return append(b, body...)
@@ -75,7 +76,7 @@ func (r records) seal() []byte {
 	return b
 }
 
-// store writes what differs from old, and the seal, within tx.
+// store writes the records that differ from old, and a new seal, within tx.
 func (r records) store(tx *bbolt.Tx, old records) error {
 	assert.That(len(r) > 0 && len(r) <= maxRecords && r[keyFormat] != nil, "catalog: storing %d records", len(r))
 	b, err := tx.CreateBucketIfNotExists(bucketName)
@@ -93,7 +94,8 @@ func (r records) store(tx *bbolt.Tx, old records) error {
 	return b.Put([]byte(keySeal), frame(keySeal, r.seal()))
 }
 
-// loadRecords reads every record of tx and checks each and the whole. Its bodies are copies.
+// loadRecords reads all records, and verifies their checksums and the seal. The bodies that it
+// returns are copies, which outlive tx.
 func loadRecords(tx *bbolt.Tx) (records, error) {
 	b := tx.Bucket(bucketName)
 	if b == nil {

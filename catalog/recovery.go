@@ -9,17 +9,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Recovery records the times that group 0 went on without a majority of its voters (ADR 0032).
-// Without any, only Gone may be set.
+// Recovery records the occasions on which group 0 permanently lost a majority of its voters, and
+// the surviving nodes went on without them (ADR 0032). If that has never happened, only Gone may be
+// set, by ShutOut.
 type Recovery struct {
-	// Index is that of the last recovery's first Recover command.
+	// Index is the log index of the last recovery's first Recover command.
 	Index wire.Index
-	// Epoch is the one that this command has set. The lost nodes know only lower ones.
+	// Epoch is the epoch that this command has set. The lost nodes know only lower epochs.
 	Epoch epoch.Epoch `max:"number"`
 	// FirstFree is the lowest id that a new group can get.
 	FirstFree wire.GroupID `max:"spent"`
-	// Gone are the lost nodes of all recoveries, sorted. Every node shuts them out, also one with a
-	// disk that is newer than the recovery.
+	// Gone are the lost nodes of all recoveries, sorted. Every node refuses them, even if one comes
+	// back with a disk that is newer than the recovery.
 	Gone []wire.NodeID
 	// Forks has one element for each Recover command, oldest first.
 	Forks []Fork
@@ -27,8 +28,8 @@ type Recovery struct {
 
 // Fork says where the history of the lost nodes may differ from that of the survivors.
 type Fork struct {
-	// Epoch is that of the recovery. It is 0 if the recovery was in a cluster from which this one
-	// was restored.
+	// Epoch is the epoch of the recovery. It is 0 if the recovery was in a cluster from which this
+	// cluster was restored.
 	Epoch epoch.Epoch `max:"number"`
 	// Shared is the last index of group 0 that is certain to be in both histories.
 	Shared wire.Index
@@ -85,7 +86,7 @@ func (c Recover) Append(dst []byte) []byte { return appendChange(dst, kindRecove
 func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	repeated := s.Recovery().Index != 0
 	for _, id := range c.Gone {
-		if _, found := s.Topology.Find(id); !found { // it joined by a change that is lost
+		if _, found := s.Topology.Find(id); !found { // the node joined by a change that is lost
 			ListNode{ID: id, Addr: "unknown:0"}.apply(s, term)
 		}
 		if (SetNodeState{ID: id, State: NodeRemoved}).apply(s, term).Outcome == Done {
@@ -93,18 +94,22 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 		}
 	}
 
+	// Move the counters beyond any value that the lost nodes can have reached.
 	s.setLevel(max(s.Level(), level.Numbered))
 	s.Epoch = max(s.Epoch+recoveryEpochJump, c.Observed+1)
 	s.Topology.Version += recoveryTopologyJump
 	s.Routing.Version += recoveryRoutingJump
-	s.Tokens = nil // one may have been spent
+	s.Tokens = nil // a lost change may have spent any of them
 
 	meta, _ := s.FindGroup(wire.MetadataGroup)
-	r, free := &meta.Recovery, s.nextGroupID()
-	if !repeated { // after an interruption, the histories have still parted at the first command
-		r.Index, r.Epoch = s.index, s.Epoch
+	recovery := &meta.Recovery
+	free := s.nextGroupID()
+	// if an interrupted recovery is repeated, the histories still parted at its first command
+	if !repeated {
+		recovery.Index, recovery.Epoch = s.index, s.Epoch
 	}
 
+	// Skip the group ids that the lost nodes may have given out.
 	highest := free
 	for _, id := range c.Unknown {
 		_, found := s.FindGroup(id)
@@ -113,16 +118,16 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 		}
 	}
 
-	r.FirstFree = min(highest+recoveryGroupJump, maxUsedID)
-	r.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Gone, c.Gone))))
-	r.Forks = append(slices.Clip(r.Forks), Fork{r.Epoch, c.Applied, free, r.FirstFree})
+	recovery.FirstFree = min(highest+recoveryGroupJump, maxUsedID)
+	recovery.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(recovery.Gone, c.Gone))))
+	recovery.Forks = append(slices.Clip(recovery.Forks), Fork{recovery.Epoch, c.Applied, free, recovery.FirstFree})
 	s.putGroup(meta)
 	crashpoint.Here(crashpoint.RecoveryRemoved)
 	return Result{Done, uint64(s.Epoch)}
 }
 
-// ShutOut removes nodes that are lost for good while group 0 has its majority, and adds them to
-// Recovery.Gone. Group 0 has lost nothing, so no counter leaps and no Fork is recorded.
+// ShutOut removes nodes that are permanently lost while group 0 has its majority, and adds them to
+// Recovery.Gone. Group 0 has lost no change, so no counter jumps and no Fork is recorded.
 type ShutOut struct{ Gone []wire.NodeID }
 
 // Append implements Change.

@@ -2,7 +2,9 @@ package catalog
 
 import "flotilla/raft/wire"
 
-// Registration returns what this node sends to peer about its catalog when they connect.
+// Registration returns what this node tells peer about its catalog when they connect: its applied
+// index, and the generation (data directory) that it has on record for peer. It sends that
+// generation only if its own data directory is the registered one.
 func (s *View) Registration(peer wire.NodeID) wire.Registration {
 	r := wire.Registration{Applied: s.Applied}
 	if self, _ := s.Topology.Find(s.Identity.NodeID); self.Generation == s.Identity.Generation {

@@ -66,7 +66,8 @@ func (o Outcome) Refused() bool { return o > Unchanged }
 // Result is the answer to one command, the same on every node.
 type Result struct {
 	Outcome Outcome
-	// Value is what the command's comment says; after a refusal the number that caused it.
+	// Value is described in the comment of each command. After a refusal it is the number that
+	// caused the refusal.
 	Value uint64
 }
 

@@ -36,8 +36,8 @@ type Revocation struct {
 	Node wire.NodeID
 	// Note is free text that says whose certificate it is. It may be empty.
 	Note string `max:"note"`
-	// Origin is 0 unless a standby has copied the revocation. It is then the View.Life of the
-	// cluster that has made it.
+	// Origin is 0 unless a standby has copied the revocation from its source. It is then the
+	// View.Life of the cluster that made the revocation.
 	Origin uint64 `record:",optional"`
 }
 
@@ -138,52 +138,55 @@ func (c Unrevoke) Append(dst []byte) []byte { return appendChange(dst, kindUnrev
 func (c SetSuspended) Append(dst []byte) []byte { return appendChange(dst, kindSetSuspended, &c) }
 
 func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
-	r, a := c.Revocation, s.accessOf(wire.MetadataGroup)
+	r := c.Revocation
+	cluster := s.accessOf(wire.MetadataGroup)
 	if r.Validate() != nil {
 		return Result{RefusedInvalid, 0}
 	}
 
-	a.Revoked = without(a.Revoked, func(old Revocation) bool { return expired(old.Until, r.At) })
-	a.RevokedNames = a.RevokedNames.withoutExpired(r.At)
-	switch i, found := slices.BinarySearchFunc(a.Revoked, r, Revocation.Compare); {
+	cluster.Revoked = without(cluster.Revoked, func(old Revocation) bool { return expired(old.Until, r.At) })
+	cluster.RevokedNames = cluster.RevokedNames.withoutExpired(r.At)
+	switch i, found := slices.BinarySearchFunc(cluster.Revoked, r, Revocation.Compare); {
 	case found:
-		a.Revoked[i] = a.Revoked[i].repeatedBy(r)
+		cluster.Revoked[i] = cluster.Revoked[i].repeatedBy(r)
 	case r.Kind == RevokedKeyspace && s.Level() >= level.Version05:
-		if old, found := a.RevokedNames.find(r.Name); found {
+		if old, found := cluster.RevokedNames.find(r.Name); found {
 			r = old.repeatedBy(r)
-		} else if a.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
+		} else if cluster.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
 			return Result{RefusedInvalid, maxRevokedNamesBytes + revokedNamesReserve}
 		}
-		a.RevokedNames = a.RevokedNames.with(r)
-	case len(a.Revoked) >= MaxRevocations:
+		cluster.RevokedNames = cluster.RevokedNames.with(r)
+	case len(cluster.Revoked) >= MaxRevocations:
 		return Result{RefusedInvalid, MaxRevocations}
 	default:
-		a.Revoked = slices.Insert(a.Revoked, i, r)
+		cluster.Revoked = slices.Insert(cluster.Revoked, i, r)
 	}
 
 	if r.Kind == RevokedKeyspace {
-		a.Former = without(a.Former, func(name string) bool { return name == r.Name })
+		cluster.Former = without(cluster.Former, func(name string) bool { return name == r.Name })
 	}
-	return s.putClusterAccess(a)
+	return s.putClusterAccess(cluster)
 }
 
-// repeatedBy returns r after a later revocation of the same certificates. That never revokes less.
+// repeatedBy returns r merged with a later revocation of the same certificates. The result never
+// revokes less than r.
 func (r Revocation) repeatedBy(later Revocation) Revocation {
 	r.Until = max(r.Until, later.Until)
 	if r.Kind == RevokedKeyspace {
 		r.At = max(r.At, later.At)
 	}
-	if r.Origin != 0 { // what an operator has revoked here stays this cluster's own
+	if r.Origin != 0 { // a revocation that an operator made in this cluster keeps Origin 0
 		r.Origin = later.Origin
 	}
 	return r
 }
 
-// expired reports whether a revocation with this Until can be dropped at a time.
+// expired reports whether a revocation with this Until can be dropped at the time now.
 func expired(until, now uint64) bool { return until+revocationMargin < now }
 
-// Packed returns the Access of group 0 in a cluster below upgrade level 5 as that level stores it:
-// the revocations of keyspaces are in RevokedNames. It is exported for flotilla's own packages.
+// Packed converts group 0's Access from the form below upgrade level 5 to the form of level 5: it
+// moves the revocations of keyspaces from Revoked to RevokedNames. It is exported for flotilla's
+// own packages.
 func (a Access) Packed() Access {
 	a.RevokedNames = packNames(without(a.Revoked, func(r Revocation) bool {
 		return r.Kind != RevokedKeyspace
@@ -219,6 +222,7 @@ func (s *pendingView) rememberTenant(name string) {
 	s.putClusterAccess(a)
 }
 
+// putClusterAccess replaces the Access of group 0.
 func (s *pendingView) putClusterAccess(a Access) Result {
 	g, found := s.FindGroup(wire.MetadataGroup)
 	switch {
@@ -232,8 +236,8 @@ func (s *pendingView) putClusterAccess(a Access) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// without returns a copy of list without some elements. An empty one is nil, as it is when it has
-// been read from a record.
+// without returns a copy of list without the elements for which drop is true. An empty result is
+// nil, like an empty list that was read from a record.
 func without[T any](list []T, drop func(T) bool) []T {
 	list = slices.DeleteFunc(slices.Clone(list), drop)
 	if len(list) == 0 {

@@ -11,22 +11,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokedNames has the revocations of the kind RevokedKeyspace from upgrade level 5 on. Each tenant
-// that leaves adds one for years, so they are kept apart from those of single certificates, and
-// take little space (ADR 0025).
+// RevokedNames holds the revocations of the kind RevokedKeyspace from upgrade level 5 on. Each
+// tenant that leaves adds one, which stays for years. So they are kept apart from the revocations
+// of single certificates, in a compact encoding (ADR 0025).
 //
-// Each element is a page of revocations, and all are sorted by name. A change replaces one page,
-// and views share the others. docs/internals/format.md has the layout. The methods are safe for
-// pages of any content.
+// Each element is a page: up to namesPerPage revocations, encoded by encodePage. The revocations
+// are sorted by name, within pages and across them. A change replaces one page, and views share the
+// other pages. docs/internals/format.md has the layout. The methods are safe to call on
+// malformed pages.
 type RevokedNames []string
 
 const (
-	// pageHeaderBytes hold the earliest Until of a page, so that only the pages with an expired
-	// entry have to be read.
+	// pageHeaderBytes is the size of a page's header, which holds the earliest Until in the page.
+	// So only the pages with an expired entry have to be decoded.
 	pageHeaderBytes = 8
-	// ownTerms is set in the first byte of an entry if its Until, Node, Origin and Note differ from
-	// those of the entry before.
-	ownTerms = 0x80
+	// hasOwnFields is a flag in the first byte of an entry. It is set if the entry's Until, Node,
+	// Origin or Note differs from the previous entry's, in which case all four are stored.
+	hasOwnFields = 0x80
 )
 
 // All yields the revocations in the order of their names.
@@ -42,7 +43,7 @@ func (t RevokedNames) All() iter.Seq[Revocation] {
 	}
 }
 
-// From returns the pages from the one in which name belongs.
+// From returns the page in which name belongs and all later pages.
 func (t RevokedNames) From(name string) RevokedNames { return t[t.pageOf(name):] }
 
 // Bytes returns the size of all pages.
@@ -67,7 +68,8 @@ func (t RevokedNames) Diff(was RevokedNames) (dropped, added RevokedNames) {
 	return was, t
 }
 
-// find reads one page and allocates nothing, because every handshake calls it.
+// find returns the revocation of the keyspace name. It reads one page and allocates nothing,
+// because every handshake calls it.
 func (t RevokedNames) find(name string) (Revocation, bool) {
 	if len(t) == 0 {
 		return Revocation{}, false
@@ -110,10 +112,11 @@ func (t RevokedNames) without(name string) RevokedNames {
 func (t RevokedNames) edit(name string, change func([]Revocation) []Revocation) RevokedNames {
 	from := t.pageOf(name)
 	to := min(from+1, len(t))
-	return slices.Concat(t[:from], packNames(change(slices.Collect(t[from:to].All()))), t[to:])
+	changed := change(slices.Collect(t[from:to].All()))
+	return slices.Concat(t[:from], packNames(changed), t[to:])
 }
 
-// withoutExpired returns a table without the revocations that are no longer needed at a time.
+// withoutExpired returns a table without the revocations that have expired at the time now.
 func (t RevokedNames) withoutExpired(now uint64) (kept RevokedNames) {
 	hasExpired := func(page string) bool {
 		return len(page) >= pageHeaderBytes && expired(binary.BigEndian.Uint64([]byte(page[:pageHeaderBytes])), now)
@@ -164,7 +167,13 @@ func packNames(list []Revocation) (t RevokedNames) {
 	return t
 }
 
-// encodePage writes each revocation as its difference from the one before.
+// encodePage encodes a sorted list as one page. After the header, each revocation is written as its
+// difference from the previous one:
+//   - a byte with the length of the prefix that the two names share, and the flag hasOwnFields
+//   - a byte with the length of the rest of the name, and that rest
+//   - the difference of At, as a signed varint
+//   - with hasOwnFields only: Until, Node and Origin as varints, and Note after a byte with
+//     its length
 func encodePage(list []Revocation) string {
 	b := make([]byte, pageHeaderBytes, 16*len(list)+pageHeaderBytes)
 	earliest := uint64(math.MaxUint64)
@@ -178,7 +187,7 @@ func encodePage(list []Revocation) string {
 		b = append(append(b, byte(shared), byte(len(r.Name)-shared)), r.Name[shared:]...)
 		b = binary.AppendVarint(b, int64(r.At-last.At))
 		if r.Until != last.Until || r.Node != last.Node || r.Origin != last.Origin || r.Note != last.Note {
-			b[head] |= ownTerms
+			b[head] |= hasOwnFields
 			for _, n := range [...]uint64{r.Until, uint64(r.Node), r.Origin} {
 				b = binary.AppendUvarint(b, n)
 			}
@@ -190,12 +199,12 @@ func encodePage(list []Revocation) string {
 	return string(b)
 }
 
-// pageReader reads what encodePage writes. It takes what is missing from a malformed page for
-// zeros, and leaves it to validate to notice.
+// pageReader decodes what encodePage writes. It reads zeros past the end of a truncated page, and
+// leaves it to validate to notice that.
 type pageReader struct {
 	rest string
-	// entry is the last one that was read. Its name is kept in the array, so that reading allocates
-	// nothing.
+	// entry is the revocation that was read last. Its name is kept in name[:nameBytes] instead of
+	// entry.Name, so that reading allocates nothing.
 	entry     Revocation
 	name      [maxName]byte
 	nameBytes int
@@ -212,16 +221,17 @@ func firstName(page string) string {
 	return p.take(p.takeByte())
 }
 
+// next decodes the next entry, and returns false at the end of the page.
 func (p *pageReader) next() bool {
 	if p.rest == "" {
 		return false
 	}
 	head := p.takeByte()
-	shared := min(head&^ownTerms, p.nameBytes)
+	shared := min(head&^hasOwnFields, p.nameBytes)
 	p.nameBytes = shared + copy(p.name[shared:], p.take(p.takeByte()))
 	zigzag := p.takeNumber()
 	p.entry.At += zigzag>>1 ^ -(zigzag & 1)
-	if head&ownTerms != 0 {
+	if head&hasOwnFields != 0 {
 		p.entry.Until = p.takeNumber()
 		p.entry.Node = wire.NodeID(p.takeNumber())
 		p.entry.Origin = p.takeNumber()

@@ -57,7 +57,7 @@ func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 // locked before it gets the name, so no other process can open the catalog in between. The caller
 // holds c.mu.
 func (c *Catalog) replaceFile() error {
-	path := c.path + tmpInfix + "mended" // a start removes it
+	path := c.path + tmpInfix + "mended" // the next Open removes it if it is left behind
 	if err := removeTempFiles(c.path); err != nil {
 		return err
 	}
@@ -81,12 +81,13 @@ func (c *Catalog) replaceFile() error {
 		return errors.Join(err, fresh.Close(), os.Remove(path))
 	}
 
-	_ = abandon(c.mu.file) // bbolt may have panicked in it, and nothing in it is needed
+	_ = abandon(c.mu.file) // bbolt may have panicked in the old file, which is not needed any more
 	c.mu.db = fresh.mu.db
 	c.mu.file = fresh.mu.file
 	c.mu.stored = fresh.mu.stored
 	if err := fileutil.SyncDir(filepath.Dir(c.path)); err != nil {
-		// a power cut could bring back the old file, without later changes
+		// The rename is not durable, so a power cut could bring back the old file without any later
+		// changes.
 		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, err)
 		return c.mu.halted
 	}

@@ -26,7 +26,8 @@ type Wishes struct {
 	// Maintenance are the nodes that are not replaced however long they are down, sorted. Only
 	// group 0 has them.
 	Maintenance []wire.NodeID
-	// CountOnly says that nothing is to move for measured work or bytes. Only group 0 has it.
+	// CountOnly turns off moving replicas and leaders because of measured load or size. Only group
+	// 0 has it.
 	CountOnly bool `record:",optional"`
 	// AuditWrites has the nodes put the writes of a keyspace into their audit logs. Group 0 does
 	// not have it.
@@ -103,8 +104,9 @@ func (s *View) ReplaceAfter() time.Duration {
 
 var zoneName = regexp.MustCompile(`^[A-Za-z0-9]([-_.A-Za-z0-9]*[A-Za-z0-9])?$`)
 
-// CheckZone returns an error unless zone can name a zone. The rule is that of the value of a label
-// in Kubernetes. The two words that settings use for an empty list are no names.
+// CheckZone returns an error unless zone is a valid name of a zone. The rule is that for the value
+// of a Kubernetes label. "none" and "default" are reserved, because settings use them for an
+// empty list.
 func CheckZone(zone string) error {
 	if len(zone) > maxName || !zoneName.MatchString(zone) || zone == "none" || zone == "default" {
 		return fmt.Errorf("zone %.80q: up to %d letters, digits, '-', '_' and '.', with a letter or digit at either end, and neither none nor default",
@@ -113,8 +115,8 @@ func CheckZone(zone string) error {
 	return nil
 }
 
-// SetWishes replaces the settings of group 0 or of a keyspace. If they are no longer Was, the
-// outcome is RefusedVersion.
+// SetWishes replaces the settings of group 0 or of a keyspace. If the current settings differ from
+// Was, the outcome is RefusedVersion.
 type SetWishes struct {
 	ID          wire.GroupID
 	Was, Wishes Wishes
@@ -147,7 +149,7 @@ func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 
-	// or they would stay, as if they had been placed by hand
+	// Drop the read replicas. Otherwise they would stay, like learners that were placed by hand.
 	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 {
 		g.Learners = nil
 	}

@@ -18,13 +18,13 @@ const stateName = "group 0's state in a snapshot"
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Applied = 0
-	version, keys := sharedFormat, slices.Sorted(slices.Values(s.sharedRecords()))
+	version := sharedFormat
+	keys := slices.Sorted(slices.Values(s.sharedRecords()))
 	if s.UsesKeyspaces {
 		version = formatWithKeyspaces
 	} else if len(s.Imports) == 0 && !s.Upgraded { // released nodes write the same bytes
-		version, keys = formatWithoutImports, slices.DeleteFunc(keys, func(key string) bool {
-			return key == keyImports
-		})
+		version = formatWithoutImports
+		keys = slices.DeleteFunc(keys, func(key string) bool { return key == keyImports })
 	}
 
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), s.formatOr(uint64(version)))
@@ -151,7 +151,7 @@ func (s *View) restored(at wire.Index, shared records) (View, error) {
 	return *next, nil
 }
 
-// checkNewerThan returns nil if s may take was's place.
+// checkNewerThan returns an error unless s is a later state of the same cluster than was.
 func (s *View) checkNewerThan(was *View) error {
 	if s.Settings != was.Settings {
 		return fmt.Errorf("it is another cluster's: %d groups of %d replicas instead of %d of %d",

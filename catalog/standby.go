@@ -12,19 +12,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Standby declares the cluster the standby of another one, its source (ADR 0048). The zero value
-// declares nothing. The catalog only keeps it: package internal/link/standby checks and follows it.
-// It holds no secret.
+// Standby declares that this cluster is the standby of another cluster, its source (ADR 0048). The
+// zero value declares nothing. The catalog only stores the declaration; package
+// internal/link/standby checks it and acts on it. It holds no secret.
 type Standby struct {
 	// Of has the URLs of the source's etcd ports.
 	Of []string `max:"urls" binary:"text" json:"of,omitzero"`
 	// Credentials is a directory that every node has, or empty.
 	Credentials string `max:"text" json:"credentials,omitzero"`
-	// Keyspaces and Except are patterns of names, in which * stands for any characters and ? for
-	// one. No Keyspaces stands for all.
+	// Keyspaces selects the source's keyspaces to follow, and Except excludes some of them. Both
+	// are patterns of names, in which * stands for any characters and ? for one. If Keyspaces is
+	// empty, all are selected.
 	Keyspaces []string `max:"patterns" binary:"name" json:"keyspaces,omitzero"`
 	Except    []string `max:"patterns" binary:"name" json:"except,omitzero"`
-	// Life is the View.Life of the source that was last accepted. A source with another one was
+	// Life is the source's View.Life as it was last accepted. A source that shows another life was
 	// rebuilt or restored.
 	Life uint64 `json:"life,string,omitzero"`
 }
@@ -84,10 +85,13 @@ func (s *View) Standby() Standby {
 }
 
 // Life identifies the history of this catalog, and is never 0. It changes whenever the catalog may
-// have lost changes. A restored cluster has another id, and a recovery of group 0 leaves its epoch.
-// A cluster that is bootstrapped again with the same flags has the same id, but its nodes have
-// other generations. So the life also changes if the first node gets a new disk, which errs on the
-// safe side.
+// have lost changes, because it is a hash of:
+//   - the cluster's id, which differs in a restored cluster
+//   - the epoch of the last recovery of group 0
+//   - the generation of the first registered node, which differs in a cluster that was bootstrapped
+//     again with the same flags and so has the same id
+//
+// So the life also changes if the first node gets a new disk, which errs on the safe side.
 func (s *View) Life() uint64 {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	id := s.Identity.ClusterID
@@ -98,9 +102,9 @@ func (s *View) Life() uint64 {
 	return hashedID(b)
 }
 
-// PausesLink reports whether a suspension stops the link of keyspace id. It does not if the
-// declaration covers the keyspace. That copies the source's suspension, and a suspended tenant must
-// stay protected and take part in a failover.
+// PausesLink reports whether keyspace id is suspended and its link must stop for that reason. The
+// link goes on if the standby's declaration covers the keyspace. In that case the suspension is a
+// copy of the source's, and a suspended tenant must stay protected and take part in a failover.
 func (s *View) PausesLink(id wire.GroupID) bool {
 	return s.IsSuspended(id) && !s.Standby().Covers(s.NameOf(id))
 }
@@ -135,10 +139,10 @@ type Issuer struct {
 	CA      Authority `max:"authority"`
 }
 
-// Issuers returns those of the keyspace with this name. The slice is part of the view and must not
-// be changed.
+// Issuers returns the issuers of the keyspace with this name. The slice is part of the view and
+// must not be changed.
 func (s *View) Issuers(keyspace string) []Issuer {
-	id, _ := s.Keyspace(keyspace) // group 0 has none
+	id, _ := s.Keyspace(keyspace) // an unknown name gives group 0, which has no issuers
 	return slices.Clip(s.accessOf(id).Issuers)
 }
 

@@ -82,7 +82,8 @@ func decodeRecords(r records) (*View, error) {
 	return s, nil
 }
 
-// The records that are no field of a View point to the fields that they hold.
+// These records are not a single field of View. Each is a struct of pointers to the fields that it
+// stores, through which the codec reads and writes.
 type (
 	nodeRecord struct {
 		Incarnation *wire.Incarnation `max:"number"`

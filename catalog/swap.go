@@ -9,21 +9,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A keyspace is replaced by building its successor under another name, and then swapping the names.
-// Whichever of the two does not have the real name has Group.Until set, so that it is deleted in
-// the end even if the node that did the work has died. It is also suspended: its users' passwords
-// would open it otherwise, and its leases would expire and delete their keys.
+// PrepareSwap is the first step of replacing a keyspace, as a restore does. The successor is
+// imported under a temporary name, and then the names are swapped (Swap). PrepareSwap copies the
+// settings of the keyspace called Name, if there is one, to the successor ID, which EndImport has
+// created.
 //
-// PrepareSwap gives the successor ID, which EndImport has created, the settings of the keyspace
-// called Name, if there is one.
+// Whichever of the two keyspaces does not have the real name is "set aside". It has Group.Until
+// set, so that it is eventually deleted even if the node that did the work has died. It is also
+// suspended. Otherwise its users' passwords would open it, and its leases would expire and delete
+// their keys.
 type PrepareSwap struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
 }
 
-// Swap gives Name to the successor ID. Old is the group that has the name, or 0 if it is free;
-// otherwise the outcome is RefusedVersion. That group is called OldName from then on, until Until.
-// Its access and settings go with the name.
+// Swap gives Name to the successor ID. Old must be the group that has the name, or 0 if the name is
+// free; otherwise the outcome is RefusedVersion. The old keyspace is set aside under OldName, and
+// is deleted at Until. Its access and settings pass to the successor.
 type Swap struct {
 	ID, Old wire.GroupID
 	Name    string `max:"name"`
@@ -31,9 +33,9 @@ type Swap struct {
 	Until   int64
 }
 
-// Discard deletes the keyspace ID if it is set aside under Name. So one that is late, or was
-// decided on an old view, keeps a successor that has got the real name meanwhile. The outcome is
-// then RefusedVersion.
+// Discard deletes the keyspace ID if it is set aside under Name. Otherwise the outcome is
+// RefusedVersion. So a Discard that is late, or was based on an old view, cannot delete a successor
+// that has got the real name meanwhile.
 type Discard struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
@@ -66,7 +68,7 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 	if !found || g.Wishes.Equal(successor.Wishes) {
 		return Result{Unchanged, s.Topology.Version}
 	}
-	g.Wishes = successor.Wishes // it stays suspended until the Swap
+	g.Wishes = successor.Wishes // only the settings: the successor stays suspended until the Swap
 	s.putGroup(g)
 	return Result{Done, s.Topology.Version}
 }
@@ -98,7 +100,8 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 		return Result{Unchanged, s.Topology.Version}
 	case holder != c.Old:
 		return Result{RefusedVersion, s.Topology.Version}
-	case oldNameTaken || holder != 0 && old.Name == "": // the second is an import
+	case oldNameTaken || holder != 0 && old.Name == "":
+		// a holder that is not a keyspace is an import
 		return Result{RefusedName, uint64(holder)}
 	case g.Until == 0 ||
 		c.Until <= 0 ||
@@ -108,7 +111,7 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 
-	g.Access = (Access{})
+	g.Access = Access{}
 	if holder != 0 {
 		property.Tenant.Carry(property.OverLive, &g, nil, &old)
 		old.FormerName = cmp.Or(old.FormerName, c.Name)

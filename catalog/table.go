@@ -12,13 +12,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// tableBucket holds a record for each group. The sealed record keyGroups holds their number and the
-// sum of their checksums. That exposes a missing or outdated record, and a change updates it
-// without reading the others.
+// tableBucket is the bbolt bucket with one record for each group. The record keyGroups in the main
+// bucket is its seal: it holds the number of groups and the sum of their checksums. The seal
+// exposes a missing or outdated record, and a change can update it without reading the
+// other groups.
 var tableBucket = []byte("groups")
 
 func groupKey(id wire.GroupID) string { return fmt.Sprintf("group %016x", uint64(id)) }
 
+// tableSeal returns the body of the seal of a bucket with count records, whose checksums add up
+// to sum.
 func tableSeal(count int, sum uint64) []byte {
 	return wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(count)), sum)
 }
@@ -26,20 +29,21 @@ func tableSeal(count int, sum uint64) []byte {
 // stored describes what the file holds.
 type stored struct {
 	records records
-	sum     uint64 // of the checksums in tableBucket
-	pageSum uint64 // of those in pagesBucket
+	sum     uint64 // the sum of the checksums in tableBucket
+	pageSum uint64 // the sum of the checksums in pagesBucket
 }
 
-// update is what one transaction writes.
+// update is what one transaction writes. The embedded stored describes the file afterwards.
 type update struct {
 	stored
-	groups     records  // those that changed
-	swept      []string // the keys of those that were garbage-collected
-	replaceAll bool     // groups are all there are, and replace the table
+	groups     records  // the records of the groups that changed
+	swept      []string // the keys of the groups that were garbage-collected
+	replaceAll bool     // groups has all groups, and replaces the table
 	pages      pageUpdate
 }
 
-// updateTo returns the update from was, which the file holds, to now.
+// updateTo returns the update that takes the file from the view was to the view now. It has only
+// the groups that changed, unless the file has an older format and must be rewritten.
 func (s stored) updateTo(was, now *View) update {
 	u := update{stored: s, groups: records{}}
 	if was.Format < currentFormat {
@@ -64,15 +68,15 @@ func (s stored) updateTo(was, now *View) update {
 		u.sum += uint64(checksum(key, u.groups[key]))
 	}
 
-	if count != len(now.Groups) { // a restored state lacks a group
+	if count != len(now.Groups) { // a restored state lacks a group, so rewrite the table
 		return s.updateTo(&View{}, now)
 	}
 	u.records = recordsWith(now, tableSeal(count, u.sum))
 	return u
 }
 
-// removeSwept has u delete the records of the groups that was has, and that now has
-// garbage-collected.
+// removeSwept adds to u the deletion of the groups that are in was and have been garbage-collected
+// in now.
 func (u *update) removeSwept(was, now *View) {
 	for i := range was.Groups {
 		if g := &was.Groups[i]; now.Swept(g.ID) {
@@ -126,8 +130,8 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 	return u.records.store(tx, old)
 }
 
-// load reads and checks all of the file. whole has all groups in one record, as parseState
-// reads them.
+// load reads and checks the main bucket and the group table. It also returns the records in the
+// form that parseState reads (whole), with all groups in one record.
 func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 	s.records, err = loadRecords(tx)
 	if err != nil || s.records[keyGroups] == nil || wire.NewReader(s.records[keyFormat]).Uint() < currentFormat {
@@ -150,7 +154,8 @@ func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 		if err != nil {
 			return s, nil, err
 		}
-		// with a damaged branch page, the next write would store the group twice
+		// If a branch page of bbolt is damaged, a lookup misses the record, and the next write
+		// would store the group twice.
 		if !bytes.Equal(b.Get(k), v) {
 			return s, nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}

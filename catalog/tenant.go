@@ -20,14 +20,15 @@ func EtcdClusterID(cluster wire.ClusterID, id wire.GroupID) uint64 {
 	return hashedID(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
 }
 
-// hashedID never returns 0.
+// hashedID derives an id from b. It never returns 0.
 func hashedID(b []byte) uint64 {
 	sum := sha256.Sum256(b)
 	return binary.BigEndian.Uint64(sum[:]) | 1
 }
 
-// TenantID returns the tenant id of a keyspace of the given cluster. One that was made below level
-// 5 goes by its EtcdClusterID, which the links of version 0.4 know.
+// TenantID returns the tenant id of a keyspace of the given cluster. A keyspace that was created
+// below upgrade level 5 has none stored and uses its EtcdClusterID, which the links of version
+// 0.4 know.
 func (g *Group) TenantID(cluster wire.ClusterID) uint64 {
 	return cmp.Or(g.Tenant, EtcdClusterID(cluster, g.ID))
 }

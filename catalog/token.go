@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Token is a join token that can be spent, known by the hash of its secret alone.
+// Token is a join token that has not been used yet. The catalog stores only the hash of its secret.
 type Token struct {
 	Hash [32]byte
 	// Expires is in seconds since 1970.
@@ -37,8 +37,7 @@ func (c PutToken) Append(dst []byte) []byte { return appendChange(dst, kindPutTo
 // Append implements Change.
 func (c SpendToken) Append(dst []byte) []byte { return appendChange(dst, kindSpendToken, &c) }
 
-// validTokens checks that tokens are sorted and each is there once: one that is there twice could
-// be spent twice.
+// validTokens checks that the tokens are sorted and distinct. A duplicate could be spent twice.
 func validTokens(tokens []Token) error {
 	for i := range tokens {
 		if i > 0 && bytes.Compare(tokens[i-1].Hash[:], tokens[i].Hash[:]) >= 0 {

@@ -8,14 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The id of a deleted group never comes back. At first a tombstone in the table records that. In a
-// cluster with keyspaces they are garbage-collected, and View.Spent stands in for them: when the
-// table is full, and from level 5 on long before. Other clusters may have nodes that do not know
-// View.Spent, so they keep their tombstones.
+// The id of a deleted group is never used again. At first a tombstone in the group table records
+// the deletion. In a cluster with keyspaces, tombstones are garbage-collected ("swept") when the
+// table is full, and from upgrade level 5 on much earlier. The watermark View.Spent then stands in
+// for them: an id below it that has no row belongs to a deleted group.
+//
+// Clusters without keyspaces may have nodes that do not know View.Spent, so they keep their
+// tombstones.
 
-// At each sweepEvery-th id, the tombstones go if they are 1/sweepShare of the table. Counting them
-// for each new group would take quadratic time. Both numbers decide what a command does, so only a
-// new upgrade level can change them.
+// A sweep is considered whenever the next group id is a multiple of sweepEvery, and happens if
+// tombstones make up at least 1/sweepShare of the table. Counting them for each new group would
+// take quadratic time. Both numbers decide what a command does, so only a new upgrade level can
+// change them.
 const sweepEvery, sweepShare = 32, 8
 
 // Swept reports whether id is of a deleted group whose tombstone was garbage-collected. View.Spent
@@ -29,8 +33,9 @@ func (s *View) Swept(id wire.GroupID) bool {
 	return !listed && !importing && !s.skipped(id)
 }
 
-// collectable reports whether g is a tombstone for which View.Spent can stand in. Among skipped
-// ids, only the tombstone tells a deleted group from an unknown one.
+// collectable reports whether g is a tombstone that a sweep may remove. A tombstone among the ids
+// that a recovery has skipped must stay, because there an id without a row counts as unknown and
+// not as deleted.
 func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
 
 // RoomForGroups returns how many more groups can be created. Until the first keyspace is created,
@@ -49,9 +54,10 @@ func (s *View) collectableRows() (n int) {
 	return n
 }
 
-// sweepDue reports whether the tombstones are garbage-collected before the next group is added.
-// Each change of a group copies the table, so with tombstones it would cost more for each past
-// tenant. Versions before 0.5 sweep only a full table, and all nodes must agree.
+// sweepDue reports whether the tombstones are to be swept before the next group is added. Each
+// change of a group copies the table, so without early sweeps every past tenant would make changes
+// slower. Versions before 0.5 sweep only a full table, and all nodes must agree, so early sweeps
+// need level 5.
 func (s *View) sweepDue() bool {
 	if s.freeRows() <= 0 {
 		return s.RoomForGroups() > 0
@@ -87,8 +93,8 @@ func (s *View) nextGroupID() wire.GroupID {
 	}
 	first := max(s.Spent, s.Recovery().FirstFree)
 	skipped := rowsBelow(first)
-	// Ids are distinct, so one of the first n+1 is free exactly if at most n rows are in
-	// that range.
+	// Binary search for the first free id. Ids are distinct, so the n+1 ids from first on include a
+	// free one exactly if they have at most n rows.
 	return first + wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
 		return rowsBelow(first+wire.GroupID(n+1))-skipped <= n
 	}))

@@ -30,9 +30,10 @@ func (s *View) setLevel(l Level) {
 	}
 }
 
-// Require refuses what needs a level that only the operator can take the cluster to. The error has
-// CodeConflict and names the command for that. Lower levels are not refused here, since their first
-// use raises the cluster.
+// Require returns an error if the feature described by what needs a level that the cluster has not
+// reached, and that only the operator can raise it to. The error has CodeConflict and names the
+// command that raises the level. Levels up to level.LastAutomatic are not refused here, since their
+// first use raises the cluster.
 func (s *View) Require(needed Level, what string) error {
 	if needed <= max(s.Level(), level.LastAutomatic) {
 		return nil
@@ -46,7 +47,8 @@ func LevelOf(c Change) (needed Level, what string) {
 	name := reflect.Indirect(reflect.ValueOf(c)).Type().Name()
 	switch c.(type) {
 	case Upgrade, RaiseLevel:
-		// they lead to their level, so the reconciler checks the nodes instead
+		// These commands raise the level, so they cannot require it. The steward checks the nodes'
+		// versions instead.
 	default:
 		needed, _ = level.OfCommand(name)
 	}
@@ -92,8 +94,9 @@ func (c Upgrade) apply(s *pendingView, _ wire.Term) Result {
 type RaiseLevel struct {
 	To Level `max:"level"`
 	// Founders are the initial members that have confirmed directly to the proposer that they know
-	// To. They count only while no node has registered, and so none has served. A later command
-	// that has them is Unchanged: from then on only the operator raises the level.
+	// level To. They count only while no node has registered, and so no node has served. After
+	// that, a command with Founders is Unchanged, because only the operator may raise the level of
+	// a running cluster.
 	Founders []wire.NodeID
 }
 

@@ -13,8 +13,8 @@ type Fill struct{ Used, Limit int }
 type Usage struct {
 	// Revocations counts the entries of Access.Revoked.
 	Revocations Fill
-	// RevokedNames is in bytes. It may exceed its limit, at which only the deletion of tenants is
-	// to stop.
+	// RevokedNames is in bytes. Used may exceed Limit, because the limit stops only the deletion of
+	// tenants, not other revocations.
 	RevokedNames Fill
 	// Groups counts imports too, and the tombstones that cannot be garbage-collected.
 	Groups Fill
@@ -27,8 +27,8 @@ type Usage struct {
 	Tokens, Missing Fill
 }
 
-// Usage returns what is used at a time. It leaves out what has expired, because the next change
-// drops that.
+// Usage returns how much of each limit is used at the time now. It leaves out expired revocations
+// and tokens, because the next change drops them.
 func (s *View) Usage(now time.Time) Usage {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	seconds := uint64(max(now.Unix(), 0))

@@ -8,10 +8,11 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// A node registers and joins with suffixes at the end of its program version, as in
-// "0.4+l4+born+c5". Older versions store and pass on the text as it is, so the suffixes are safe
-// among them. One that starts on the node's directory registers its own version, which takes the
-// suffixes away. Their order is fixed, because version 0.3 looks for its two at the very end.
+// A node tells the cluster what its program supports through suffixes of the version with which it
+// registers and joins, as in "0.4+l4+born+c5". Older programs store and pass on the text as it is,
+// so the suffixes are safe in a mixed cluster. If an older program starts on the node's directory,
+// it registers its own version, which removes the suffixes. The order of the suffixes is fixed,
+// because version 0.3 looks for "+born+c5" at the very end.
 const (
 	// levelSuffix is followed by the highest level that the program knows, if that is above 3.
 	levelSuffix = "+l"
@@ -43,8 +44,8 @@ func (n Node) Registered() string {
 	return n.Version[:min(len(n.Version), maxVersion-len(suffixes))] + suffixes
 }
 
-// parseVersion is the inverse of Registered. It takes off only suffixes that Registered puts back
-// exactly, so all versions store the same bytes.
+// parseVersion is the inverse of Registered. It strips only suffixes that Registered would put back
+// exactly, so that all versions of flotilla store the same bytes.
 func (n *Node) parseVersion(version string) {
 	n.BornUpgraded, n.TopLevel = false, 0
 	n.Version, n.Upgraded = strings.CutSuffix(version, upgradedSuffix)
@@ -70,6 +71,7 @@ func (n Node) Level() Level {
 	return level.Keyspaces
 }
 
+// bootstrappedUpgraded reports whether the cluster was bootstrapped after version 0.2.
 func (s *View) bootstrappedUpgraded() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.BornUpgraded })
 }
@@ -80,9 +82,9 @@ func (s *View) AnyRegistered() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
 }
 
-// VersionToRegister returns what the node of s registers, if its program has that version by
-// MarkVersion. The first node to register adds the suffix of Node.BornUpgraded, and all other nodes
-// copy it. So s must be up to date at a node's first registration.
+// VersionToRegister returns the version that the node of s registers, given its version from
+// MarkVersion. The first node of a cluster to register adds the suffix for Node.BornUpgraded, and
+// all other nodes copy it. So s must be up to date at a node's first registration.
 func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
 	n.parseVersion(suffixed)

@@ -21,8 +21,8 @@ type Identity struct {
 
 // Settings are chosen when the cluster is bootstrapped and the same on all nodes.
 type Settings struct {
-	// Groups is the number of data groups, Replication that of voters of each until a setting in
-	// Wishes replaces it (View.Replication).
+	// Groups is the number of data groups. Replication is the number of voters of each, unless
+	// Wishes.Replication overrides it (View.Replication).
 	Groups, Replication uint64
 }
 
@@ -63,8 +63,8 @@ func (s NodeState) String() string {
 // Node is one node of the topology.
 type Node struct {
 	ID wire.NodeID
-	// Addr is what peers and native clients dial, HTTP the base of its HTTP API; host:port, HTTP
-	// may be empty.
+	// Addr is the host:port that peers and native clients dial. HTTP is the host:port of the node's
+	// HTTP API, and may be empty.
 	Addr, HTTP string `max:"text"`
 	// Generation is that of the first data directory that registered; 0 before.
 	Generation wire.Generation
@@ -76,8 +76,8 @@ type Node struct {
 	// BornUpgraded says that the cluster was bootstrapped by such a program too. Any one node that
 	// says so decides.
 	BornUpgraded bool `record:"-"`
-	// TopLevel is the highest upgrade level that this program knows, if that is above 3. Level
-	// covers all programs.
+	// TopLevel is the highest upgrade level that this program knows, if that is above 3. Use the
+	// method Level, which works for every program.
 	TopLevel Level `record:"-"`
 	// Zone names the nodes that may fail together with this one; may be empty.
 	Zone string `max:"name" record:",optional"`
@@ -116,8 +116,8 @@ func (r *Routing) Of(key []byte) wire.GroupID { return r.Shards[wire.ShardOf(key
 // View is everything the catalog holds at one moment. It is immutable: nobody writes to it or to
 // what it reaches, so it may be shared and kept.
 type View struct {
-	// Format is the version of the file's format; Born whether the node is bootstrapped. What
-	// follows is zero before.
+	// Format is the version of the file's format. Born says whether the node is bootstrapped; until
+	// then all later fields are zero.
 	Format   uint64
 	Born     bool
 	Identity Identity
@@ -142,8 +142,8 @@ type View struct {
 	// Upgraded is set from upgrade level 3 on, and stays set. From then on no node of version 0.2
 	// or older takes part in the cluster.
 	Upgraded bool
-	// Finalized is the upgrade level if that is above 3, and otherwise 0. Level covers all
-	// clusters.
+	// Finalized is the upgrade level if that is above 3, and otherwise 0. Use the method Level,
+	// which works for every cluster.
 	Finalized Level
 	// Spent is a watermark: all lower ids have been used. One that is in neither Groups nor Imports
 	// is of a deleted group.
@@ -183,11 +183,11 @@ func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
 }
 
 func (s *View) searchGroup(id wire.GroupID) (int, bool) {
-	// ids have no gaps before the first sweep
+	// Ids usually have no gaps before the first sweep, so try the id as an index.
 	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id {
 		return int(id), true
 	}
-	// by index, because a Group is large
+	// Search by index, because a Group is large to copy.
 	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) })
 }
 

@@ -13,8 +13,7 @@ import (
 // maxNodes is the largest tested cluster.
 const maxNodes = 64
 
-// CheckNodes reports everything that is wrong with a list of nodes by itself, each error a
-// *ConfigError.
+// CheckNodes returns a *ConfigError for each problem that shows in the list of nodes alone.
 func CheckNodes(nodes map[wire.NodeID]string) (errs Faults) {
 	errs.If(len(nodes) > maxNodes, "%d nodes, %d at most", len(nodes), maxNodes)
 	seen := map[string]wire.NodeID{}

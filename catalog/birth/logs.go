@@ -10,15 +10,16 @@ import (
 
 // Logs is the part of a log store that this package uses, from one goroutine at a time.
 type Logs interface {
-	// Groups returns what the store holds, State of one group, and Commit makes a batch durable,
-	// all or nothing.
+	// Groups returns the state of every log in the store, and State that of one group's log. Commit
+	// makes a batch durable, all or nothing.
 	Groups() []wire.GroupState
 	State(wire.GroupID) (wire.GroupState, bool)
 	Commit([]wire.LogUpdate) error
 }
 
-// CreateLogs creates the logs of self's groups in one commit. Untouched logs of a bootstrap that a
-// crash interrupted are replaced; touched ones mean that the catalog was lost, an *UnsafeError.
+// CreateLogs creates the logs of self's groups in one commit. It replaces untouched logs, which a
+// bootstrap leaves if a crash interrupts it. A log with a vote or an entry means that the catalog
+// was lost, and CreateLogs returns an *UnsafeError.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
 	for _, old := range store.Groups() {
@@ -69,8 +70,8 @@ func touched(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 
-// CheckLogs refuses a directory whose log was lost: an empty one would vote again in terms it has
-// voted in.
+// CheckLogs refuses a data directory whose log was lost. With an empty log the node could vote
+// again in terms in which it has already voted.
 //
 // Only group 0's log is required. Every node writes it before its catalog and never drops it. A
 // data group's log may be missing because a crash came before it was created. The store quarantines

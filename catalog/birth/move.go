@@ -19,9 +19,10 @@ import (
 // later changes of address at each start.
 const listFile = "addresses"
 
-// Move is a restart with a list that gives the cluster's nodes new addresses. The list only says
-// where to dial. The catalog changes through group 0's log alone, where each node proposes its own
-// address. A nil Move changes nothing.
+// Move is a change of addresses that the operator asks for by restarting a node with a new list of
+// the cluster's nodes. The list only tells this node where to dial (Addr). The catalog changes
+// through group 0's log alone, where each node proposes its own new address (Announce). Remember
+// then records that the list was applied. A nil Move changes nothing.
 type Move struct {
 	dir    string
 	nodes  map[wire.NodeID]string
@@ -42,15 +43,17 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
-	// The first list is often left in place. It is applied again only after another list, at a node
-	// that is clearly back at its first address.
+	// The list from which the cluster was bootstrapped, recognized by the cluster id that it
+	// yields, is often left in the configuration. It counts as a move only if another list was
+	// applied since, and this node is clearly back at its first address.
 	back := len(last) > 0 && (listed == listen || listed == g.Advertise)
 	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
 	}
 
-	// If the cluster has never run, a list that differs may be the correction of a first list that
-	// gave it a wrong id.
+	// A list that does not name exactly the cluster's nodes is not a move. Neither is any list if
+	// the cluster has never run: it may be the correction of a first list that gave the cluster a
+	// wrong id.
 	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
@@ -84,7 +87,8 @@ func namesMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
 	return named == len(list)
 }
 
-// Addr is where n is dialled: at its listed address, until its address in the catalog changes.
+// Addr returns where to dial n: at its address in the list, until its address in the catalog
+// changes.
 func (m *Move) Addr(n catalog.Node) string {
 	if m == nil || m.nodes[n.ID] == "" {
 		return n.Addr

@@ -3,7 +3,8 @@
 // bytes everywhere (ADR 0002). The package also checks restarts, registers a node, and marks a
 // directory that must rejoin.
 //
-//	plan := birth.Plan{Name: "flotilla", Nodes: map[wire.NodeID]string{1: "a:7400"}, Groups: 4, Replication: 3, Authority: ca}
+//	nodes := map[wire.NodeID]string{1: "a:7400"}
+//	plan := birth.Plan{Name: "flotilla", Nodes: nodes, Groups: 4, Replication: 3, Authority: ca}
 //	err := catalog.Bootstrap(plan.Of(1))
 package birth
 
@@ -24,18 +25,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// metaVoters bounds the voters of group 0: it survives two failures, more voters only slow it down.
+// metaVoters bounds the voters of group 0. Five survive two failures, and more would only slow the
+// group down.
 const metaVoters = 5
 
 // Plan says what a cluster is bootstrapped with. It is the same at each of its nodes.
 type Plan struct {
-	// Name is the cluster's, as in the certificates; Authority is the CA that signed them.
+	// Name is the cluster's name, as in the certificates. Authority is the CA that signed them.
 	Name      string
 	Authority *x509.Certificate
 	// Nodes are the first members and their addresses.
 	Nodes map[wire.NodeID]string
-	// Groups is the number of data groups, Replication that of voters of each where there are as
-	// many nodes.
+	// Groups is the number of data groups. Replication is the number of voters of each, if there
+	// are that many nodes.
 	Groups, Replication int
 }
 
@@ -61,7 +63,7 @@ func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 	return b
 }
 
-// listed are the nodes before any has registered.
+// listed returns the nodes of the initial topology, none of which has registered yet.
 func (p *Plan) listed() (nodes []catalog.Node) {
 	for _, id := range p.ids() {
 		nodes = append(nodes, catalog.Node{ID: id, Addr: p.Nodes[id], State: catalog.NodeListed})
@@ -71,7 +73,7 @@ func (p *Plan) listed() (nodes []catalog.Node) {
 
 func (p *Plan) ids() []wire.NodeID { return slices.Sorted(maps.Keys(p.Nodes)) }
 
-// ListText is the one spelling of a list of nodes: 1=host:port,2=host:port by rising ids.
+// ListText returns the canonical text of a list of nodes: 1=host:port,2=host:port, sorted by id.
 func ListText(nodes map[wire.NodeID]string) string {
 	var parts []string
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
@@ -80,8 +82,8 @@ func ListText(nodes map[wire.NodeID]string) string {
 	return strings.Join(parts, ",")
 }
 
-// ClusterID derives the id from name, list and CA. If one differs between nodes, they refuse each
-// other at the handshake.
+// ClusterID derives the cluster's id from its name, its list of nodes and its CA. Nodes that differ
+// in any of these refuse each other at the handshake.
 func (p *Plan) ClusterID() wire.ClusterID {
 	return p.clusterID([]byte("flotilla-cluster"))
 }
@@ -105,8 +107,8 @@ func AuthorityOf(c *pki.Credentials) *x509.Certificate {
 	return c.CAs[max(i, 0)]
 }
 
-// ResetKey derives the transport's reset key from the node's private key: secret, and the same at
-// each start.
+// ResetKey derives the transport's stateless reset key from the node's private key. So the key is
+// secret, and the same at each start.
 func ResetKey(c *pki.Credentials) ([32]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(c.Certificate.PrivateKey)
 	if err != nil {
@@ -137,7 +139,8 @@ func (p *Plan) meta() catalog.Group {
 	}.Founded()
 }
 
-// voters are Replication nodes, or all there are, from the n-th on.
+// voters returns Replication nodes, or all nodes if there are fewer. It starts at the n-th node and
+// wraps around.
 func (p *Plan) voters(n int) []wire.NodeID {
 	nodes := p.ids()
 	var members []wire.NodeID
@@ -148,7 +151,8 @@ func (p *Plan) voters(n int) []wire.NodeID {
 	return members
 }
 
-// NewGeneration draws the identity of a data directory; 0 means unknown, so it is never drawn.
+// NewGeneration returns a random identity for a data directory. It never returns 0, which means
+// unknown.
 func NewGeneration() wire.Generation {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails

@@ -8,11 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Verdict is a tally of the peers that refuse this node for one reason. A single peer may lie or
-// lag, so its report alone does not stop a node that a quorum accepts. The zero value is ready;
+// Verdict is a tally of the peers that refuse this node for one reason, such as that it was removed
+// from the cluster. The node uses it to decide whether to stop. A single peer may lie or lag, so
+// its report alone does not stop a node that a quorum accepts. The zero value is ready for use, and
 // safe for concurrent use.
 type Verdict struct {
-	by sync.Map // the keys are wire.NodeID
+	by sync.Map // the refusing peers, as keys of type wire.NodeID
 }
 
 // Note records that peer has refused this node.
@@ -36,12 +37,13 @@ func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 	return 2*refusing > others
 }
 
-// Unopposed reports whether some node refuses self, while self and the peers that accept it are no
-// quorum of group 0 in v. Nodes that were removed together accept each other, so the refusals alone
-// may never reach a majority.
+// Unopposed reports whether some node refuses self, while self and the peers that accept it are not
+// a quorum of group 0 in v. This complements Reached: nodes that were removed together accept each
+// other, so the refusals alone may never reach a majority.
 func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.NodeID) bool {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	voters, accepted := meta.Members.Voters, 0
+	voters := meta.Members.Voters
+	accepted := 0
 	if len(voters) == 0 { // no leader has reported them yet
 		voters = meta.Voters
 	}
@@ -50,7 +52,7 @@ func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.
 			accepted++
 		}
 	}
-	for range d.by.Range { // if any node refuses
+	for range d.by.Range { // runs only if at least one node refuses
 		return 2*accepted <= len(voters)
 	}
 	return false

@@ -9,15 +9,16 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Between attempts to register: short, because the first election is all that is waited for.
+// registerBackoff is the pause between attempts to register, and registerTimeout bounds each
+// attempt. Both are short, because an attempt waits only for the first election.
 const (
 	registerBackoff = 50 * time.Millisecond
 	registerTimeout = 2 * time.Second
 )
 
-// Meta is group 0 as a registration uses it.
+// Meta is the part of group 0 that a registration uses.
 type Meta interface {
-	// View is the catalog as applied here.
+	// View returns the catalog as this node has applied it.
 	View() *catalog.View
 	// ProposeMeta has a command applied by group 0 and returns its result once it has taken
 	// effect here.
@@ -43,9 +44,9 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 		HTTP:       httpAddr,
 	}
 	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) {
-		// RegisterNode writes the address too, and the node may have been moved while it was down.
-		// Listing a known node changes nothing, but once that is applied here, the view has the
-		// present address.
+		// RegisterNode writes the address too, so it must not use a stale one: the node may have
+		// been moved while it was down. ListNode serves as a barrier. It changes nothing for a
+		// known node, but once it is applied here, the view has the current address.
 		if _, err := meta.ProposeMeta(ctx, catalog.ListNode{ID: c.ID, Addr: c.Addr}.Append(nil)); err != nil {
 			return nil, err
 		}

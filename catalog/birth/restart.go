@@ -17,7 +17,7 @@ type Given struct {
 	Node                wire.NodeID
 	Cluster, Advertise  string
 	Groups, Replication int
-	// Nodes is an initial cluster; Bootstrap means one of this node alone.
+	// Nodes lists the initial cluster. Bootstrap asks for a cluster of this node alone instead.
 	Nodes     map[wire.NodeID]string
 	Bootstrap bool
 }
@@ -38,8 +38,8 @@ func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
 	return p
 }
 
-// Check reports everything in which g disagrees with what a node's catalog holds, joined, and
-// ErrRemoved for a node that must not start.
+// Check returns a *ContradictionError for each setting in which g disagrees with the node's
+// catalog, joined. It returns ErrRemoved for a node that was removed and must not start.
 func (g *Given) Check(view *catalog.View) error {
 	var errs []error
 	compare := func(isSet bool, setting, given, have, next string) {

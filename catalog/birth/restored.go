@@ -12,8 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Refounding is the bootstrap plan of a restored cluster, with the settings, groups and routing of
-// a saved one. It is the same at each node. Groups and Replication of the Plan are taken from Old.
+// Refounding is the plan for bootstrapping a new cluster from an archive of a saved one, whose
+// settings, groups and routing it keeps. The plan is the same at each node. Plan.Groups and
+// Plan.Replication are not used; they are taken from Old.
 type Refounding struct {
 	Plan
 	// Old is group 0's state of the saved cluster. Archive is the archive's checksum.
@@ -27,8 +28,8 @@ type Refounding struct {
 	BumpRevision int64
 	// BumpTime is the time in Unix microseconds by which the revisions were raised further, or 0.
 	BumpTime int64
-	// Standbys is the number of keyspaces that go on following a source. Missing is what the
-	// keyspaces have lost.
+	// Standbys is the number of keyspaces that go on following a source. Missing lists the
+	// properties of keyspaces that the restore does not bring back.
 	Standbys int
 	Missing  []catalog.Missing
 }
@@ -38,8 +39,8 @@ type Refounding struct {
 // recognize a restored cluster by this lead.
 const versionMargin = 1_000_000
 
-// IsNew reports whether v is of a cluster that was bootstrapped empty and has not served yet. A
-// restored one is not new.
+// IsNew reports whether v belongs to a cluster that was bootstrapped empty and has not served yet.
+// A restored cluster is not new.
 func IsNew(v *catalog.View) bool { return !v.AnyRegistered() && !IsRestored(v) }
 
 // IsRestored reports whether v is of a cluster that was restored. It may also be true after a
@@ -60,7 +61,7 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	}
 	v := catalog.View{
 		Groups: r.Groups(), Epoch: r.Epoch,
-		// Both rise, for clients that remember the other ones.
+		// Both versions rise, because clients remember those of the old cluster.
 		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},
 		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin},
 	}
@@ -68,10 +69,12 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	return id, v
 }
 
-// ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old
-// nodes may still run with the same list and CA. The epoch counts because nodes restored with
-// different epochs would take each other for stale. The bumps count because replicas restored with
-// different ones would differ, and Standbys because version 0.4 restores those otherwise.
+// ClusterID derives the new cluster's id. Nodes with different ids refuse each other, so it covers
+// everything in which they must agree besides the Plan:
+//   - the archive, because old nodes may still run with the same list and CA
+//   - the epoch, because nodes restored with different epochs would take each other for stale
+//   - the bumps of the revision, because replicas restored with different bumps would differ
+//   - whether there are Standbys, because version 0.4 restores those keyspaces differently
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
 	if r.BumpRevision != 0 || r.BumpTime != 0 {
@@ -86,15 +89,17 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 	return r.clusterID([]byte("flotilla-refounding-2"), r.Archive[:], numbers)
 }
 
-// Groups places the groups of Old round robin, so replica counts differ by one at most. Otherwise
-// the planner would move replicas right after the restore.
+// Groups returns the group table of the new cluster. It places the groups of Old round robin, so
+// that the nodes' numbers of replicas differ by one at most. Otherwise the planner would move
+// replicas right after the restore.
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
 	out := []catalog.Group{plan.meta()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
 	property.Cluster.Carry(property.WholeCluster, &out[0], &meta, nil)
-	// the ids stay skipped, but the nodes and the log are new
+	// The group ids that recoveries have skipped stay skipped. The rest of each Fork is dropped,
+	// because the nodes and the log are new.
 	for _, f := range meta.Recovery.Forks {
 		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{
 			FirstSkipped: f.FirstSkipped,
@@ -102,16 +107,15 @@ func (r *Refounding) Groups() []catalog.Group {
 		})
 	}
 	if r.Old.Level() >= level.Version05 {
-		out[0].Missing = catalog.WithMissing(
-			meta.Missing,
-			slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)...,
-		)
+		missing := slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)
+		out[0].Missing = catalog.WithMissing(meta.Missing, missing...)
 	}
 
-	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 { // or the default of a new cluster would apply
+	// otherwise the default of a new cluster would apply
+	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
 		out[0].Wishes.ReplaceAfter = catalog.Never
 	}
-	n := 0
+	n := 0 // the position in the list of nodes at which the next group's voters begin
 	for i := range r.Old.Groups {
 		switch g := &r.Old.Groups[i]; {
 		case g.ID == wire.MetadataGroup:
@@ -159,7 +163,7 @@ func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	return nil
 }
 
-// beginsAfter are the updates that create a log which begins after b.
+// beginsAfter returns the updates that create a log which begins after b.
 func beginsAfter(b Base, members wire.Membership) []wire.LogUpdate {
 	return []wire.LogUpdate{
 		{Group: b.Group, Create: true, SetMembership: true},

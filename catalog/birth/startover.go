@@ -24,8 +24,8 @@ const (
 // maxMarkerBytes bounds the file: an address for each of 64 nodes, several times over.
 const maxMarkerBytes = 64 << 10
 
-// MarkSuperseded leaves the marker file in dir, with the other nodes that view knows, durable when
-// it returns.
+// MarkSuperseded durably marks dir as a directory that must be emptied and rejoin at the next start
+// (see StartOver). The marker file lists the other nodes in view, through which it can join.
 func MarkSuperseded(dir string, view *catalog.View) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	lines := []string{self.Addr}
@@ -63,8 +63,8 @@ func readMarker(dir string) (m marker, err error) {
 	return m, err
 }
 
-// MarkedNode returns the node and the cluster that the marker file in dir names, NoNode if there is
-// no such file.
+// MarkedNode returns the node and the cluster that the marker file in dir names, or NoNode if there
+// is no such file.
 func MarkedNode(dir string) (wire.NodeID, string) {
 	m, _ := readMarker(dir) // StartOver reports a marker file that cannot be read
 	return m.node, m.cluster
@@ -94,8 +94,8 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 	return m.addrs[0], m.addrs[1:], fileutil.SyncDir(dir)
 }
 
-// removeContents removes a file or a link, or a directory. If that is a volume of its own, it is
-// emptied durably and stays, with its lost+found.
+// removeContents removes a file, a link or a directory. A directory that is a mount point is
+// emptied durably instead, and keeps its lost+found.
 func removeContents(path string) error {
 	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
 		return os.RemoveAll(path)
@@ -106,7 +106,7 @@ func removeContents(path string) error {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(path, e.Name())))
 		}
 	}
-	if err == nil && os.Remove(path) != nil { // a mount point refuses
+	if err == nil && os.Remove(path) != nil { // a mount point cannot be removed
 		return fileutil.SyncDir(path)
 	}
 	return err

@@ -15,7 +15,8 @@ type Chooser struct {
 	conditions Conditions
 }
 
-// NewChooser counts what the nodes of v have already.
+// NewChooser returns a Chooser that starts from the replicas and leaders which the nodes of v
+// already have.
 func NewChooser(v *catalog.View) *Chooser { return Conditions{}.NewChooser(v) }
 
 // NewChooser returns a Chooser that avoids the nodes which are down or full, as long as there are
@@ -26,12 +27,13 @@ func (c Conditions) NewChooser(v *catalog.View) *Chooser {
 	return &Chooser{p, c}
 }
 
-// Fits reports whether v has the nodes that c chooses from, and the same settings.
+// Fits reports whether c can still be used with v: the nodes and the cluster's settings are
+// unchanged.
 func (c *Chooser) Fits(v *catalog.View) bool {
 	return slices.Equal(v.Topology.Nodes, c.p.v.Topology.Nodes) && v.Wishes().Equal(c.p.v.Wishes())
 }
 
-// Conditions returns those under which c chooses.
+// Conditions returns the conditions under which c chooses.
 func (c *Chooser) Conditions() Conditions { return c.conditions }
 
 // Next returns the command that creates one more group, and counts that group.
@@ -45,7 +47,7 @@ func (c *Chooser) Next(kind string) catalog.CreateGroup {
 	return catalog.CreateGroup{Kind: kind, Voters: g.voters, Leader: g.leader}
 }
 
-// Decides reports whether there is a quorum: a majority of the voters ids is up.
+// Decides reports whether the voters ids have a quorum, that is, whether a majority of them is up.
 func (c Conditions) Decides(ids []wire.NodeID) bool {
 	return voters.Count(ids, func(n wire.NodeID) voters.Facts {
 		return voters.Facts{Down: slices.Contains(c.Down, n)}

@@ -7,24 +7,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Conditions are what the planning node knows beside the catalog. They are never stored: each node
-// keeps its own, so a new leader of group 0 has them at once. The zero value says that all is well.
+// Conditions are what the planning node knows about the other nodes besides the catalog. They are
+// never stored. Each node keeps its own, so a new leader of group 0 has them immediately. The zero
+// value means that all is well.
 type Conditions struct {
-	// Down are the nodes that it is not connected to, and Full those without disk space for more.
-	// They keep their replicas, and get further ones only if a group needs a voter and no other
-	// node can be that.
+	// Down are the nodes that the planning node is not connected to. Full are the nodes without
+	// disk space for another replica. Both keep their replicas, and get more only if a group needs
+	// a voter and no other node is available.
 	Down, Full []wire.NodeID
-	// Overdue are those of Down that have been down for catalog.View.ReplaceAfter. Their voters are
-	// replaced, unless Held exempts them.
+	// Overdue are the nodes of Down that have been down for catalog.View.ReplaceAfter. Their voters
+	// are replaced, unless Held exempts them.
 	Overdue []wire.NodeID
-	// Absent are those of Down that have been down for longer than a restart takes. Like the
-	// Overdue ones, they lose their votes in group 0.
+	// Absent are the nodes of Down that have been down for longer than a restart takes. Like the
+	// Overdue nodes, they lose their votes in group 0.
 	Absent []wire.NodeID
-	// Unsteady are the flapping nodes. Early are those that are back from an outage before the
-	// others that it took down. Neither kind gets a replica that could stay where it is.
+	// Unsteady are the flapping nodes. Early are the nodes that are back from an outage while other
+	// nodes of the same outage are still down. No replica moves to either kind unless it has
+	// to move.
 	Unsteady, Early []wire.NodeID
-	// Tight are the nodes whose disks are filling, or close to that. They get further replicas only
-	// if the spread needs them.
+	// Tight are the nodes whose disks are filling (Disk.Filling), or close to that. They get more
+	// replicas only if a group cannot be spread over the zones otherwise.
 	Tight []wire.NodeID
 	// Shifts are the deliberate differences in replica and leader counts from the last rebalancing
 	// (Relief).
@@ -51,33 +53,35 @@ func Down(v *catalog.View, alive func(wire.NodeID) bool) (down []wire.NodeID) {
 	return down
 }
 
-// Held returns the nodes that are down and exempt from replacement, because they seem to share a
-// cause that is temporary. Copying their replicas would load the others just when the cluster is
-// weakest, and could fill their disks. That holds if all nodes of a zone of two or more are down.
-// It also holds for two or more that are a third of the cluster, not counting those that have been
-// replaced already or are in maintenance.
+// Held returns the nodes that are down but exempt from replacement, because they seem to share a
+// temporary cause. Copying their replicas would load the other nodes just when the cluster is
+// weakest, and could fill their disks. A shared cause is assumed in two cases:
+//   - Two or more nodes are down, and they are at least a third of the cluster. Nodes that have
+//     been replaced already or are in maintenance do not count.
+//   - All nodes of a zone are down, and the zone has two or more.
 func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	if len(c.Down) < 2 {
 		return nil
 	}
-	r, wanted := newNodeTable(v, c), map[wire.NodeID]bool{}
+	nodes := newNodeTable(v, c)
+	wanted := map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
-			// a vote in group 0 moves without a copy
+			// Only data groups count, because a vote in group 0 moves without a copy.
 			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup
 		}
 	}
 
-	missed := filter(c.Down, func(n wire.NodeID) bool {
-		return wanted[n] && r.eligible(n) && !slices.Contains(v.Wishes().Maintenance, n)
+	missing := filter(c.Down, func(n wire.NodeID) bool {
+		return wanted[n] && nodes.eligible(n) && !slices.Contains(v.Wishes().Maintenance, n)
 	})
-	if len(missed) >= 2 && 3*len(missed) >= r.countEligible() {
-		return missed
+	if len(missing) >= 2 && 3*len(missing) >= nodes.countEligible() {
+		return missing
 	}
 
-	return filter(missed, func(n wire.NodeID) bool {
-		zone := slices.DeleteFunc(slices.Clone(r), func(other nodeLoad) bool {
-			return !other.eligible || !r.find(n).sharesZone(&other)
+	return filter(missing, func(n wire.NodeID) bool {
+		zone := slices.DeleteFunc(slices.Clone(nodes), func(other nodeLoad) bool {
+			return !other.eligible || !nodes.find(n).sharesZone(&other)
 		})
 		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other nodeLoad) bool { return !other.down })
 	})

@@ -18,9 +18,10 @@ func CalledOff(v *catalog.View, self wire.NodeID, isRunning func(token uint64) b
 	return out
 }
 
-// Leftovers returns the orphans (groups with files on this node but no replica) that are deleted.
-// The files of a failed import stay until its tombstone arrives, because an EndImport with an
-// unknown outcome may still have created the group.
+// Leftovers returns those orphans whose groups have been deleted, so that their files can be
+// removed. An orphan is a group with files on this node but no replica. The files of a failed
+// import stay until its tombstone arrives, because an EndImport with an unknown outcome may still
+// have created the group.
 func Leftovers(v *catalog.View, orphans []wire.GroupID) []wire.GroupID {
 	var out []wire.GroupID
 	for _, id := range orphans {

@@ -14,7 +14,7 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
 		return g.Leader
 	}
-	// readiness waits for this election, so it must not queue behind all others
+	// Readiness waits for group 0's election, so that must not queue behind all the others.
 	if g.ID == wire.MetadataGroup {
 		return g.Voters[0]
 	}
@@ -22,8 +22,9 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 }
 
 // planLeaders gives each data group that is not moving a preferred leader among its eligible
-// voters. An eligible leader is replaced by one with a lower penalty, or by one that leads fewer
-// groups, unless that would make their work uneven.
+// voters. A leader that is still eligible is replaced in two cases: by a voter with a lower
+// leaderPenalty, or by a voter that leads fewer groups, unless that would make the two nodes'
+// work uneven.
 func (p *planner) planLeaders() {
 	moved := 0
 	for i := range p.data {
@@ -37,10 +38,10 @@ func (p *planner) planLeaders() {
 			continue
 		}
 
-		now := p.nodeTable.find(g.leader)
-		if now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
-			better := p.leaderPenalty(g, now) != p.leaderPenalty(g, to) ||
-				now.leadsMore(to) && p.keepsBalance(leaderWork, g, now, to)
+		current := p.nodeTable.find(g.leader)
+		if current != nil && current.eligible && slices.Contains(g.voters, g.leader) {
+			better := p.leaderPenalty(g, current) != p.leaderPenalty(g, to) ||
+				current.leadsMore(to) && p.keepsBalance(leaderWork, g, current, to)
 			if !better || moved == p.limits.leaders {
 				continue
 			}
@@ -55,29 +56,29 @@ func (p *planner) planLeaders() {
 // a group.
 func (p *planner) wantsRemoved(g *plannedGroup) bool {
 	removed := func(n wire.NodeID) bool {
-		s := p.nodeTable.find(n)
-		return s == nil || s.state == catalog.NodeRemoved
+		node := p.nodeTable.find(n)
+		return node == nil || node.state == catalog.NodeRemoved
 	}
 	return slices.ContainsFunc(g.voters, removed) || slices.ContainsFunc(g.learners, removed)
 }
 
-// leaderPenalty is 0 for a node that is well suited to lead g. A dead one is worse than one outside
-// the leader zones.
-func (p *planner) leaderPenalty(g *plannedGroup, s *nodeLoad) int {
-	return 2*boolToInt(s.dead) + boolToInt(!p.mayLead(g, s))
+// leaderPenalty is 0 for a node that is well suited to lead g. It is higher for a node outside the
+// leader zones, and higher still for a dead node.
+func (p *planner) leaderPenalty(g *plannedGroup, node *nodeLoad) int {
+	return 2*boolToInt(node.dead) + boolToInt(!p.mayLead(g, node))
 }
 
-// bestLeader returns g's eligible voter with the lowest penalty that leads the fewest groups, or
-// nil. The lowest id wins a tie.
+// bestLeader returns the eligible voter of g with the lowest penalty, or nil if there is none.
+// Among equals it prefers the node that leads the fewest groups, and then the lowest id.
 func (p *planner) bestLeader(g *plannedGroup) (best *nodeLoad) {
 	var lowest rank
 	for _, n := range g.voters {
-		s := p.nodeTable.find(n)
-		if s == nil || !s.eligible {
+		node := p.nodeTable.find(n)
+		if node == nil || !node.eligible {
 			continue
 		}
-		if r := (rank{p.leaderPenalty(g, s), s.leads}); best == nil || r.below(lowest) {
-			best, lowest = s, r
+		if r := (rank{p.leaderPenalty(g, node), node.leads}); best == nil || r.below(lowest) {
+			best, lowest = node, r
 		}
 	}
 	return best

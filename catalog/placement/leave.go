@@ -16,11 +16,11 @@ var ErrLastNode = errors.New("no other node could take over: add one first, or u
 // QuorumError says that groups would be without a quorum if a node left now.
 type QuorumError struct {
 	Node wire.NodeID
-	// Groups are those groups, by rising ids; never empty.
+	// Groups are the endangered groups, sorted by id. It is never empty.
 	Groups []wire.GroupID
 }
 
-// namedGroups bounds the groups that the text names.
+// namedGroups bounds the groups that the error's text names.
 const namedGroups = 8
 
 // Error names the groups and the next step.
@@ -50,8 +50,8 @@ func CanRemove(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) err
 	if len(endangered) > 0 {
 		return &QuorumError{Node: n, Groups: endangered}
 	}
-	r := newNodeTable(v, Conditions{})
-	if !slices.ContainsFunc(r, func(s nodeLoad) bool { return s.eligible && s.id != n }) {
+	nodes := newNodeTable(v, Conditions{})
+	if !slices.ContainsFunc(nodes, func(node nodeLoad) bool { return node.eligible && node.id != n }) {
 		return ErrLastNode
 	}
 	return nil

@@ -8,8 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Weight is the measured load of one group. Neither figure depends on where the group is, so a move
-// does not change the reason for it.
+// Weight is the measured load of one group. It does not depend on where the group is, so moving a
+// group does not change the reason for the move.
+//
+// Each node regularly reports a Reading to the leader of group 0. Scales turns these into a Load
+// with a Weight for each group, and Conditions.Relieve rebalances by it.
 type Weight struct {
 	// Work is its requests in a minute.
 	Work int64
@@ -21,7 +24,7 @@ type Weight struct {
 
 // Load is what the leader of group 0 has measured. It is immutable.
 type Load struct {
-	// Groups lacks those whose load is negligible.
+	// Groups leaves out the groups whose load is negligible.
 	Groups map[wire.GroupID]Weight
 	// Disks has the nodes that have answered.
 	Disks map[wire.NodeID]Disk
@@ -29,8 +32,8 @@ type Load struct {
 
 // Disk is how full a node is.
 type Disk struct {
-	// Room is the free space: by how many bytes its files may grow before it refuses growth. It is
-	// negative once they have grown beyond that.
+	// Room is the free space: the bytes by which the node's files may grow before the node refuses
+	// growth. It is negative once they have grown beyond that.
 	Room int64 `max:"any"`
 	// Held is the total size of all its replicas.
 	Held int64
@@ -39,13 +42,15 @@ type Disk struct {
 // Filling reports whether the node is to shed replicas, because its disk may soon be full.
 func (d Disk) Filling() bool { return d.headroom() < 0 }
 
-// lowOnSpace reports whether the node is too close to filling to be given replicas by choice.
+// lowOnSpace reports whether the node is so close to filling that it gets no replica which could go
+// elsewhere.
 func (d Disk) lowOnSpace() bool { return d.headroom() < d.minFree()/2 }
 
 // minFree returns the free space that the node is to keep. It does not depend on the size of the
 // disk, which other programs may share.
 func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
 
+// headroom returns the free space beyond minFree. It is negative if the node is filling.
 func (d Disk) headroom() int64 { return d.Room - d.minFree() }
 
 // with returns d after replicas of that many bytes were added, or removed if that is negative.
@@ -60,8 +65,8 @@ type Reading struct {
 // GroupReading is a node's share of one group's weight.
 type GroupReading struct {
 	ID wire.GroupID
-	// Work has the requests since the last reading, by the minute. Each request counts at one
-	// node only.
+	// Work is the rate of requests since the last reading, in requests a minute. Each request
+	// counts at one node only. Bytes is the size of the node's replica.
 	Work, Bytes int64
 }
 
@@ -79,7 +84,11 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 	}
 
 	for id, w := range work {
-		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(boolToInt(sizes[id] >= minSize))})
+		size := sizes[id]
+		if size < minSize {
+			size = 0
+		}
+		r.Groups = append(r.Groups, GroupReading{id, w, size})
 	}
 	for id, size := range sizes {
 		if _, listed := work[id]; !listed && size >= minSize {
@@ -101,6 +110,7 @@ type Scales struct {
 // rounds has the work of one group in the latest rounds of readings, newest first.
 type rounds [medianRounds]int64
 
+// medianWeight returns the Weight of a group with these rounds of work and this size.
 func (r rounds) medianWeight(bytes int64) Weight {
 	busy := slices.Min(r[:steadyRounds]) >= minGroupWork
 	slices.Sort(r[:])
@@ -117,12 +127,14 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 	groups := map[wire.GroupID]Weight{}
 	disks := map[wire.NodeID]Disk{}
 	recent := map[wire.GroupID]rounds{}
+	// Age the earlier rounds by one, which frees the first place for this round.
 	for id, r := range s.recent {
 		var older rounds
 		copy(older[1:], r[:])
 		recent[id] = older
 	}
 
+	// A group's work is the sum over the nodes, and its size is that of its largest replica.
 	for _, n := range slices.Sorted(maps.Keys(readings)) {
 		disks[n] = readings[n].Disk
 		if disks[n].lowOnSpace() {
@@ -131,7 +143,8 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 		for _, g := range readings[n].Groups {
 			r := recent[g.ID]
 			r[0] += g.Work
-			recent[g.ID], groups[g.ID] = r, Weight{Bytes: max(groups[g.ID].Bytes, g.Bytes)}
+			recent[g.ID] = r
+			groups[g.ID] = Weight{Bytes: max(groups[g.ID].Bytes, g.Bytes)}
 		}
 	}
 
@@ -144,6 +157,7 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
+	// Keep the previous Load unless a weight has changed, or a disk has changed noticeably.
 	alike := func(a, b Disk) bool {
 		return max(a.headroom()-b.headroom(), b.headroom()-a.headroom()) <= max(a.Room, minFreeBytes)/16
 	}

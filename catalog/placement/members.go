@@ -7,22 +7,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file chooses the members of one group. Every choice relies on the same ranks, so no plan
-// undoes another: first whether a node is up, then the cost of its zone, then its free space and
-// its number of replicas.
+// This file chooses the members of one group. Every choice ranks the nodes in the same way, so that
+// no plan undoes another: first by whether a node is up, then by the cost of its zone, then by its
+// free space and its number of replicas.
 
-// zoneCost says how badly s fits among the voters of g, leaving out the voter without. Each other
-// voter in the zone of s costs 2. If g has leader zones, and neither s nor another voter is in one
-// of them, that costs 1.
+// zoneCost says how badly node s would fit among the voters of g, ignoring the voter without. Each
+// other voter in the zone of s costs 2. If g has leader zones, and neither s nor another voter is
+// in one of them, that costs 1.
 //
-// Think of the group's total cost: 2 for each pair of voters that share a zone, plus that 1.
-// Replacing a voter by a cheaper node lowers the total by the difference, so such replacements end.
-// They end at the best spread, because the total is convex in each zone's voters.
+// The group's total cost is 2 for each pair of voters that share a zone, plus that 1. Replacing a
+// voter by a cheaper node lowers the total by the difference, so such replacements cannot go on
+// forever. They end at the best spread, because the total is convex in each zone's number
+// of voters.
 func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.NodeID, s *nodeLoad) (zoneCost int) {
 	if !p.zoned {
 		return 0
 	}
-	led := p.mayLead(g, s)
+	hasLeader := p.mayLead(g, s)
 	for _, n := range voters {
 		if n == s.id || n == without {
 			continue
@@ -31,13 +32,13 @@ func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.N
 		if other == nil {
 			continue
 		}
-		led = led || p.mayLead(g, other)
+		hasLeader = hasLeader || p.mayLead(g, other)
 		if s.sharesZone(other) {
 			zoneCost += 2
 		}
 	}
 
-	if !led {
+	if !hasLeader {
 		zoneCost++
 	}
 	return zoneCost
@@ -48,7 +49,8 @@ func (p *planner) mayLead(g *plannedGroup, s *nodeLoad) bool {
 	return len(g.leaderZones) == 0 || slices.Contains(g.leaderZones, s.zone)
 }
 
-// rank orders nodes. The first element that differs decides.
+// rank is a list of criteria by which nodes are compared, the most important first. The first
+// element that differs decides.
 type rank [7]int
 
 func (a rank) below(b rank) bool { return slices.Compare(a[:], b[:]) < 0 }
@@ -60,13 +62,13 @@ func boolToInt(condition bool) int {
 	return 0
 }
 
-// replicasOn is the number of replicas of s, as far as it matters to g. Group 0 has a replica on
-// every node anyway.
+// replicasOn returns the number of replicas on s, as a criterion for placing g. It is 0 for group
+// 0, which has a replica on every node anyway.
 func (g *plannedGroup) replicasOn(s *nodeLoad) int { return s.replicas * boolToInt(!g.meta) }
 
-// bestCandidate returns the best eligible node outside members to join them in g, in the place of
-// without if that is not NoNode. It returns nil if there is none. The lowest id wins a tie. A read
-// replica is taken only if that spreads the group better.
+// bestCandidate returns the best node to add to members in g: an eligible node that is not among
+// them, or nil if there is none. If without is not NoNode, the new node replaces that member. The
+// lowest id wins a tie. One of g's read replicas is taken only if that spreads the group better.
 func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without wire.NodeID) (best *nodeLoad) {
 	var lowest rank
 	for i := range p.nodeTable {
@@ -74,10 +76,14 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 		if !s.eligible || slices.Contains(members, s.id) {
 			continue
 		}
-		reads := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
+		isReadReplica := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
 		r := rank{
-			boolToInt(s.down), boolToInt(s.full && !g.meta), p.zoneCost(g, members, without, s),
-			boolToInt(s.unstable), boolToInt(!s.hasSpaceFor(g) && !g.meta), boolToInt(reads), g.replicasOn(s),
+			boolToInt(s.down), boolToInt(s.full && !g.meta),
+			p.zoneCost(g, members, without, s),
+			boolToInt(s.unstable),
+			boolToInt(!s.hasSpaceFor(g) && !g.meta),
+			boolToInt(isReadReplica),
+			g.replicasOn(s),
 		}
 		if best == nil || r.below(lowest) {
 			best, lowest = s, r
@@ -86,47 +92,57 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 	return best
 }
 
-// removalRank ranks the voters of g for removal, the highest first. One that is down goes first
-// even if the spread suffers: that is corrected when the node is back, and meanwhile the group
-// needs voters that work. In a tie, the leader stays.
+// removalRank ranks the voter n of g for removal; the voter with the highest rank is removed first.
+// A voter that is down goes first even if the spread suffers. The spread is corrected when the node
+// is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
 func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.NodeID) rank {
-	s := p.nodeTable.find(n)
+	voter := p.nodeTable.find(n)
 	return rank{
-		boolToInt(s.deadFor(g)), boolToInt(s.down), p.zoneCost(g, voters, n, s),
-		boolToInt(!g.Members.IsVoter(n)), g.replicasOn(s), boolToInt(n != g.leader),
+		boolToInt(voter.deadFor(g)),
+		boolToInt(voter.down),
+		p.zoneCost(g, voters, n, voter),
+		boolToInt(!g.Members.IsVoter(n)),
+		g.replicasOn(voter),
+		boolToInt(n != g.leader),
 	}
 }
 
-// findReplacement returns a voter of g that should be replaced by another node, and that node. It
-// is nil if there is none. All voters must be eligible. A group without a majority could not move,
-// and would only take the turn of another.
+// findReplacement looks for a voter of g that should be replaced, because its node is dead or
+// because another node would spread the group better. It returns that voter and its replacement,
+// which is nil if there is none. All voters must be eligible.
+//
+// A group without a majority is skipped. It could not move, and would only take the turn of
+// another group.
 func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from wire.NodeID, to *nodeLoad) {
-	if !p.zoned && !p.anyDead && !g.meta || p.nodeTable.quorumMargin(g.Members.Voters) <= 0 {
+	nothingToGain := !p.zoned && !p.anyDead && !g.meta
+	if nothingToGain || p.nodeTable.quorumMargin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
 	}
 	var highest rank
 	for _, n := range voters {
-		s := p.nodeTable.find(n)
-		zoneCost := p.zoneCost(g, voters, n, s)
-		if !s.deadFor(g) && zoneCost == 0 {
+		voter := p.nodeTable.find(n)
+		zoneCost := p.zoneCost(g, voters, n, voter)
+		if !voter.deadFor(g) && zoneCost == 0 {
 			continue
 		}
-		other := p.bestCandidate(g, voters, n)
-		if other == nil || other.down || other.full && !g.meta {
+		candidate := p.bestCandidate(g, voters, n)
+		if candidate == nil || candidate.down || candidate.full && !g.meta {
 			continue
 		}
-		if !s.deadFor(g) && (other.unstable && !g.meta || p.zoneCost(g, voters, n, other) >= zoneCost) {
+		// A living voter is replaced only for a better spread and, in a data group, only by a
+		// stable node.
+		if !voter.deadFor(g) && (candidate.unstable && !g.meta || p.zoneCost(g, voters, n, candidate) >= zoneCost) {
 			continue
 		}
 		if r := p.removalRank(g, voters, n); to == nil || !r.below(highest) {
-			from, to, highest = n, other, r
+			from, to, highest = n, candidate, r
 		}
 	}
 	return from, to
 }
 
-// chooseVoters returns the voters that g should have: as many as it wants, as few of them dead and
-// as well spread as can be, and otherwise those that it has.
+// chooseVoters returns the g.want voters that g should have. It avoids dead nodes and spreads the
+// voters over the zones as well as it can. Beyond that it keeps the voters that g has.
 func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 	voters := filter(g.voters, p.nodeTable.eligible)
 	for len(voters) > g.want {
@@ -151,9 +167,9 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 	}
 }
 
-// readReplicas returns the learners that the data group g should have beside voters. Without a
-// configured number, those that were placed by hand stay. Below upgrade level 3 none does, because
-// the next leader of group 0 might be of a version that removes them.
+// readReplicas returns the learners that the data group g should have besides the given voters. If
+// no number is configured, the learners that were placed by hand stay. Below upgrade level 3 none
+// stays, because the next leader of group 0 might run a version that removes them.
 func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	learners := filter(g.learners, func(n wire.NodeID) bool {
@@ -167,11 +183,11 @@ func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.Nod
 	}
 
 	for len(learners) < want {
-		s := p.bestCandidate(g, slices.Concat(voters, learners), wire.NoNode)
-		if s == nil || !s.acceptsOptionalMove() {
+		candidate := p.bestCandidate(g, slices.Concat(voters, learners), wire.NoNode)
+		if candidate == nil || !candidate.acceptsOptionalMove() {
 			break
 		}
-		learners = membership.With(learners, s.id)
+		learners = membership.With(learners, candidate.id)
 	}
 	return learners
 }

@@ -20,23 +20,23 @@ func (p *planner) planMeta() {
 	g.want = p.metaSize(voters)
 	shrinks := len(voters) > g.want &&
 		slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
-	_, to := p.findReplacement(g, voters)
-	if !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
+	_, replacement := p.findReplacement(g, voters)
+	if !g.moving || len(voters) < len(g.voters) || replacement != nil || shrinks {
 		voters = p.chooseVoters(g)
 	}
 
-	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node
-	// stays a learner while it is busy. Once dropped it is not added again, because its old replica
-	// of group 0 was never destroyed.
+	// All other nodes are learners. A joining node becomes one immediately, because it has no
+	// catalog until then. A leaving node stays a learner while other groups still use it. Once
+	// dropped, it is not added again, because its old replica of group 0 was never destroyed.
 	var learners []wire.NodeID
 	for i := range p.nodeTable {
-		s := &p.nodeTable[i]
-		here := s.state != catalog.NodeRemoved && (s.registered || s.eligible)
-		if s.state == catalog.NodeLeaving {
-			here = p.isInUse(s.id) && g.Wants(s.id)
+		node := &p.nodeTable[i]
+		wanted := node.state != catalog.NodeRemoved && (node.registered || node.eligible)
+		if node.state == catalog.NodeLeaving {
+			wanted = p.isInUse(node.id) && g.Wants(node.id)
 		}
-		if here && !slices.Contains(voters, s.id) && len(voters)+len(learners) < wire.MaxMembers {
-			learners = append(learners, s.id)
+		if wanted && !slices.Contains(voters, node.id) && len(voters)+len(learners) < wire.MaxMembers {
+			learners = append(learners, node.id)
 		}
 	}
 	if slices.Equal(voters, g.voters) && slices.Equal(learners, g.learners) {
@@ -50,21 +50,22 @@ func (p *planner) planMeta() {
 	p.change(g)
 }
 
-// metaSize returns how many voters group 0 is to have, given the eligible ones that it wants now:
-// metaVoters, or all living nodes. A dead voter only raises the quorum. The size does not fall
-// below three for that reason, because two voters of two survive no more than two of three.
+// metaSize returns how many voters group 0 should have, given the eligible voters that it wants
+// now. That is metaVoters, or the number of living nodes if that is lower, because a dead voter
+// only raises the quorum. But dead nodes never take the size below three, because two voters of two
+// survive no more failures than two of three.
 //
-// Four or five voters may put a majority into one zone where three would not. It then has three,
-// unless the cluster's replication asks for more.
+// Four or five voters may put a majority into one zone where three would not. The size is then
+// three, unless the cluster's replication asks for more.
 func (p *planner) metaSize(voters []wire.NodeID) int {
 	const few = 3
-	// A node that is down may keep a vote, but gets none. A leader that has just started does not
-	// know for how long it has been down.
-	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(s nodeLoad) bool {
-		return !s.eligible || s.absent || s.down && !slices.Contains(voters, s.id)
+	// A node that is down may keep its vote, but does not get a new one. A leader that has just
+	// started does not know for how long the node has been down.
+	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
+		return !node.eligible || node.absent || node.down && !slices.Contains(voters, node.id)
 	})
-	// More than metaVoters were placed by hand. That number is stored nowhere else, so it falls
-	// only for nodes that are replaced.
+	// If there are more than metaVoters, an operator has placed them. That number is stored nowhere
+	// else, so it falls only for nodes that are replaced.
 	if !p.zoned && len(voters) > metaVoters {
 		staying := filter(voters, func(n wire.NodeID) bool { return !p.nodeTable.find(n).dead })
 		return min(max(len(living), len(staying), few), len(voters))
@@ -76,13 +77,14 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	return size
 }
 
-// canSurviveZone reports whether that many voters can be spread over r in such a way that the loss
-// of any one zone leaves their majority.
-func (r nodeTable) canSurviveZone(voters int) bool {
-	perZone, capacity := map[string]int{}, 0
-	for _, s := range r {
-		if s.zone == "" || perZone[s.zone] < (voters-1)/2 {
-			perZone[s.zone]++
+// canSurviveZone reports whether that many voters can be spread over the nodes in such a way that
+// the loss of any one zone leaves a majority.
+func (nodes nodeTable) canSurviveZone(voters int) bool {
+	perZone := map[string]int{}
+	capacity := 0
+	for _, node := range nodes {
+		if node.zone == "" || perZone[node.zone] < (voters-1)/2 {
+			perZone[node.zone]++
 			capacity++
 		}
 	}

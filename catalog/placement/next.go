@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// View is a leader's knowledge of its group.
+// View is what the leader of a group knows about the group, as opposed to what the catalog says.
 type View struct {
 	// Self is the leader.
 	Self wire.NodeID
@@ -72,7 +72,7 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	g, found := v.FindGroup(id)
 	m := &w.Members
 	switch {
-	case !found || g.Deleted || m.Joint(): // a joint configuration ends by itself
+	case !found || g.Deleted || m.Joint(): // Raft leaves a joint configuration automatically
 		return Step{}
 	case m.Index > g.Members.Index:
 		return Step{Kind: Report}
@@ -86,8 +86,12 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	}
 
 	for _, rule := range [...]func(*stepInput) Step{
-		(*stepInput).removeLost, (*stepInput).removeDeparted, (*stepInput).add, (*stepInput).dropLearners,
-		(*stepInput).dropVoter, (*stepInput).transferToPreferred,
+		(*stepInput).removeLost,
+		(*stepInput).removeDeparted,
+		(*stepInput).add,
+		(*stepInput).dropLearners,
+		(*stepInput).dropVoter,
+		(*stepInput).transferToPreferred,
 	} {
 		if s := rule(&d); s.Kind != Nothing {
 			return s
@@ -106,12 +110,13 @@ func Promotable(v *catalog.View, id wire.GroupID, n wire.NodeID) bool {
 	return node.State != catalog.NodeRemoved
 }
 
-// stepInput holds the arguments of one call of Next.
+// stepInput holds the arguments of one call of Next. Its methods that return a Step are the rules,
+// which Next tries in order until one has something to do.
 type stepInput struct {
-	v *catalog.View
-	g *catalog.Group
-	w *View
-	m *wire.Membership
+	v *catalog.View    // the catalog
+	g *catalog.Group   // the group's row in v, with the wanted and the reported members
+	w *View            // what the leader knows
+	m *wire.Membership // the membership in effect, w.Members
 }
 
 // removeLost removes a member that lost its disk, even if its node is back. The node has forgotten
@@ -123,9 +128,9 @@ func (d *stepInput) removeLost() Step {
 // removeDeparted removes a member whose node is permanently removed.
 func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 
-// removeMembers removes the first lost or removed voter, or all such learners. A lost voter stays
-// while the others that serve are no quorum: its damage may pass, and a removal that waits in the
-// log would then be committed with its own vote.
+// removeMembers removes the first voter for which gone is true, or else all such learners. A lost
+// voter stays while the other live voters are not a quorum. Its damage may pass, and a removal that
+// waits in the log would then be committed with the voter's own vote.
 func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
 		switch {
@@ -163,8 +168,8 @@ func (d *stepInput) add() Step {
 	)
 }
 
-// dropLearners removes unwanted learners. Group 0 only drops leaving nodes, as a joiner may be a
-// learner before the plan has it.
+// dropLearners removes unwanted learners. Group 0 drops only leaving nodes, because a joining node
+// may become a learner before the plan wants it.
 func (d *stepInput) dropLearners() Step {
 	return d.change(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
 		node, _ := d.v.Topology.Find(n)
@@ -207,29 +212,29 @@ func (d *stepInput) allWantedVote() bool {
 		})
 }
 
-// keepsQuorumWithout reports whether the group keeps a quorum after voter n has left. Writes would
-// wait for a voter that is behind.
+// keepsQuorumWithout reports whether the group keeps a quorum after voter n has left. Voters that
+// are behind do not count, because writes would wait for them.
 func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	g := *d.g
 	g.Members = *d.m
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// transferToPreferred hands leadership to an eligible preferred leader. Group 0 prefers an initial
-// member: a joiner's log begins where it joined, and lacks the entries that a member needs if it
-// has been down since before then.
+// transferToPreferred hands leadership to the preferred leader, if that is fit to lead. Group 0
+// prefers an initial member. The log of a node that joined later begins where it joined, and so
+// lacks the entries that a member needs if it has been down since before then.
 func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
-		whole := filter(d.m.Voters, func(n wire.NodeID) bool {
+		initial := filter(d.m.Voters, func(n wire.NodeID) bool {
 			return d.g.SinceOf(n) == 0 && d.willLead(n)
 		})
-		if len(whole) > 0 {
-			to = whole[0]
+		if len(initial) > 0 {
+			to = initial[0]
 		}
 	}
 
-	// any other node is better than one that is about to stop
+	// This leader is draining and about to stop, so any other node is better.
 	if !d.willLead(to) && d.draining(d.w.Self) {
 		others := filter(d.m.Voters, func(n wire.NodeID) bool {
 			return d.willLead(n) && !d.draining(n)
@@ -245,8 +250,8 @@ func (d *stepInput) transferToPreferred() Step {
 }
 
 // handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any
-// voter. Among the wanted and among the others, those that decline come last. They take over only
-// from a leader that is ineligible too.
+// voter. Within the wanted voters, and within the others, nodes that decline to lead come last.
+// They take over only from a leader that is unfit too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(

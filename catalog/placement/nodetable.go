@@ -8,23 +8,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// nodeLoad is one node with its planned load.
+// nodeLoad is the planner's entry for one node: its condition, and the load that it will have under
+// the plan so far.
 type nodeLoad struct {
 	id    wire.NodeID
 	state catalog.NodeState
-	// registered: the node has a generation, so it has run at least once.
+	// registered says that the node has a generation, so it has run at least once.
 	registered bool
-	// eligible: the node may be given replicas.
+	// eligible says that the node may be given replicas.
 	eligible bool
-	// down, full and lowOnSpace come from Conditions. dead: it is down, and its voters are to be
-	// replaced.
+	// down, full and lowOnSpace come from Conditions. dead says that the node is down and its
+	// voters are to be replaced.
 	down, full, lowOnSpace, dead bool
 	zone                         string
-	// absent: it is down, and is to lose its vote in group 0. unstable: it is flapping, or back
-	// early from an outage.
+	// absent says that the node is down and is to lose its vote in group 0. unstable says that it
+	// is flapping, or back early from an outage.
 	absent, unstable bool
-	// replicas and leads count the data groups that want the node as a member and as their leader,
-	// and load adds up their weights.
+	// replicas and leads count the data groups that want the node as a member and as their leader.
+	// load adds up their weights. shift is the part of the two counts that comes from rebalancing
+	// for load, and is intended.
 	replicas, leads int
 	load            [measures]int64
 	shift           Shift
@@ -36,43 +38,46 @@ type nodeLoad struct {
 	shedding int
 }
 
-// disk returns the disk of s as it will be with its wanted replicas. One that was not measured has
-// ample space.
-func (s *nodeLoad) disk() Disk {
-	if !s.measured {
+// disk returns the node's disk as it will be with its wanted replicas. A disk that was not measured
+// counts as having ample space.
+func (node *nodeLoad) disk() Disk {
+	if !node.measured {
 		return Disk{Room: 1 << 60}
 	}
-	return s.baseDisk.with(s.load[replicaBytes])
+	return node.baseDisk.with(node.load[replicaBytes])
 }
 
 // hasSpaceFor reports whether s can take a replica of g and still be far from filling.
-func (s *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
-	return !s.lowOnSpace && !s.disk().with(g.Bytes).lowOnSpace()
+func (node *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
+	return !node.lowOnSpace && !node.disk().with(g.Bytes).lowOnSpace()
 }
 
-// hasMoreReplicas and leadsMore report whether s is to give one to other for their numbers. With a
-// difference of one, a move would just swap them. A difference that rebalancing for load has made
-// does not count.
-func (s *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
-	return s.replicas-other.replicas >= 2+max(s.shift.Replicas-other.shift.Replicas, 0)
+// hasMoreReplicas reports whether a replica should move from s to other to even out their numbers.
+// That takes a difference of two, because with a difference of one a move would just swap the
+// numbers. A difference that comes from rebalancing for load does not count.
+func (node *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
+	return node.replicas-other.replicas >= 2+max(node.shift.Replicas-other.shift.Replicas, 0)
 }
 
-func (s *nodeLoad) leadsMore(other *nodeLoad) bool {
-	return s.leads-other.leads >= 2+max(s.shift.Leads-other.shift.Leads, 0)
+// leadsMore is like hasMoreReplicas, for leaderships.
+func (node *nodeLoad) leadsMore(other *nodeLoad) bool {
+	return node.leads-other.leads >= 2+max(node.shift.Leads-other.shift.Leads, 0)
 }
 
 // acceptsOptionalMove reports whether a replica may move to s although it could stay where it is.
-func (s *nodeLoad) acceptsOptionalMove() bool {
-	return s.eligible && !s.down && !s.full && !s.unstable
+func (node *nodeLoad) acceptsOptionalMove() bool {
+	return node.eligible && !node.down && !node.full && !node.unstable
 }
 
 // deadFor reports whether a voter of g on s is to be replaced.
-func (s *nodeLoad) deadFor(g *plannedGroup) bool { return s.dead || g.meta && s.absent }
+func (node *nodeLoad) deadFor(g *plannedGroup) bool { return node.dead || g.meta && node.absent }
 
 // sharesZone reports whether s and other may fail together. A node without a zone fails alone.
-func (s *nodeLoad) sharesZone(other *nodeLoad) bool { return s.zone != "" && s.zone == other.zone }
+func (node *nodeLoad) sharesZone(other *nodeLoad) bool {
+	return node.zone != "" && node.zone == other.zone
+}
 
-// nodeTable is the topology, sorted by id.
+// nodeTable has an entry for each node of the topology, sorted by id.
 type nodeTable []nodeLoad
 
 func newNodeTable(v *catalog.View, c Conditions) nodeTable {
@@ -98,29 +103,30 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 	return r
 }
 
-// setShifts gives the nodes their shifts. Those of a removed node are spread over the others that
-// have any, so that the sum stays near 0. Otherwise a new node would get too many replicas or
-// too few.
+// setShifts gives the nodes their shifts. The shifts of removed nodes are spread over the other
+// nodes that have a shift, so that the sum stays near 0. Otherwise a new node would get too many
+// replicas or too few.
 func (r nodeTable) setShifts(shifts []Shift) {
 	var shifted []*nodeLoad
 	var sum Shift
 	for _, shift := range shifts {
-		if s := r.find(shift.Node); s != nil && s.state != catalog.NodeRemoved {
-			s.shift, shifted = shift, append(shifted, s)
-			sum.Replicas = sum.Replicas + shift.Replicas
-			sum.Leads = sum.Leads + shift.Leads
+		if node := r.find(shift.Node); node != nil && node.state != catalog.NodeRemoved {
+			node.shift = shift
+			shifted = append(shifted, node)
+			sum.Replicas += shift.Replicas
+			sum.Leads += shift.Leads
 		}
 	}
-	for _, s := range shifted {
-		s.shift.Replicas -= sum.Replicas / len(shifted)
-		s.shift.Leads -= sum.Leads / len(shifted)
+	for _, node := range shifted {
+		node.shift.Replicas -= sum.Replicas / len(shifted)
+		node.shift.Leads -= sum.Leads / len(shifted)
 	}
 }
 
 // find returns n's entry, nil if the topology has no such node.
 func (r nodeTable) find(n wire.NodeID) *nodeLoad {
-	i, found := slices.BinarySearchFunc(r, n, func(s nodeLoad, n wire.NodeID) int {
-		return cmp.Compare(s.id, n)
+	i, found := slices.BinarySearchFunc(r, n, func(node nodeLoad, n wire.NodeID) int {
+		return cmp.Compare(node.id, n)
 	})
 	if !found {
 		return nil
@@ -129,8 +135,8 @@ func (r nodeTable) find(n wire.NodeID) *nodeLoad {
 }
 
 func (r nodeTable) eligible(n wire.NodeID) bool {
-	s := r.find(n)
-	return s != nil && s.eligible
+	node := r.find(n)
+	return node != nil && node.eligible
 }
 
 func (r nodeTable) countEligible() int {
@@ -145,7 +151,7 @@ func (r nodeTable) countEligible() int {
 
 // zoned reports whether any eligible node has a zone.
 func (r nodeTable) zoned() bool {
-	return slices.ContainsFunc(r, func(s nodeLoad) bool { return s.eligible && s.zone != "" })
+	return slices.ContainsFunc(r, func(node nodeLoad) bool { return node.eligible && node.zone != "" })
 }
 
 // byReplicas returns the eligible nodes, those with the fewest replicas first if order is 1, and
@@ -167,7 +173,7 @@ func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 func (r nodeTable) quorumMargin(voters []wire.NodeID) int {
 	up := 0
 	for _, n := range voters {
-		if s := r.find(n); s == nil || !s.down {
+		if node := r.find(n); node == nil || !node.down {
 			up++
 		}
 	}
@@ -177,23 +183,24 @@ func (r nodeTable) quorumMargin(voters []wire.NodeID) int {
 // count adds delta replicas of weight w to the nodes in list.
 func (r nodeTable) count(list []wire.NodeID, delta int, w Weight) {
 	for _, n := range list {
-		if s := r.find(n); s != nil {
-			s.replicas += delta
-			s.load[replicaWork] += int64(delta) * w.Work
-			s.load[replicaBytes] += int64(delta) * w.Bytes
+		if node := r.find(n); node != nil {
+			node.replicas += delta
+			node.load[replicaWork] += int64(delta) * w.Work
+			node.load[replicaBytes] += int64(delta) * w.Bytes
 		}
 	}
 }
 
 // countLeader adds delta leaderships of weight w to node n.
 func (r nodeTable) countLeader(n wire.NodeID, delta int, w Weight) {
-	if s := r.find(n); s != nil {
-		s.leads += delta
-		s.load[leaderWork] += int64(delta) * w.Work
+	if node := r.find(n); node != nil {
+		node.leads += delta
+		node.load[leaderWork] += int64(delta) * w.Work
 	}
 }
 
-// countStored takes the replicas that g has now off the baseDisk of their nodes.
+// countStored subtracts the replicas that g has now from the baseDisk of their nodes, and counts
+// the unwanted replicas in shedding.
 func (r nodeTable) countStored(g *plannedGroup) {
 	holders := g.Members.Members()
 	for _, left := range g.Left {
@@ -202,9 +209,9 @@ func (r nodeTable) countStored(g *plannedGroup) {
 		}
 	}
 	for _, n := range holders {
-		if s := r.find(n); s != nil {
-			s.baseDisk = s.baseDisk.with(-g.Bytes)
-			s.shedding += boolToInt(!g.Wants(n))
+		if node := r.find(n); node != nil {
+			node.baseDisk = node.baseDisk.with(-g.Bytes)
+			node.shedding += boolToInt(!g.Wants(n))
 		}
 	}
 }

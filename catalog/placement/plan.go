@@ -79,7 +79,12 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	return p.placements()
 }
 
-// planner holds the state of one call of Plan.
+// planner holds the state of one call of Plan. It starts from the wanted placement in the catalog.
+// Each phase (planMeta, repair, balance, planLeaders, retire) then edits that in memory, and keeps
+// the counts in nodeTable up to date. At the end, changes turns the edited groups into commands.
+//
+// A group is "moving" while its members differ from the wanted ones. A node is "eligible" if it may
+// be given replicas (catalog.View.Eligible).
 type planner struct {
 	v         *catalog.View
 	nodeTable nodeTable
@@ -91,12 +96,12 @@ type planner struct {
 	// planned so far.
 	meta plannedGroup
 	data []plannedGroup
-	// moving counts the data groups in motion. One that is stalled does not count, because it
+	// moving counts the data groups that are moving. A stalled group does not count, because it
 	// copies nothing.
 	moving int
 	limits limits
-	// voting is built by votingOn. searched has, for each move, the position in such a list at
-	// which movable goes on searching.
+	// voting caches the results of votingOn. searched has, for each move, the position in such a
+	// list at which movable resumes its search.
 	voting   map[wire.NodeID][]*plannedGroup
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
@@ -111,11 +116,11 @@ type plannedGroup struct {
 	Weight
 	voters, learners []wire.NodeID
 	leader           wire.NodeID
-	// moving: the members differ from the wanted ones, or one is lost. changed: this plan changes
-	// the group.
+	// moving says that the members differ from the wanted ones, or that one is lost. changed says
+	// that this plan changes the group.
 	moving, changed bool
-	// meta: it is group 0. want is how many voters it is to have, and leaderZones are its own or
-	// else the cluster's.
+	// meta is true for group 0. want is how many voters the group should have. leaderZones are the
+	// group's own, or else the cluster's.
 	meta        bool
 	want        int
 	leaderZones []string
@@ -127,8 +132,13 @@ func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
 		zones = p.v.Wishes().LeaderZones
 	}
 	return plannedGroup{
-		Group: g, voters: g.Voters, learners: g.Learners, leader: g.Leader, moving: !g.Settled(),
-		want: wantedVoters(p.v, g, p.eligible), leaderZones: zones,
+		Group:       g,
+		voters:      g.Voters,
+		learners:    g.Learners,
+		leader:      g.Leader,
+		moving:      !g.Settled(),
+		want:        wantedVoters(p.v, g, p.eligible),
+		leaderZones: zones,
 	}
 }
 
@@ -146,17 +156,18 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		searched:  map[move]int{},
 	}
 	p.limits = limits{moving: maxMovingData, changes: maxChanges, leaders: maxLeaderMoves}
-	p.eligible, p.zoned = p.nodeTable.countEligible(), p.nodeTable.zoned()
+	p.eligible = p.nodeTable.countEligible()
+	p.zoned = p.nodeTable.zoned()
 	for _, n := range c.dead(v) {
-		if s := p.nodeTable.find(n); s != nil {
-			s.dead, p.anyDead = true, true
+		if node := p.nodeTable.find(n); node != nil {
+			node.dead, p.anyDead = true, true
 		}
 	}
 
 	load := cmp.Or(c.Load, &Load{})
 	for n, disk := range load.Disks {
-		if s := p.nodeTable.find(n); s != nil {
-			s.baseDisk, s.measured = disk, true
+		if node := p.nodeTable.find(n); node != nil {
+			node.baseDisk, node.measured = disk, true
 		}
 	}
 
@@ -189,17 +200,17 @@ func (p *planner) count(g *plannedGroup) {
 }
 
 // stalled reports whether the moving group g waits for nodes that are down: it has no majority, or
-// one of them is to become a voter.
+// a node that is down is to become a voter.
 func (p *planner) stalled(g *plannedGroup) bool {
 	awaited := func(n wire.NodeID) bool {
-		s := p.nodeTable.find(n)
-		return s != nil && s.down && !g.Members.IsVoter(n)
+		node := p.nodeTable.find(n)
+		return node != nil && node.down && !g.Members.IsVoter(n)
 	}
 	return p.nodeTable.quorumMargin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
 }
 
-// countReplicas adds delta to the counts of g's wanted members. Its learners count only where
-// they stay.
+// countReplicas adds delta to the counts of g's wanted members. Learners count only in an upgraded
+// cluster, because otherwise they are removed (see readReplicas).
 func (p *planner) countReplicas(g *plannedGroup, delta int) {
 	p.nodeTable.count(g.voters, delta, g.Weight)
 	if p.v.Upgraded {
@@ -260,9 +271,9 @@ func (p *planner) isInUse(n wire.NodeID) bool {
 		})
 }
 
-// retire finds the leaving nodes that are in no group any more. Even a learner's removal from group
-// 0 must have been reported. It may have become a voter since the last report, and stopping it
-// could then cost the quorum.
+// retire finds the leaving nodes that are in no group any more, so that the plan removes them. Even
+// a learner's removal from group 0 must have been reported first. The node may have become a voter
+// since the last report, and stopping it could then cost the quorum.
 func (p *planner) retire() {
 	for _, s := range p.nodeTable {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))

@@ -9,18 +9,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file moves replicas and leaders by what was measured (docs/internals/adr/0023). Plan evens
-// out their numbers, and so would move others back for each move made here. That is prevented by
-// the shifts, which say by how much the numbers differ on purpose.
+// This file moves replicas and leaders according to their measured load (docs/internals/adr/0023).
+// Plan evens out the nodes' numbers of replicas and leaders, and so would move another group back
+// for each move made here. Shifts prevent that: they record by how much the numbers differ on
+// purpose.
 //
-// With a constant load, all moves end:
-//
-//   - Plan moves for the numbers only if that also evens out the numbers minus the shifts. A move
-//     for load leaves that difference as it is.
-//   - A move for one measure makes the sum of that measure's squares over the nodes smaller.
-//   - A move for bytes, or for numbers, gives no cause for a move for work.
+// Under a constant load the moves come to an end, because:
+//   - Plan makes a move to even out the numbers only if that also evens out the numbers minus the
+//     shifts. A move for load leaves that difference unchanged.
+//   - A move for one measure lowers the sum of that measure's squares over the nodes.
+//   - A move for bytes, or for numbers, never causes a move for work.
 //   - No replica moves by choice to a node that would then be close to filling, unless it comes
-//     from one that is worse off.
+//     from a node that is worse off.
 
 // measure is one way in which nodes are compared.
 type measure uint8
@@ -29,7 +29,7 @@ const (
 	// replicaWork and replicaBytes add up the weights of the groups that a node is a member of.
 	replicaWork measure = iota
 	replicaBytes
-	// leaderWork adds up the work of those that it leads.
+	// leaderWork adds up the work of the groups that a node leads.
 	leaderWork
 	measures
 )
@@ -42,7 +42,8 @@ func (m measure) of(w Weight) int64 {
 	return w.Work
 }
 
-// uneven reports whether a node that has high of m is to give some to one that has low.
+// uneven reports whether two nodes, whose loads by measure m are high and low, differ enough for
+// a move.
 func (m measure) uneven(high, low int64) bool {
 	if m == replicaBytes {
 		return high-low >= minBytesGap && 100*high > (100+bytesTolerance)*low
@@ -51,8 +52,9 @@ func (m measure) uneven(high, low int64) bool {
 	return high >= minNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > noise
 }
 
-// Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they
-// are negative. It travels between nodes, so its fields keep their order.
+// Shift says how many replicas and leaderships a node has gained through moves for work or bytes.
+// The numbers are negative if it has lost some. A Shift travels between nodes, so its fields keep
+// their order.
 type Shift struct {
 	Node     wire.NodeID
 	Replicas int `max:"any"`
@@ -72,13 +74,13 @@ type Relief struct {
 	shifts []Shift
 }
 
-// Relieve rebalances: it moves replicas off nodes that are filling, and evens out the work and
-// bytes of the nodes. Only the former wakes a sleeping group. Call it once for each round of
-// readings, when Plan has nothing to do. Its result is bounded, so the rounds bound the rate
-// of moves.
+// Relieve rebalances: it moves replicas off nodes whose disks are filling, and evens out the work
+// and bytes of the nodes. Only a move for disk space wakes a sleeping group. Call Relieve once for
+// each round of readings, when Plan has nothing to do. Its result is bounded, so the rounds bound
+// the rate of moves.
 //
-// While a node with replicas is down, it only sheds. The extra load of the others is temporary, and
-// a move uses up a group's redundancy.
+// While a node with replicas is down, Relieve moves only for disk space. The extra load on the
+// other nodes is temporary, and a move uses up a group's redundancy.
 func (c Conditions) Relieve(v *catalog.View) Relief {
 	r := Relief{from: v}
 	countOnly := v.Wishes().CountOnly
@@ -103,8 +105,8 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 }
 
 // Shifts returns the next Conditions.Shifts, given the catalog after the commands were proposed.
-// Those that have had no effect do not count. Nor do those for space: a node is to get its replicas
-// back once it has space for them.
+// Commands that have had no effect do not count. Nor do moves for disk space, because a node should
+// get its replicas back once it has space for them.
 func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	nodeLoads := newNodeTable(now, Conditions{Shifts: r.shifts})
 	for _, c := range r.Commands[r.ForRoom:] {
@@ -118,7 +120,7 @@ func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	}
 
 	for _, s := range nodeLoads {
-		shift := (Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads})
+		shift := Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads}
 		if shift != (Shift{Node: s.id}) {
 			shifts = append(shifts, shift)
 		}
@@ -136,7 +138,8 @@ func (l *Load) anyBusy() bool {
 }
 
 // shed moves replicas off the nodes that are filling, until they will have a small margin, and
-// returns how many. The node that lacks most comes first. A move that is under way counts as done.
+// returns the number of moves. The node that lacks the most space comes first. A move that is under
+// way counts as done.
 func (p *planner) shed() (moved int) {
 	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
 		return s.down || !s.disk().Filling()
@@ -146,7 +149,8 @@ func (p *planner) shed() (moved int) {
 	})
 	for _, from := range filling {
 		for moved < maxMovingData && from.shedding < maxMovingData {
-			g, to := p.toShed(from, from.disk().minFree()/4-from.disk().headroom())
+			margin := from.disk().minFree() / 4
+			g, to := p.toShed(from, margin-from.disk().headroom())
 			if g == nil {
 				break
 			}
@@ -158,38 +162,40 @@ func (p *planner) shed() (moved int) {
 	return moved
 }
 
-// toShed returns the smallest group whose move frees what from lacks, or else the largest, and the
-// node that it can go to. g is nil if nothing is lacking or can go. A read replica that was placed
-// by hand stays.
+// toShed chooses a group to move off the node from, which needs lack more bytes of free space, and
+// the node that it can go to. It takes the smallest group that frees enough, or else the largest. g
+// is nil if no space is lacking or no group can move. A read replica that was placed by hand stays.
 func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeLoad) {
 	if lack <= 0 {
 		return nil, nil
 	}
 	enough := lack / footprint
 	for i := range p.data {
-		other := &p.data[i]
-		here := slices.Contains(other.voters, from.id) ||
-			other.Wishes.ReadReplicas > 0 && slices.Contains(other.learners, from.id)
+		candidate := &p.data[i]
+		here := slices.Contains(candidate.voters, from.id) ||
+			candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id)
 		better := g == nil ||
-			g.Bytes < enough && other.Bytes > g.Bytes ||
-			other.Bytes >= enough && other.Bytes < g.Bytes
-		if !here || other.Bytes == 0 || !better {
+			g.Bytes < enough && candidate.Bytes > g.Bytes ||
+			candidate.Bytes >= enough && candidate.Bytes < g.Bytes
+		if !here || candidate.Bytes == 0 || !better {
 			continue
 		}
-		if s := p.mostFreeSpace(other, from); s != nil {
-			g, to = other, s
+		if s := p.mostFreeSpace(candidate, from); s != nil {
+			g, to = candidate, s
 		}
 	}
 	return g, to
 }
 
-// mostFreeSpace returns the node with the most space that can take the place of from in g, or nil.
-// It must have said how much space it has.
+// mostFreeSpace returns the node with the most free space that can take the place of from in g, or
+// nil. Only nodes that have reported their free space count.
 func (p *planner) mostFreeSpace(g *plannedGroup, from *nodeLoad) (best *nodeLoad) {
 	for i := range p.nodeTable {
 		s := &p.nodeTable[i]
-		if s.measured &&
-			s.acceptsOptionalMove() &&
+		if !s.measured {
+			continue
+		}
+		if s.acceptsOptionalMove() &&
 			s.hasSpaceFor(g) &&
 			(best == nil || s.disk().headroom() > best.disk().headroom()) &&
 			p.canMove(g, from, s) {
@@ -199,8 +205,8 @@ func (p *planner) mostFreeSpace(g *plannedGroup, from *nodeLoad) (best *nodeLoad
 	return best
 }
 
-// evenOut makes up to limit moves from nodes with much of m to nodes with little, and returns
-// how many.
+// evenOut makes up to limit moves from nodes with a high load by measure m to nodes with a low one,
+// and returns the number of moves.
 func (p *planner) evenOut(m measure, limit int) (moved int) {
 	exhausted := map[move]bool{}
 	for ; moved < limit; moved++ {
@@ -218,9 +224,9 @@ func (p *planner) evenOut(m measure, limit int) (moved int) {
 	return moved
 }
 
-// nextLoadMove returns a move from the node with most of m that has one, to the node with least
-// that can take it. g is nil if there is none. It adds the pairs of nodes for which it has found
-// nothing to exhausted, and does not search them again.
+// nextLoadMove finds the next move for measure m. It tries the most loaded nodes first as the
+// source, and the least loaded first as the target. g is nil if there is no move. Pairs of nodes
+// between which no group can move are added to exhausted, and not searched again.
 func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGroup, between move) {
 	nodeLoads := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
 		return s.down
@@ -233,7 +239,7 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 			continue
 		}
 		for _, to := range nodeLoads {
-			between = (move{from: from, to: to})
+			between = move{from: from, to: to}
 			if !m.uneven(from.load[m], to.load[m]) {
 				break
 			}
@@ -249,12 +255,12 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 	return nil, move{}
 }
 
-// dominated reports whether one group makes nine tenths of what s has of m. Moving all the others
-// would gain little.
-func (p *planner) dominated(m measure, s *nodeLoad) bool {
-	return slices.ContainsFunc(p.votingOn(s.id), func(g *plannedGroup) bool {
-		counts := g.leader == s.id || m != leaderWork && slices.Contains(g.voters, s.id)
-		return counts && 10*m.of(g.Weight) >= 9*s.load[m]
+// dominated reports whether a single group causes nine tenths of the node's load by measure m.
+// Moving all its other groups would gain little.
+func (p *planner) dominated(m measure, node *nodeLoad) bool {
+	return slices.ContainsFunc(p.votingOn(node.id), func(g *plannedGroup) bool {
+		counts := g.leader == node.id || m != leaderWork && slices.Contains(g.voters, node.id)
+		return counts && 10*m.of(g.Weight) >= 9*node.load[m]
 	})
 }
 
@@ -262,17 +268,19 @@ func (p *planner) dominated(m measure, s *nodeLoad) bool {
 // group must be busy, and so awake.
 func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGroup) {
 	gap := from.load[m] - to.load[m]
-	left := gap
+	smallestGap := gap
 	for _, g := range p.votingOn(from.id) {
 		weight := m.of(g.Weight)
-		after := max(gap-2*weight, 2*weight-gap)
-		if g.Busy && 100*weight <= maxGapPercent*gap && after < left && p.mayMoveForLoad(m, g, from, to) {
-			best, left = g, after
+		gapAfter := max(gap-2*weight, 2*weight-gap)
+		if g.Busy && 100*weight <= maxGapPercent*gap && gapAfter < smallestGap && p.mayMoveForLoad(m, g, from, to) {
+			best, smallestGap = g, gapAfter
 		}
 	}
 	return best
 }
 
+// mayMoveForLoad reports whether g, or for leaderWork only its leadership, may move between the two
+// nodes to even out measure m.
 func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	switch m {
 	case leaderWork:
@@ -288,17 +296,21 @@ func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad)
 	return to.hasSpaceFor(g) && p.canMove(g, from, to) && p.keepsBalance(replicaWork, g, from, to)
 }
 
-// keepsBalance reports whether a move of g gives no cause for a move for m: it evens out the two
-// nodes, or leaves them even with all others.
+// keepsBalance reports whether g can move between the two nodes without causing another move for
+// measure m. That is so if the move evens out the two nodes, or leaves them even with all nodes.
 func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	weight := m.of(g.Weight)
-	low, high := from.load[m]-weight, to.load[m]+weight
+	low := from.load[m] - weight // the source's load after the move
+	high := to.load[m] + weight  // the target's load after the move
 	if weight == 0 || p.v.Wishes().CountOnly || high <= from.load[m] {
 		return true
 	}
 	for i := range p.nodeTable {
-		s := &p.nodeTable[i]
-		if s != from && s != to && s.eligible && !s.down && (m.uneven(high, s.load[m]) || m.uneven(s.load[m], low)) {
+		other := &p.nodeTable[i]
+		if other == from || other == to || !other.eligible || other.down {
+			continue
+		}
+		if m.uneven(high, other.load[m]) || m.uneven(other.load[m], low) {
 			return false
 		}
 	}

@@ -26,14 +26,16 @@ func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.Rep
 	return out
 }
 
-// Replicas decides which replicas node self must create and destroy, in order of id. here lists
-// those that it has.
+// Replicas decides which replicas node self must create and destroy, in order of id. here lists the
+// replicas that it has.
 //
-// It follows the reported memberships, never the wanted ones. A replica is thus created only after
-// the change that adds it is committed, and destroyed only after the change that removes it. That
-// holds for a lost one too: only that change proves that the group has a majority without it. Group
-// 0 is left alone: bootstrap or joining creates it. A group that v does not know is left alone too,
-// because a deleted group would have a tombstone.
+// Replicas follows the reported memberships, never the wanted ones. A replica is thus created only
+// after the change that adds it is committed, and destroyed only after the change that removes it.
+// That holds for a lost replica too, because only that change proves that the group has a majority
+// without it.
+//
+// Group 0 is left alone, since bootstrap or joining creates it. A group that v does not know is
+// left alone too, because a deleted group would have a tombstone.
 func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
 	has := slices.Clone(here)
 	slices.Sort(has)

@@ -8,45 +8,46 @@ import (
 	"flotilla/raft/wire"
 )
 
-// urgency orders the groups that are not placed as they should be.
+// urgency says why a data group needs other members. repair handles the higher values first.
 type urgency uint8
 
 const (
 	wellPlaced urgency = iota
-	// misplaced: a draining node, too few voters or too many, or other read replicas than it
-	// should have.
+	// misplaced: the group is wanted on a draining node, has too few or too many voters, or has the
+	// wrong read replicas.
 	misplaced
-	// poorlySpread: its voters could be spread better over the zones.
+	// poorlySpread: the group's voters could be spread better over the zones.
 	poorlySpread
 	// leaving: the group is wanted on a leaving node.
 	leaving
-	// memberLost: the group is wanted on a removed node, or on a dead one that can be replaced.
+	// memberLost: the group is wanted on a removed node, or on a dead node that can be replaced.
 	memberLost
 	// imported: the keyspace takes no writes until it has voters, so it does not wait for
 	// other moves.
 	imported
-	// rerouted: the group is moving to a node that is no longer a good choice. It already counts
-	// towards maxMoving.
+	// rerouted: the group is moving to a node that has stopped being a good choice. The group
+	// already counts towards maxMoving.
 	rerouted
 )
 
-// repair chooses new members for misplaced data groups, within the limits. The most urgent come
-// first, and among those the ones that can lose the fewest further voters.
+// repair chooses new members for the data groups that need them, within the limits. The most urgent
+// groups come first. Among those that have lost a member, the groups closest to losing their
+// majority come first.
 func (p *planner) repair() {
 	var queues [rerouted + 1][]*plannedGroup
 	for i := range p.data {
 		g := &p.data[i]
-		if u := p.urgencyOf(g); u != wellPlaced {
-			queues[u] = append(queues[u], g)
+		if level := p.urgencyOf(g); level != wellPlaced {
+			queues[level] = append(queues[level], g)
 		}
 	}
 
 	slices.SortStableFunc(queues[memberLost], func(a, b *plannedGroup) int {
 		return p.nodeTable.quorumMargin(a.Members.Voters) - p.nodeTable.quorumMargin(b.Members.Voters)
 	})
-	for u := rerouted; u > wellPlaced; u-- {
-		for _, g := range queues[u] {
-			if !p.mayChangeMore() || !g.moving && u != imported && !p.mayMove() {
+	for level := rerouted; level > wellPlaced; level-- {
+		for _, g := range queues[level] {
+			if !p.mayChangeMore() || !g.moving && level != imported && !p.mayMove() {
 				break
 			}
 			p.replace(g, p.chooseVoters(g))
@@ -66,14 +67,14 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	worst := wellPlaced
 	for _, list := range [...][]wire.NodeID{g.voters, g.learners} {
 		for _, n := range list {
-			s := p.nodeTable.find(n)
+			node := p.nodeTable.find(n)
 			switch {
-			case s != nil && s.eligible:
+			case node != nil && node.eligible:
 			case g.moving:
 				return rerouted
-			case s == nil || s.state == catalog.NodeRemoved:
+			case node == nil || node.state == catalog.NodeRemoved:
 				return memberLost
-			case s.state == catalog.NodeLeaving:
+			case node.state == catalog.NodeLeaving:
 				worst = leaving
 			default:
 				worst = max(worst, misplaced)
@@ -113,9 +114,9 @@ func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
 	p.change(g)
 }
 
-// balance moves voters from nodes with many replicas to nodes with few. Each move makes the sum of
-// squares smaller, so it ends; none is made that would only swap two counts, or that would spread a
-// group worse.
+// balance moves voters from nodes with many replicas to nodes with few. Each move lowers the sum of
+// the squares of the nodes' counts, so the moves come to an end. It makes no move that would only
+// swap two counts, or that would spread a group worse.
 func (p *planner) balance() {
 	for p.mayChangeMore() && p.mayMove() {
 		g, from, to := p.nextMove()
@@ -126,11 +127,11 @@ func (p *planner) balance() {
 	}
 }
 
-// nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g
-// is nil if there is none.
+// nextMove finds the next move for balance. It tries the nodes with the most replicas first as the
+// source, and those with the fewest first as the target. g is nil if there is no move.
 func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
-	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
-		return !s.acceptsOptionalMove()
+	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(node *nodeLoad) bool {
+		return !node.acceptsOptionalMove()
 	})
 	for _, source := range p.nodeTable.byReplicas(-1) {
 		for _, target := range targets {
@@ -143,7 +144,8 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 			if g := p.movable(source, target); g != nil {
 				return g, source, target
 			}
-			// its candidates are moving, and a move between other nodes might have to be undone
+			// The groups that could make this move are already moving. Wait for them, because a
+			// move between other nodes might have to be undone.
 			if !p.zoned && p.moving > 0 {
 				return nil, nil, nil
 			}
@@ -153,11 +155,12 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 }
 
 // movable returns a group that is not moving and can move between the two nodes, or nil. It prefers
-// a group with another leader than from.
+// a group that from does not lead.
 func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
-		// groups only start to move during a plan, so none before this has become movable
+		// Resume the last search. During a plan groups only start to move and never stop, so no
+		// group that was passed over has become movable.
 		at := p.searched[m]
 		for at < len(candidates) && !p.allows(m, candidates[at]) {
 			at++
@@ -189,8 +192,9 @@ type move struct {
 	led      bool
 }
 
-// allows reports whether g may make the move m for the numbers of replicas. It must give
-// rebalancing no cause to undo it.
+// allows reports whether g may make the move m to even out the numbers of replicas. The target must
+// have space, or be no worse off than the source. The move must also give rebalancing for load no
+// cause to undo it.
 func (p *planner) allows(m move, g *plannedGroup) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
 		(m.to.hasSpaceFor(g) ||
@@ -198,8 +202,8 @@ func (p *planner) allows(m move, g *plannedGroup) bool {
 		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
 }
 
-// canMove reports whether g is not moving and has a majority, and is spread no worse with its
-// replica on to instead of from.
+// canMove reports whether g's replica can move between the two nodes: g is not moving and has a
+// majority, and the move does not spread its voters worse.
 func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) ||

@@ -11,30 +11,30 @@ import (
 // Unmet lists where a cluster falls short of its zones and settings (catalog.Wishes). Groups are by
 // rising id.
 type Unmet struct {
-	// AtRisk has for each zone the groups that would lose their majority with it. It is empty
-	// unless there are two zones or more.
+	// AtRisk has, for each zone, the groups that would lose their majority if the zone failed. It
+	// is empty unless there are two zones or more.
 	AtRisk map[string][]wire.GroupID
-	// Voters and ReadReplicas have the groups that cannot get as many of those as are configured,
-	// for lack of nodes.
+	// Voters and ReadReplicas have the groups that cannot get their configured number of voters or
+	// read replicas, because there are too few nodes.
 	Voters, ReadReplicas []wire.GroupID
 	// LeaderZones has the groups in whose leader zones no eligible node is up.
 	LeaderZones []wire.GroupID
 }
 
-// Unmet checks v. Settings that moves under way will meet are not listed, but a risk is listed
-// until it has passed.
+// Unmet checks v against its zones and settings. It does not list a setting that moves under way
+// will meet, but it lists a risk until the risk has passed.
 func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
-	if !v.Upgraded { // so it has neither zones nor settings
+	if !v.Upgraded { // only an upgraded cluster has zones and settings
 		return u
 	}
 	p := newPlanner(v, c)
-	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(s nodeLoad) bool {
-		return !s.eligible || s.down
+	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
+		return !node.eligible || node.down
 	})
 	var zones []string
-	for _, s := range p.nodeTable {
-		if s.state != catalog.NodeRemoved && s.zone != "" && !slices.Contains(zones, s.zone) {
-			zones = append(zones, s.zone)
+	for _, node := range p.nodeTable {
+		if node.state != catalog.NodeRemoved && node.zone != "" && !slices.Contains(zones, node.zone) {
+			zones = append(zones, node.zone)
 		}
 	}
 
@@ -56,7 +56,7 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		if n := int(g.Wishes.ReadReplicas); n > 0 && g.want+n > len(up) {
 			u.ReadReplicas = append(u.ReadReplicas, g.ID)
 		}
-		if len(g.leaderZones) > 0 && !slices.ContainsFunc(up, func(s nodeLoad) bool { return p.mayLead(g, &s) }) {
+		if len(g.leaderZones) > 0 && !slices.ContainsFunc(up, func(node nodeLoad) bool { return p.mayLead(g, &node) }) {
 			u.LeaderZones = append(u.LeaderZones, g.ID)
 		}
 	}
@@ -66,16 +66,16 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 // fatalZones returns the zones without which the voters ids have no quorum.
 func (p *planner) fatalZones(ids []wire.NodeID) (zones []string) {
 	for _, id := range ids {
-		s := p.nodeTable.find(id)
-		if s == nil || slices.Contains(zones, s.zone) {
+		node := p.nodeTable.find(id)
+		if node == nil || slices.Contains(zones, node.zone) {
 			continue
 		}
 		without := voters.Count(ids, func(n wire.NodeID) voters.Facts {
 			other := p.nodeTable.find(n)
-			return voters.Facts{Down: other != nil && s.sharesZone(other)}
+			return voters.Facts{Down: other != nil && node.sharesZone(other)}
 		})
 		if !without.HasQuorum() {
-			zones = append(zones, s.zone)
+			zones = append(zones, node.zone)
 		}
 	}
 	return zones

@@ -12,7 +12,8 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// archiveStream is the saved.Stream of an archive. It reads the file once, so that may be a pipe.
+// archiveStream is the saved.Stream of an archive. It reads the file only once, so the file may be
+// a pipe.
 type archiveStream struct{ *archive.Reader }
 
 func readArchive(ctx context.Context, f *os.File, report func(done, total int64)) (archiveStream, error) {

@@ -23,20 +23,21 @@ const MaxBumpRevision = 1_000_000_000_000_000
 // Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are
 // required.
 type Config struct {
-	// Archive is the file, Dir the data directory to create. Dir may be there, with its tls in it
-	// and nothing else.
+	// Archive is the archive's file, and Dir is the data directory to create. Dir may exist
+	// already, but may hold only its tls folder.
 	Archive, Dir string
 	NodeID       wire.NodeID
 	// Nodes are the members of the new cluster and their addresses, the same at each of them.
 	Nodes map[wire.NodeID]string
-	// Cluster is the new cluster's name, as in the certificates; default the archive's.
+	// Cluster is the new cluster's name, as in the certificates. The default is the name in the
+	// archive.
 	Cluster string
 	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The CA is
 	// part of the cluster's id.
 	TLS    *pki.Source
 	TLSDir string
-	// CADir replaces both, as in flotilla.Config. It is created if it does not exist, and all nodes
-	// need the same.
+	// CADir is an alternative to TLS and TLSDir, as in flotilla.Config. It is created if it does
+	// not exist, and all nodes need the same CA.
 	CADir string
 	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the
 	// same at each node. Default: the archive's plus EpochMargin.
@@ -46,9 +47,9 @@ type Config struct {
 	// id, so it must be the same at each node.
 	BumpRevision int64
 	// BumpTime, if not zero, raises each keyspace further, to the revision that a restore of that
-	// keyspace alone would choose at this time. Such a restore since the save has raised the
-	// revision by far more than writes do. The time must not be before the old cluster stopped. It
-	// is part of the cluster's id, so it must be the same at each node.
+	// keyspace alone would choose at this time. That matters if a keyspace was restored alone since
+	// the save, which raises its revision by far more than writes do. The time must not be before
+	// the old cluster stopped. It is part of the cluster's id, so it must be the same at each node.
 	BumpTime time.Time
 	// Progress, when not nil, is called periodically with how many bytes of the archive were read,
 	// of how many.
@@ -57,7 +58,7 @@ type Config struct {
 	Free func(dir string) (int64, error)
 }
 
-// Validate reports everything that is wrong with c by itself, joined.
+// Validate reports every problem that shows in c alone, joined.
 func (c *Config) Validate() error {
 	var errs birth.Faults
 	errs.If(c.Archive == "", "no archive to restore from")
@@ -76,7 +77,7 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// credentials are the node's, of the cluster called name.
+// credentials returns the node's credentials, and checks that they are for the cluster called name.
 func (c *Config) credentials(name string) (*pki.Credentials, error) {
 	source, err := c.source(name)
 	if err != nil {
@@ -101,8 +102,8 @@ func (c *Config) source(cluster string) (*pki.Source, error) {
 	return pki.SelfIssued(c.CADir, cluster, c.NodeID)
 }
 
-// initialEpoch is the epoch that the new cluster begins with: more than last, the highest of the
-// archive.
+// initialEpoch returns the epoch that the new cluster begins with. It must exceed last, the highest
+// epoch in the archive.
 func (c *Config) initialEpoch(last epoch.Epoch) (epoch.Epoch, error) {
 	switch {
 	case c.Epoch == 0 && last <= wire.MaxNumber-EpochMargin:

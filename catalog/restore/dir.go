@@ -18,10 +18,11 @@ const (
 	// directory because that may be a mount point. If it exists and the catalog does not, a restore
 	// was interrupted.
 	buildingName = "restore-tmp"
-	// scratchName is the folder in it where a source rebuilds one state at a time. So the next
-	// restore removes what a crash leaves.
+	// scratchName is a folder within buildingName in which a source rebuilds one state at a time.
+	// It is there so that the next restore removes what a crash leaves.
 	scratchName = "scratch"
-	// catalogName is moved last, and completes the restore.
+	// catalogName is the catalog's file. Moving it into place is the last step, which completes the
+	// restore.
 	catalogName = "catalog.db"
 	// lostFound is what an empty volume holds.
 	lostFound = "lost+found"
@@ -29,9 +30,9 @@ const (
 
 var (
 	// parts are the folders that a restore fills. Each may be a volume of its own, so they are
-	// filled where they are.
+	// filled in place instead of being moved.
 	parts = []string{"snap", "recv", "log"}
-	// folders may be in the target directory if they are empty.
+	// folders are allowed in the target directory if they are empty.
 	folders = append([]string{"keyspaces"}, parts...)
 	// allowedEntries are the entries that are allowed in an otherwise empty target directory.
 	allowedEntries = []string{"tls", lostFound}
@@ -66,11 +67,14 @@ func Check(dir string) error {
 	return nil
 }
 
-// directory is a data directory that is being created.
+// directory is a data directory that a restore is creating. The parts are written in place, while
+// the catalog is built in the building directory. publish then moves the catalog into place, which
+// makes the restore atomic: a directory that has the building directory but no catalog is
+// unfinished.
 type directory struct {
 	path, building string
 	lock           *os.File
-	created        bool // by this restore
+	created        bool // this restore has created path
 	published      bool
 }
 
@@ -114,10 +118,10 @@ func CheckEmpty(path string) error {
 	if err != nil {
 		return err
 	}
-	cutOff := slices.Contains(names, buildingName) && !slices.Contains(names, catalogName)
+	interrupted := slices.Contains(names, buildingName) && !slices.Contains(names, catalogName)
 	for _, name := range names {
 		ours := name == buildingName || slices.Contains(parts, name)
-		if !slices.Contains(allowedEntries, name) && (!ours || !cutOff) && !emptyFolder(path, name) {
+		if !slices.Contains(allowedEntries, name) && (!ours || !interrupted) && !emptyFolder(path, name) {
 			return &NotEmptyError{Dir: path, Entry: name}
 		}
 	}
@@ -147,7 +151,7 @@ func emptyPart(path string) error {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(path, name)))
 		}
 	}
-	if err != nil || info.IsDir() && os.Remove(path) == nil { // a mount point refuses
+	if err != nil || info.IsDir() && os.Remove(path) == nil { // a mount point cannot be removed
 		return err
 	}
 	return fileutil.SyncDir(path)
@@ -165,8 +169,8 @@ func namesIn(dir string) (names []string, err error) {
 	return names, err
 }
 
-// clear removes the remains of an interrupted restore. The building directory stays, so a crash
-// here is recognised again.
+// clear removes what an interrupted restore has left. The building directory stays, so that the
+// directory still counts as unfinished after a crash here.
 func (d *directory) clear() error {
 	for _, name := range parts {
 		if err := emptyPart(filepath.Join(d.path, name)); err != nil {
@@ -183,7 +187,8 @@ func (d *directory) clear() error {
 	return err
 }
 
-// publish moves the catalog into place durably, once the parts are durable under their names.
+// publish syncs the directory, so that the parts are durable under their names, and then moves the
+// catalog into place durably.
 func (d *directory) publish() error {
 	if err := errors.Join(fileutil.SyncDir(d.building), fileutil.SyncDir(d.path)); err != nil {
 		return err

@@ -24,44 +24,46 @@ const (
 // spaceNeeded is the disk space that the node will need at its first start, when it builds the file
 // of each keyspace from the snapshot.
 type spaceNeeded struct {
+	// files is the total size of the keyspaces' files.
 	files int64
-	// reclaimable is the bytes of the snapshots that can go once their file is built, and largest
-	// those of the largest among them.
+	// reclaimable is the total size of the snapshots that can be deleted once their keyspace's file
+	// is built. largest is the size of the largest of them.
 	reclaimable, largest int64
 }
 
 // writeKeyspace copies the state of a keyspace, and records the space that it will need.
-func (m *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
+func (b *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {
 		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 {
-			return m.bump(revision, from.History)
+			return b.bump(revision, from.History)
 		})
 	})
-	r := &m.spaceNeeded
-	r.files += file
+	needed := &b.spaceNeeded
+	needed.files += file
 	if len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
-		r.reclaimable = r.reclaimable + snapshot.N
-		r.largest = max(r.largest, snapshot.N)
+		needed.reclaimable += snapshot.N
+		needed.largest = max(needed.largest, snapshot.N)
 	}
 	return err
 }
 
 // checkSpace refuses a directory in which the node could not build its keyspaces.
-func (m *builder) checkSpace(dir string) error {
-	if m.spaceNeeded.files == 0 {
+func (b *builder) checkSpace(dir string) error {
+	if b.spaceNeeded.files == 0 {
 		return nil
 	}
-	free, need := m.cfg.Free, logReserve+m.spaceNeeded.files
+	need := logReserve + b.spaceNeeded.files
+	free := b.cfg.Free
 	if free == nil {
 		free = fileutil.FreeSpace
 	}
 
 	own := filepath.Join(dir, "keyspaces")
-	if _, err := os.Stat(own); err == nil { // the operator has given them a volume
+	if _, err := os.Stat(own); err == nil { // the operator has given the keyspaces their own volume
 		dir = own
 	} else {
-		need -= m.spaceNeeded.reclaimable - m.spaceNeeded.largest
+		need -= b.spaceNeeded.reclaimable - b.spaceNeeded.largest
 	}
 	if _, err := fileutil.CheckSpace(free, dir, need); err != nil {
 		return fmt.Errorf("the files of the keyspaces would not fit: %w", err)

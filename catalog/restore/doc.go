@@ -6,5 +6,7 @@
 // same archive, list and certificate authority create the same cluster without talking to each
 // other. That cluster refuses the old one's nodes and has a higher epoch.
 //
-//	restored, err := restore.Run(ctx, restore.Config{Archive: "backup", Dir: "data", NodeID: 1, Nodes: map[wire.NodeID]string{1: "a:7400"}})
+//	nodes := map[wire.NodeID]string{1: "a:7400"}
+//	cfg := restore.Config{Archive: "backup", Dir: "data", NodeID: 1, Nodes: nodes}
+//	restored, err := restore.Run(ctx, cfg)
 package restore

@@ -13,19 +13,20 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// bump returns by how much the revision of a keyspace is raised. history is what else is known of
-// its name.
-func (m *builder) bump(revision int64, history []revisions.Seen) int64 {
-	by := m.cfg.BumpRevision
-	if !m.cfg.BumpTime.IsZero() {
-		by = max(by, revisions.Above(history, revision, m.cfg.BumpTime)-revision)
+// bump returns by how much the revision of a keyspace is raised, so that clients never see a
+// revision twice. history has the other revisions that are known for the keyspace's name.
+func (b *builder) bump(revision int64, history []revisions.Seen) int64 {
+	by := b.cfg.BumpRevision
+	if !b.cfg.BumpTime.IsZero() {
+		by = max(by, revisions.Above(history, revision, b.cfg.BumpTime)-revision)
 	}
-	m.revision = max(m.revision, revision+by)
+	b.revision = max(b.revision, revision+by)
 	return by
 }
 
-// copyKeyspace copies a state with the head that it has in a restored cluster. Unless it follows a
-// source, its revision rises by what bumpOf returns for it.
+// copyKeyspace copies the saved state of a keyspace, and rewrites its head for the restored
+// cluster. The head is the first part of a state, with the revision and the link to a source.
+// Unless the keyspace goes on following a source, its revision rises by what bumpOf returns.
 func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int64) error {
 	saved, from, err := carry.Peek(from)
 	if err != nil && !errors.Is(err, state.ErrInvalid) {
@@ -49,12 +50,13 @@ func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int6
 	})
 }
 
-// noteKeyspace records what the restore does to the head of the keyspace g, and returns a reader of
-// its whole state. Every node calls it for every keyspace, because all must begin with the same
-// catalog.
-func (m *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, error) {
+// noteKeyspace peeks at the head of the saved keyspace g, and records in the plan and the notes
+// what the restore does to it. It returns a reader of the whole state, head included. Every node
+// calls it for every keyspace, with or without a replica, because all nodes must begin with the
+// same catalog.
+func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, error) {
 	head, from, err := carry.Peek(from)
-	if errors.Is(err, state.ErrInvalid) { // the replica will report it
+	if errors.Is(err, state.ErrInvalid) { // the replica will report the invalid state
 		return from, nil
 	} else if err != nil {
 		return nil, err
@@ -64,33 +66,33 @@ func (m *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 		return nil
 	})
 	if carried.Follows {
-		m.plan.Standbys++
+		b.plan.Standbys++
 	}
-	if err != nil || g.Until != 0 { // a keyspace that is set aside is no tenant
+	if err != nil || g.Until != 0 { // a keyspace that is set aside for a swap is not a tenant
 		return from, err
 	}
 	if carried.LostSource != "" {
-		m.plan.Missing = append(m.plan.Missing, catalog.Missing{
+		b.plan.Missing = append(b.plan.Missing, catalog.Missing{
 			Keyspace: g.Name,
 			Name:     property.Link,
 			Value:    carried.LostSource,
 		})
 	}
 
-	if m.keyspaceNotes == nil {
-		m.keyspaceNotes = map[string][]string{}
+	if b.keyspaceNotes == nil {
+		b.keyspaceNotes = map[string][]string{}
 	}
 	for _, note := range carried.Notes {
-		m.keyspaceNotes[note] = append(m.keyspaceNotes[note], g.Name)
+		b.keyspaceNotes[note] = append(b.keyspaceNotes[note], g.Name)
 	}
 	return from, nil
 }
 
 // notes returns what the restore announces. Keyspaces with the same note share a sentence.
-func (m *builder) notes() []string {
-	notes := carry.ClusterNotes(property.WholeCluster, m.plan.Old)
-	for _, note := range slices.Sorted(maps.Keys(m.keyspaceNotes)) {
-		notes = append(notes, carry.Keyspaces(m.keyspaceNotes[note])+": "+note)
+func (b *builder) notes() []string {
+	notes := carry.ClusterNotes(property.WholeCluster, b.plan.Old)
+	for _, note := range slices.Sorted(maps.Keys(b.keyspaceNotes)) {
+		notes = append(notes, carry.Keyspaces(b.keyspaceNotes[note])+": "+note)
 	}
 	return notes
 }

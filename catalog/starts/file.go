@@ -21,8 +21,8 @@ import (
 // FileName is the name of the record in a data directory.
 const FileName = "starts"
 
-// saveInterval is how long a count of commits may be in memory alone. A peer's new process is saved
-// at once.
+// saveInterval is how long a new count of commits may be in memory alone. The start of a peer's new
+// process is saved immediately.
 const saveInterval = time.Second
 
 // Config is what a File is opened with. All fields are required.
@@ -89,7 +89,7 @@ func Open(cfg Config) (*File, error) {
 	return f, f.Save()
 }
 
-// Own returns this process, with the commits that are durable now.
+// Own returns the start of this process, with the commits that are durable now.
 func (f *File) Own() wire.Start {
 	f.mu.Lock()
 	defer f.mu.Unlock()

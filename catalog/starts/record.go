@@ -18,8 +18,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxOwn bounds the own starts that are kept, to about 6 KiB. Of an earlier start only the count of
-// commits can be checked.
+// maxOwn bounds how many of its own starts a directory keeps, which takes about 6 KiB. For an
+// earlier start, only the count of commits can be checked.
 const maxOwn = 256
 
 // ErrReverted says that a data directory is an older copy of itself, or a clone.
@@ -78,7 +78,7 @@ func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 		return s.Incarnation == seen.Incarnation && s.Boot == seen.Boot
 	})
 	if len(r.own) == maxOwn && seen.Incarnation < r.own[0].Incarnation {
-		i = 0 // that start is forgotten; it cannot have come further than a later one
+		i = 0 // that start is forgotten, but it cannot have more commits than a later start
 	}
 
 	switch {
@@ -111,12 +111,13 @@ func (r *Record) Err() error {
 // Seen returns the latest point at which peer was seen, zero if there is none.
 func (r *Record) Seen(peer wire.NodeID) wire.Start { return r.peers[peer] }
 
-// Note records that peer was seen at s, unless a later point of the same directory is known.
-// It reports whether s is another process than the one seen before.
+// Note records that peer was seen at s, unless a later point of the same directory is known. It
+// reports whether s is a different process from the one seen before.
 func (r *Record) Note(peer wire.NodeID, s wire.Start) (another bool) {
 	was := r.peers[peer]
 	another = s.Generation != was.Generation || s.Incarnation > was.Incarnation
-	if another || s.Incarnation == was.Incarnation && s.Boot == was.Boot && s.Commits > was.Commits {
+	sameProcess := s.Incarnation == was.Incarnation && s.Boot == was.Boot
+	if another || sameProcess && s.Commits > was.Commits {
 		if r.peers == nil {
 			r.peers = map[wire.NodeID]wire.Start{}
 		}

@@ -27,28 +27,35 @@
 //	view.go, group.go     View: the nodes, groups and routing at one moment
 //	bootstrap.go          the initial state, and the validation of every state
 //	quorum.go             whether a group keeps its quorum without a node
-//	version.go            the program version that a node registers; registration.go: what it sends to its peers
+//	version.go            the program version that a node registers
+//	registration.go       what it sends to its peers
 //	limits.go, errors.go  bounds and errors; usage.go: how much of each bound is used
 //
 // The commands of group 0, each with the part of the state that it changes:
 //
 //	command.go, result.go  their encoding and their results
 //	apply.go, pending.go   applying a batch to a copy of the view
-//	command_*.go           nodes, groups and routing; token.go: join tokens; tombstone.go: deleted groups
+//	command_*.go           nodes, groups and routing
+//	token.go               join tokens
+//	tombstone.go           deleted groups
 //	corrupt.go             corrupt replicas and disks; recovery.go: a lost majority of group 0
 //	keyspace.go            names; import.go: imports; swap.go: replacing a keyspace by its successor
 //	tenant.go              the id of a tenant, which outlasts restores
 //	missing.go             what a restore has not brought back
-//	standby.go             the cluster that this one follows, and whose certificates a keyspace accepts for that
+//	standby.go             the cluster that this one follows, and whose certificates a keyspace
+//	                       accepts for that
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
 //	revokednames.go        the revocations of keyspaces, packed into pages
-//	settings.go, backup.go the operator's settings, zones and the backup's target; upgrade.go: the upgrade level
+//	settings.go, backup.go the operator's settings, zones and the backup's target
+//	upgrade.go             the upgrade level
 //
 // Storage:
 //
 //	catalog.go                     Catalog: opening it, and its transactions
-//	file.go, lock*.go              creating, checking and locking the bbolt file; scrub.go: repairing it
-//	record.go, table.go            checksummed records, and the table of groups; pages.go: that of the revoked names
+//	file.go, lock*.go              creating, checking and locking the bbolt file
+//	scrub.go                       repairing it
+//	record.go, table.go            checksummed records, and the table of groups
+//	pages.go                       the table of revoked names
 //	state.go, format.go            the records of a state, and their versions
 //	shared.go, snapshotstate.go    the state as a joiner and a snapshot get it
 package catalog

@@ -47,12 +47,13 @@ func (node *nodeLoad) disk() Disk {
 	return node.baseDisk.with(node.load[replicaBytes])
 }
 
-// hasSpaceFor reports whether s can take a replica of g and still be far from filling.
+// hasSpaceFor reports whether node can take a replica of g and still be far from filling.
 func (node *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
 	return !node.lowOnSpace && !node.disk().with(g.Bytes).lowOnSpace()
 }
 
-// hasMoreReplicas reports whether a replica should move from s to other to even out their numbers.
+// hasMoreReplicas reports whether a replica should move from node to other to even out their
+// numbers.
 // That takes a difference of two, because with a difference of one a move would just swap the
 // numbers. A difference that comes from rebalancing for load does not count.
 func (node *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
@@ -64,15 +65,16 @@ func (node *nodeLoad) leadsMore(other *nodeLoad) bool {
 	return node.leads-other.leads >= 2+max(node.shift.Leads-other.shift.Leads, 0)
 }
 
-// acceptsOptionalMove reports whether a replica may move to s although it could stay where it is.
+// acceptsOptionalMove reports whether the node may be given a replica that could stay where it is.
 func (node *nodeLoad) acceptsOptionalMove() bool {
 	return node.eligible && !node.down && !node.full && !node.unstable
 }
 
-// deadFor reports whether a voter of g on s is to be replaced.
+// deadFor reports whether a voter of g on node is to be replaced.
 func (node *nodeLoad) deadFor(g *plannedGroup) bool { return node.dead || g.meta && node.absent }
 
-// sharesZone reports whether s and other may fail together. A node without a zone fails alone.
+// sharesZone reports whether node and other may fail together. A node without a zone fails
+// alone.
 func (node *nodeLoad) sharesZone(other *nodeLoad) bool {
 	return node.zone != "" && node.zone == other.zone
 }

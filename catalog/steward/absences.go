@@ -10,27 +10,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absences knows since when each node has been unreachable from this one. Its zero value is ready
-// for use. It is not safe for concurrent use.
+// Absences tracks since when each node has been unreachable from this one, and derives from that
+// which nodes are due for replacement (placement.Conditions). Its zero value is ready for use. It
+// is not safe for concurrent use.
 type Absences struct {
 	down map[wire.NodeID]absence
-	// early has the nodes that are back from an outage before the others that it took down.
+	// early has the nodes that are back from an outage while other nodes of that outage are
+	// still down.
 	early map[wire.NodeID]earlyRestart
 }
 
 type absence struct {
-	// since is when the node was first missed. The time for its replacement runs from counted,
-	// which is later if it was exempt meanwhile.
+	// since is when the node was first found unreachable. The time until its replacement runs from
+	// counted, which is later than since if the node was exempt from replacement for a while.
 	since, counted time.Time
 }
 
+// earlyRestart says when a node came back, and which nodes of its outage were still down then.
 type earlyRestart struct {
 	at     time.Time
 	others []wire.NodeID
 }
 
-// Observe returns the conditions at the time now. While this node reaches no quorum of group 0, it
-// may be the one that is partitioned, so that time counts against nobody.
+// Observe updates a, and returns the conditions at the time now. While this node reaches no quorum
+// of group 0, it may itself be cut off, so that time does not count against any other node.
 func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
 	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
@@ -44,15 +47,15 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	}
 
 	a.handleRestarts(v, alive, now)
-	after := v.ReplaceAfter()
+	replaceAfter := v.ReplaceAfter()
 	for _, n := range c.Down {
 		if _, known := a.down[n]; !known {
 			a.down[n] = absence{now, now}
 		}
-		if after > 0 && now.Sub(a.down[n].since) >= min(after, absentAfter) {
+		if replaceAfter > 0 && now.Sub(a.down[n].since) >= min(replaceAfter, absentAfter) {
 			c.Absent = append(c.Absent, n)
 		}
-		if after > 0 && now.Sub(a.down[n].counted) >= after {
+		if replaceAfter > 0 && now.Sub(a.down[n].counted) >= replaceAfter {
 			c.Overdue = append(c.Overdue, n)
 		}
 	}
@@ -67,11 +70,13 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	return c
 }
 
-// handleRestarts forgets the absences that have ended. The nodes of a zone never restart at the
-// same moment, and the first ends the exemption of the others (placement.Conditions.Held). So the
-// time for which they were down together does not count towards their replacement. Their time is
-// not simply started again, or a neighbour in a crash loop would put off the replacement of a dead
-// node forever.
+// handleRestarts forgets the absences of the nodes that are back.
+//
+// Nodes that are down together are exempt from replacement (placement.Conditions.Held). They never
+// come back at the same moment, and the first to return ends the exemption of the others. So the
+// time for which they were down together is taken off the others' time until replacement. That time
+// is not simply reset, because a neighbour in a crash loop would then put off the replacement of a
+// dead node forever.
 func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {
@@ -79,7 +84,7 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 	}
 
 	exempt := before.Held(v)
-	others := slices.DeleteFunc(slices.Clone(exempt), alive)
+	stillDown := slices.DeleteFunc(slices.Clone(exempt), alive)
 	var together time.Duration
 	for _, n := range before.Down {
 		if !alive(n) {
@@ -90,14 +95,14 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 			other, _ := v.Topology.Find(id)
 			return node.Zone != "" && other.Zone == node.Zone
 		}
-		if slices.Contains(exempt, n) || slices.ContainsFunc(others, sameZone) {
+		if slices.Contains(exempt, n) || slices.ContainsFunc(stillDown, sameZone) {
 			together = max(together, now.Sub(a.down[n].since))
-			a.early[n] = earlyRestart{now, others}
+			a.early[n] = earlyRestart{now, stillDown}
 		}
 		delete(a.down, n)
 	}
 
-	for _, n := range others {
+	for _, n := range stillDown {
 		was := a.down[n]
 		a.down[n] = absence{was.since, was.counted.Add(min(together, now.Sub(was.counted)))}
 	}
@@ -111,6 +116,7 @@ func (s *Steward) fullNodes() []wire.NodeID {
 	return s.cfg.Full()
 }
 
+// reportOverdue calls Config.Overdue for each node that has newly become overdue.
 func (s *Steward) reportOverdue(before, now []wire.NodeID) {
 	for _, n := range now {
 		if s.cfg.Overdue != nil && !slices.Contains(before, n) {

@@ -92,8 +92,10 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 	}, property.Open)
 }
 
-// changeAccess proposes what decide returns for a keyspace. If that is nil, the cluster stays open
-// to older versions. The properties named in settles are no longer missing afterwards.
+// changeAccess proposes the change that decide returns for a keyspace. If decide returns nil,
+// nothing is proposed, so the upgrade level does not rise and older versions can still take part.
+// settles names the properties that this call sets; they stop counting as missing after a restore
+// (catalog.Missing).
 func (a *Admin) changeAccess(
 	ctx context.Context,
 	name string,

@@ -115,10 +115,10 @@ func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.Node
 			}
 		}
 
-		others := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool {
+		othersActive := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool {
 			return n.ID != id && n.State == catalog.NodeActive
 		})
-		if err == nil && state == catalog.NodeDraining && !others {
+		if err == nil && state == catalog.NodeDraining && !othersActive {
 			err = &wire.Error{Code: wire.CodeUnsafe, Detail: "no other node could take its replicas: add a node first"}
 		}
 		return catalog.SetNodeState{ID: id, State: state, IfVersion: v.Topology.Version}, err
@@ -197,7 +197,7 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		}, nil
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		// the level cannot fall again, so a wrong call must not raise it
+		// The level cannot fall again, so check that the call is valid before raising it.
 		if err := a.dryRun(ctx, decide); err != nil {
 			return err
 		}
@@ -262,8 +262,9 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 	return err
 }
 
-// transfer waits out a hand-over that is under way, for about an election timeout. The group's
-// leader may have begun this very one by itself, as soon as it saw the new preference.
+// transfer asks the engine to hand over leadership. While the group's leader is changing, it
+// retries for about an election timeout. The leader may already have begun this very hand-over, as
+// soon as it saw the new preference.
 func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay *= 2 {
 		err := a.s.cfg.Engine.Transfer(ctx, id, to)
@@ -307,6 +308,8 @@ func (a *Admin) decideAndPropose(ctx context.Context, decide func(*catalog.View)
 	return a.decideAndProposeResult(ctx, decide, func(catalog.Result) {})
 }
 
+// decideAndProposeResult is decideAndPropose, and calls use with the result if a change was
+// proposed and not refused.
 func (a *Admin) decideAndProposeResult(
 	ctx context.Context,
 	decide func(*catalog.View) (catalog.Change, error),
@@ -316,7 +319,7 @@ func (a *Admin) decideAndProposeResult(
 		return err
 	}
 	var result catalog.Result
-	// each report of a moving group can cost one
+	// Each report of a moving group changes the topology's version, and so can cost an attempt.
 	for range maxAttempts + len(a.s.cfg.Meta.View().Groups) {
 		change, err := a.decideCurrent(ctx, decide)
 		if err != nil || change == nil {
@@ -339,8 +342,9 @@ func (a *Admin) decideAndProposeResult(
 	return nil
 }
 
-// decideCurrent calls decide. Group 0 checks a change when it applies it, but nothing checks a
-// refusal or "nothing to do". So these are decided again after this node has caught up.
+// decideCurrent calls decide on this node's catalog, which may be stale. That is safe for a change,
+// because group 0 checks it when it is applied. But nothing checks a refusal or "nothing to do", so
+// in those cases decideCurrent catches up with group 0 and calls decide again.
 func (a *Admin) decideCurrent(
 	ctx context.Context,
 	decide func(*catalog.View) (catalog.Change, error),
@@ -352,20 +356,21 @@ func (a *Admin) decideCurrent(
 
 	ctx, cancel := context.WithTimeout(ctx, catchUpPeerTimeouts*a.s.cfg.Silence)
 	defer cancel()
-	behind := a.s.cfg.Meta.CatchUp(ctx)
+	catchUpErr := a.s.cfg.Meta.CatchUp(ctx)
 	change, err = decide(a.s.cfg.Meta.View())
-	// If group 0 has no majority, a leader can still be transferred, and CodeUnsafe says more than
-	// a timeout.
-	if behind != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
+	// If catching up failed, the refusal cannot be trusted. Two results stand anyway, since group 0
+	// may have no majority: "nothing to do", so that a leader can still be transferred, and
+	// CodeUnsafe, which says more than a timeout.
+	if catchUpErr != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
 		return nil, &wire.Error{
-			Code:   wire.CodeOf(behind),
-			Cause:  behind,
+			Code:   wire.CodeOf(catchUpErr),
+			Cause:  catchUpErr,
 			Detail: fmt.Sprintf("this node may be behind and cannot confirm its refusal (%v)", err),
 		}
 	}
 
 	unsafe, ok := errors.AsType[*wire.Error](err)
-	if ok && wire.CodeOf(behind) == wire.CodeNoLeader && unsafe.Cause != nil {
+	if ok && wire.CodeOf(catchUpErr) == wire.CodeNoLeader && unsafe.Cause != nil {
 		unsafe.Cause = fmt.Errorf("%w; if most voters of group 0 are gone for good, use `flotilla cluster recover`",
 			unsafe.Cause)
 	}

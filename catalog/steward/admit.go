@@ -12,11 +12,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// HandleJoin serves a joiner's request. from is the node in its certificate. A joiner without one
-// is NoNode, and may only ask for a certificate. A join is safe to repeat. Errors are *wire.Error;
-// a retryable one may be retried at any member.
+// HandleJoin serves a request of a joiner, a node that wants to enter the cluster. from is the node
+// named in its certificate. It is NoNode for a joiner without a certificate, which may only ask for
+// one. A join is safe to repeat. Errors are *wire.Error, and a retryable error may be retried at
+// any member.
 func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
-	q, err := readRequest(request)
+	req, err := readRequest(request)
 	if err != nil {
 		return nil, &wire.Error{
 			Code:   wire.CodeBadRequest,
@@ -31,53 +32,54 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 
-	switch q := q.(type) {
+	switch req := req.(type) {
 	case *admitRequest:
-		return s.handleAdmit(ctx, from, q)
+		return s.handleAdmit(ctx, from, req)
 	case *replaceRequest:
-		return s.replace(ctx, from, q)
+		return s.replace(ctx, from, req)
 	case *certifyRequest:
-		return s.certify(ctx, q)
+		return s.certify(ctx, req)
 	}
 	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "join request of an unknown kind"}
 }
 
 // handleAdmit admits a node, waits until the leader of group 0 has added it as a member, and
 // returns the reply.
-func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitRequest) ([]byte, error) {
-	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 {
+func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitRequest) ([]byte, error) {
+	if from == wire.NoNode || req.Node != from || req.Node == s.cfg.Self || req.Generation == 0 {
 		return nil, &wire.Error{
 			Code:   wire.CodeBadRequest,
-			Detail: fmt.Sprintf("node %d cannot join as node %d here", from, q.Node),
+			Detail: fmt.Sprintf("node %d cannot join as node %d here", from, req.Node),
 		}
 	}
-	if err := dialable(q.Addr); err != nil {
+	if err := dialable(req.Addr); err != nil {
 		return nil, err
 	}
-	if s.cfg.Meta.View().Bars(q.Version) {
+	if s.cfg.Meta.View().Bars(req.Version) {
 		return nil, errNeedsUpgrade
 	}
-	if s.cfg.Meta.View().UsesKeyspaces && !q.Keyspaces {
+	if s.cfg.Meta.View().UsesKeyspaces && !req.Keyspaces {
 		return nil, errNeedsKeyspaces
 	}
 
-	if err := s.admit(ctx, q); err != nil {
+	if err := s.admit(ctx, req); err != nil {
 		return nil, err
 	}
 	s.Wake()
 	for {
 		view := s.cfg.Meta.View()
-		if view.UsesKeyspaces && !q.Keyspaces { // the first keyspace has overtaken the admission
+		// the first keyspace was created during the admission
+		if view.UsesKeyspaces && !req.Keyspaces {
 			return nil, errNeedsKeyspaces
 		}
-		if reply := Welcome(view, q.Node, q.Generation, s.cfg.Base); reply != nil {
+		if reply := Welcome(view, req.Node, req.Generation, s.cfg.Base); reply != nil {
 			return reply, nil
 		}
 		if syncutil.Sleep(ctx, joinPoll) != nil {
 			return nil, &wire.Error{
 				Code: wire.CodeOverloaded, Cause: context.Cause(ctx),
 				Detail: fmt.Sprintf("node %d is admitted, but is not a member of group 0 yet: check that group 0 has a leader",
-					q.Node),
+					req.Node),
 			}
 		}
 	}
@@ -85,9 +87,9 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitReq
 
 // admit registers q's data directory for its node. It does not replace a directory that is still
 // connected.
-func (s *Steward) admit(ctx context.Context, q *admitRequest) error {
+func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 	for range maxAttempts {
-		c, err := Admission(s.cfg.Meta.View(), q.Node, q.Generation, q.Addr, q.Version)
+		c, err := Admission(s.cfg.Meta.View(), req.Node, req.Generation, req.Addr, req.Version)
 		if err != nil {
 			return err
 		}
@@ -100,13 +102,13 @@ func (s *Steward) admit(ctx context.Context, q *admitRequest) error {
 		if err != nil {
 			return err
 		}
-		if done, err := Admitted(q.Node, r.Outcome); done || err != nil {
+		if done, err := Admitted(req.Node, r.Outcome); done || err != nil {
 			return err
 		}
 	}
 	return &wire.Error{
 		Code:   wire.CodeOverloaded,
-		Detail: fmt.Sprintf("several data directories join as node %d", q.Node),
+		Detail: fmt.Sprintf("several data directories join as node %d", req.Node),
 	}
 }
 
@@ -141,7 +143,7 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 			Detail: fmt.Sprintf("node %d was removed from the cluster, "+
 				"and ids cannot be reused: join with a new id", id),
 		}
-	case outcome == catalog.RefusedVersion: // the upgrade has overtaken the admission
+	case outcome == catalog.RefusedVersion: // the upgrade level rose during the admission
 		return false, errNeedsUpgrade
 	case outcome == catalog.RefusedGeneration:
 		return false, nil
@@ -155,10 +157,11 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 }
 
 // awaitDisconnected waits until node id is not connected from the data directory old. The
-// connection of a killed process stands until its silence is noticed, so only one that outlasts
-// that several times shows a running node.
+// connection of a killed process stays open until the peer timeout. So only a connection that lasts
+// for several peer timeouts proves that the node is running, which is an error.
 func (s *Steward) awaitDisconnected(ctx context.Context, id wire.NodeID, old wire.Generation) error {
-	// Polls are counted instead of time: while this process is suspended, it notices no silence.
+	// Count polls rather than elapsed time: while this process is suspended, it cannot notice that
+	// a peer has gone silent.
 	for left := alivePeerTimeouts * s.cfg.Silence; ; left -= joinPoll {
 		if g, connected := s.cfg.Peers()[id]; !connected || g != old {
 			return nil
@@ -252,9 +255,9 @@ func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 
 // certify trades a token for a certificate. The certificate is returned only after group 0 has
 // marked the token as spent.
-func (s *Steward) certify(ctx context.Context, q *certifyRequest) ([]byte, error) {
-	hash := pki.HashSecret(q.Secret)
-	// first: callers without a token learn nothing else of the cluster
+func (s *Steward) certify(ctx context.Context, req *certifyRequest) ([]byte, error) {
+	hash := pki.HashSecret(req.Secret)
+	// Check the token first, so that callers without one learn nothing else about the cluster.
 	if !s.tokenKnown(ctx, hash) {
 		return nil, errNoToken
 	}
@@ -263,20 +266,20 @@ func (s *Steward) certify(ctx context.Context, q *certifyRequest) ([]byte, error
 	if err != nil {
 		return nil, errNoCA
 	}
-	if n, _ := s.cfg.Meta.View().Topology.Find(q.Node); q.Node == wire.NoNode || n.Generation != 0 {
+	if n, _ := s.cfg.Meta.View().Topology.Find(req.Node); req.Node == wire.NoNode || n.Generation != 0 {
 		return nil, &wire.Error{
 			Code:   wire.CodeUnsafe,
-			Detail: fmt.Sprintf("node %d already exists: a join token is only for new nodes", q.Node),
+			Detail: fmt.Sprintf("node %d already exists: a join token is only for new nodes", req.Node),
 		}
 	}
 
-	// a request that is refused spends nothing
-	cert, err := ca.SignNode(q.CSR, s.cfg.Meta.View().Identity.ClusterName, q.Node)
+	// Sign before spending the token, so that a bad request does not use it up.
+	cert, err := ca.SignNode(req.CSR, s.cfg.Meta.View().Identity.ClusterName, req.Node)
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 	}
 
-	r, err := s.propose(ctx, catalog.SpendToken{Hash: hash, Now: time.Now().Unix(), Node: q.Node})
+	r, err := s.propose(ctx, catalog.SpendToken{Hash: hash, Now: time.Now().Unix(), Node: req.Node})
 	switch {
 	case err != nil:
 		return nil, err

@@ -8,14 +8,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Agenda is the work queue of the groups that Decide examines, so that a group that is stable costs
-// nothing. It is not safe for concurrent use.
+// Agenda is the work queue of the groups that Decide examines, so that a stable group costs
+// nothing. In each pass the steward calls Follow to enqueue what has changed, Take to get the next
+// groups, and Keep to defer the unfinished ones until the next Tick. Group 0 is examined in every
+// pass and never queued. An Agenda is not safe for concurrent use.
 type Agenda struct {
 	queued   []wire.GroupID // oldest first
 	isQueued map[wire.GroupID]bool
 	deferred map[wire.GroupID]bool // enqueued at the next Tick
 
-	view  *catalog.View // of the last Follow
+	view  *catalog.View // the catalog at the last Follow
 	alive []wire.NodeID
 }
 
@@ -31,12 +33,14 @@ func NewAgenda() *Agenda {
 // Touch enqueues a group. Call it when its task has finished.
 func (a *Agenda) Touch(id wire.GroupID) {
 	if id != wire.MetadataGroup && !a.isQueued[id] {
-		a.queued, a.isQueued[id] = append(a.queued, id), true
+		a.queued = append(a.queued, id)
+		a.isQueued[id] = true
 	}
 }
 
-// Follow enqueues the groups that have changed in the catalog, and those whose replicas have.
-// If a node has changed, connected or disconnected, it enqueues all.
+// Follow enqueues the groups that have changed in the catalog since the last call, and the groups
+// in replicas, whose local replicas have changed. If a node has changed, connected or disconnected,
+// it enqueues all groups.
 func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas []wire.GroupID) {
 	for _, id := range replicas {
 		a.Touch(id)

@@ -11,7 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// makeRoom says how to shorten the list of revocations.
+// A binding records the keyspace in which the clients of a trusted CA land if they name no
+// keyspace. This file keeps bindings up to date when trust changes, so that such clients never land
+// in another tenant's keyspace. Package certauth decides on the changes. Bindings are stored among
+// the catalog's revocations, and share their limit.
+//
+// makeRoom is the advice on how to shorten the list of revocations.
 const makeRoom = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
 
 var errBindingsFull = conflictError(
@@ -63,8 +68,9 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Forget(v, name) })
 }
 
-// bind proposes, in order, the changes that plan returns for the current catalog. Revocations that
-// follow each other go in batches, because a new standby copies those of all past tenants.
+// bind proposes, in order, the changes that plan returns for the current catalog. Consecutive
+// revocations are proposed as one batch, because a new standby copies the revocations of all past
+// tenants.
 func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
@@ -91,7 +97,7 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 	return nil
 }
 
-// isRevocation reports whether c revokes certificates, and so is no step of a binding.
+// isRevocation reports whether c really revokes certificates, as opposed to storing a binding.
 func isRevocation(c catalog.Change) bool {
 	revoke, ok := c.(catalog.Revoke)
 	return ok && !certauth.IsRecord(revoke.Revocation)
@@ -110,7 +116,8 @@ func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Ce
 	return nil
 }
 
-// pinClients comes before a keyspace is deleted or withdraws trust. The caller has caught up with
+// pinClients stores the bindings that keep the clients of keyspace id from landing in another
+// keyspace. Call it before the keyspace is deleted or withdraws trust, and after catching up with
 // group 0.
 func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	plan := func(v *catalog.View) []catalog.Change {
@@ -123,8 +130,9 @@ func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	return a.bind(ctx, plan)
 }
 
-// beforeDelete is pinClients, and also records whether the keyspace is in use. A full list of
-// revocations does not stop the deletion for that.
+// beforeDelete is pinClients, and also records whether a Keyspace resource of Kubernetes still uses
+// the keyspace. If the list of revocations has no room for that record, the deletion goes ahead
+// without it.
 func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	if err := a.pinClients(ctx, id); err != nil {
 		return err
@@ -143,8 +151,8 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	return nil
 }
 
-// hostOfKeyspace returns a host that this node's certificate spells out and that selects the
-// keyspace of this name, or "".
+// hostOfKeyspace returns a host name that is listed in this node's certificate and that selects the
+// keyspace of this name, or "" if there is none.
 func (a *Admin) hostOfKeyspace(name string) string {
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
 	for _, host := range hosts {

@@ -13,12 +13,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// precedence records the commands that bulk plans yield to, and until when. Bulk placements require
-// no topology version, so the leader of group 0 checks them as they enter its log (ADR 0012).
+// precedence keeps bulk plans from overriding other commands, such as an operator's (ADR 0012). An
+// ordinary placement requires a version of the topology, and is refused if it is stale. Bulk
+// placements require none. So the leader of group 0 notes here the other commands as they enter its
+// log (Vet), and holds back the bulk placements that would conflict with them (submit).
 type precedence struct {
-	mu     sync.Mutex
-	groups map[wire.GroupID]time.Time // placements that may not be applied yet
-	// a change of a node's state, which needs the topology's version to stand still
+	mu sync.Mutex
+	// for each group, until when another placement of it may be unapplied
+	groups map[wire.GroupID]time.Time
+	// nodes is the time until which all bulk placements are held back, because a change of a node's
+	// state needs the topology's version to stand still.
 	nodes time.Time
 }
 
@@ -44,7 +48,8 @@ func (s *Steward) Vet(command []byte) error {
 	case catalog.RaiseLevel:
 		return s.validateRaise(c, c.To)
 	case catalog.PlaceGroup:
-		if c.IfVersion != 0 { // a bulk placement has none, and comes here with p.mu held
+		// a bulk placement has no version, and comes here from submit with p.mu held
+		if c.IfVersion != 0 {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.groups[c.ID] = time.Now().Add(yieldFor)
@@ -57,7 +62,8 @@ func (s *Steward) Vet(command []byte) error {
 	return nil
 }
 
-// expire forgets old placements. A barrier must follow, so that the catalog shows them.
+// expire forgets the placements whose time is over. A barrier must follow, so that the catalog
+// shows them.
 func (p *precedence) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +72,8 @@ func (p *precedence) expire(now time.Time) {
 	})
 }
 
-// Outdated reports whether v places a group otherwise than the view that a was planned on.
+// Outdated reports whether the placement of group id in v differs from that in the view on which
+// the commands were planned.
 func (a PlaceAll) Outdated(v *catalog.View, id wire.GroupID) bool {
 	was, _ := a.From.FindGroup(id)
 	g, _ := v.FindGroup(id)
@@ -77,7 +84,7 @@ func (a PlaceAll) Outdated(v *catalog.View, id wire.GroupID) bool {
 func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	for batch := range slices.Chunk(a.Commands, maxProposing) {
 		s.precedence.expire(time.Now())
-		// it also applies what earlier leaders accepted
+		// The barrier also applies the commands that earlier leaders have accepted.
 		err := s.cfg.Engine.Barrier(ctx, wire.MetadataGroup)
 		if err != nil {
 			return err
@@ -92,8 +99,9 @@ func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	return nil
 }
 
-// submit queues the placements that override no other. It holds the lock, so a command that has not
-// been validated comes after them.
+// submit queues the placements that override no other command, and returns a function for each that
+// waits for its result. It holds the lock throughout, so a command that has not passed Vet yet
+// enters the log after them.
 func (s *Steward) submit(ctx context.Context, a PlaceAll) (waits []func() error) {
 	p := &s.precedence
 	p.mu.Lock()

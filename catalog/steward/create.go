@@ -94,6 +94,7 @@ type sharedChooser struct {
 	chooser *placement.Chooser
 }
 
+// enter registers a call until leave is called. The chooser is dropped when the last call leaves.
 func (b *sharedChooser) enter() (leave func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,6 +109,8 @@ func (b *sharedChooser) enter() (leave func()) {
 	}
 }
 
+// next chooses the members of one more group. It starts a new chooser if the nodes, the settings or
+// the conditions have changed.
 func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind string) catalog.CreateGroup {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -117,9 +120,9 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 	return b.chooser.Next(kind)
 }
 
-// newGroup chooses the members of a new group, and refuses one that could elect no leader. If this
-// node does not even reach a majority of group 0, it may be the one that is partitioned, and leaves
-// the answer to its proposal.
+// newGroup chooses the members of a new group, and refuses a group that could elect no leader. But
+// if this node does not even reach a majority of group 0, it may itself be cut off. Then it does
+// not refuse, and lets the proposal succeed or fail.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
 	conditions := placement.Conditions{
 		Down:  placement.Down(v, s.alive()),

@@ -9,11 +9,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Observation is what a node knows when its reconciler (the Steward) decides what to do.
+// Observation is what a node knows when its steward decides what to do. It is the input of Decide.
 type Observation struct {
 	Self wire.NodeID
 	View *catalog.View
-	// Groups are those to decide on, sorted; nil means all. Replicas and the orphans need to cover
+	// Groups are the groups to decide on, sorted; nil means all. Replicas and Strays need to cover
 	// only these.
 	Groups   []wire.GroupID
 	Replicas []Replica
@@ -47,8 +47,8 @@ type Decision struct {
 	// Tasks are in order of priority. Of several with the same key, a Schedule starts only
 	// the first.
 	Tasks []Task
-	// Waiting are groups to requeue: they may need a task later, even if nothing that the work
-	// queue (Agenda) watches changes.
+	// Waiting are the groups to examine again later. They may need a task even if nothing changes
+	// that the work queue (Agenda) watches.
 	Waiting []wire.GroupID
 	// Balanced is the latest version of the topology that needed no new placements. It saves
 	// planning that version again.
@@ -61,15 +61,15 @@ type Decision struct {
 // reads no clock. Steward.Run and the host simulator both carry out its tasks.
 func Decide(o *Observation) Decision {
 	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
-	// requeue the orphans of deleted groups until their files are removed
+	// Keep examining the orphans of deleted groups until their files are removed.
 	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
-		// the node that closed it may have failed since
+		// Closing a group is the first step of deleting it. The node that closed it may have failed
+		// since, so every replica proposes the second step.
 		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted {
-			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", Propose{catalog.DeleteGroup{
-				ID: r.Group,
-			}}))
+			deletion := Propose{catalog.DeleteGroup{ID: r.Group}}
+			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", deletion))
 		}
 		if r.Out { // out of service; it may turn out to be corrupt later
 			d.Waiting = append(d.Waiting, r.Group)
@@ -89,8 +89,8 @@ func Decide(o *Observation) Decision {
 	return d
 }
 
-// plan adds to d what the leader of group 0 has to propose. Load comes last, when the groups have
-// all else that they need.
+// plan adds to d the placements that the leader of group 0 has to propose. It rebalances for load
+// only when the groups need no other change.
 func (o *Observation) plan(d *Decision) {
 	placeAll := func(what string, a Action) {
 		d.Tasks = append(d.Tasks, Task{
@@ -149,7 +149,8 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 
 	for _, c := range placement.Ended(scope, o.Self, here) {
 		c.Generation = o.View.Identity.Generation
-		// An earlier removal may not be durable yet. Removing again waits for it.
+		// Remove the replica again before reporting, which waits until an earlier removal is
+		// durable.
 		tasks = append(tasks, groupTask(c.ID, "report that the local replica is removed", RemoveReplica{}, Propose{c}))
 	}
 
@@ -238,8 +239,8 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 		return []Task{groupTask(r.Group, "report the members", Barrier{}, Propose{report})}
 	case placement.Change:
 		if g, _ := o.View.FindGroup(r.Group); len(g.Lost) > 0 {
-			// Another voter may have failed a moment ago. The barrier shows a majority before a
-			// removal goes into the log.
+			// Another voter may have failed a moment ago. The barrier proves that the group has a
+			// majority before a removal goes into its log.
 			return []Task{groupTask(r.Group, "change the members", Barrier{}, ChangeMembers{step.Changes})}
 		}
 		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}

@@ -15,10 +15,10 @@ import (
 // while keys are routed to the group.
 //
 // The group is first closed through its own log, so that it acknowledges nothing after the call.
-// That takes a majority of its voters. Without one the error is CodeUnsafe, or CodeUnknownOutcome
-// if the group may still close. The replicas of a closed group finish the deletion by themselves;
-// until then a node with such a replica answers a repeated call with CodeUnknownOutcome too. A
-// group that is out of service on a majority needs no closing.
+// That takes a majority of its voters. Without a majority the error is CodeUnsafe, or
+// CodeUnknownOutcome if the group may still close. The replicas of a closed group finish the
+// deletion automatically; until then a node with such a replica answers a repeated call with
+// CodeUnknownOutcome too. A group that is out of service on a majority needs no closing.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Gently))
 }
@@ -121,14 +121,16 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 	if err == nil {
 		return a.unlessClosed(id, a.deleteGroup(ctx, id, how))
 	}
-	if last, known := a.s.cfg.Meta.View().NameHolder(name); known { // group 0 did not answer
+	// group 0 did not answer, so go by the local catalog
+	if last, known := a.s.cfg.Meta.View().NameHolder(name); known {
 		return a.unlessClosed(last, err)
 	}
 	return err
 }
 
-// unlessClosed returns the error of a deletion, unless the replica here has seen an earlier one
-// close the group. A refusal would then suggest that the group still exists.
+// unlessClosed returns err, the error of a deletion, unless this node's replica shows that an
+// earlier deletion has closed the group. A plain refusal would then suggest that the group still
+// exists, so the error is closedNotDeleted instead.
 func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
 		return err
@@ -142,8 +144,8 @@ func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	return err
 }
 
-// closedNotDeleted is the error of a deletion whose group is closed, but which group 0 has not
-// taken because of cause.
+// closedNotDeleted is the error of a deletion that has closed the group, but that group 0 has not
+// applied because of cause.
 func closedNotDeleted(id wire.GroupID, cause error) error {
 	return &wire.Error{
 		Code:   wire.CodeUnknownOutcome,
@@ -167,8 +169,8 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
-	// Closing cannot be undone, so it is not begun on an old catalog or while group 0 could not
-	// finish the deletion.
+	// Closing cannot be undone. Catching up first makes sure that the catalog is current, and that
+	// group 0 is able to finish the deletion.
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}
@@ -177,7 +179,8 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := deletable(v, id); err != nil {
 		return err
 	}
-	if g, found := v.FindGroup(id); !found || g.Deleted { // an import has acknowledged nothing
+	// no closing: an import has acknowledged nothing
+	if g, found := v.FindGroup(id); !found || g.Deleted {
 		return a.decideAndPropose(ctx, decide)
 	}
 	if err := a.beforeDelete(ctx, id); err != nil {

@@ -2,21 +2,25 @@
 // destroys replicas and takes the next membership step of each group that the node leads. On the
 // leader of group 0 it also plans placements.
 //
-// The reconciler stores nothing. It finds unfinished work again in the catalog and in the groups'
+// The steward stores nothing. It finds unfinished work again in the catalog and in the groups'
 // memberships, so a crash at any step only costs time. Its decisions are plain functions, which the
 // host simulator calls too.
 //
-// Host.newSteward in the root package shows how a node creates its reconciler.
+// Host.newSteward in the root package shows how a node creates its steward.
 //
 // # Files
 //
 // The control loop:
 //
-//	steward.go, task.go  the loop, and the tasks that it runs; ports.go: what it needs of a node; limits.go
-//	decide.go            Decide lists all that a node has to do now, by the rules of package placement
+//	steward.go, task.go  the loop, and the tasks that it runs
+//	ports.go             what it needs of a node
+//	limits.go            limits and intervals
+//	decide.go            Decide lists all that a node has to do now, by the rules of package
+//	                     placement
 //	agenda.go            the work queue of Decide: the groups that changed or are unfinished
 //	bulk.go              proposing the plans of a large cluster
-//	absences.go          which nodes are down, and for how long; zone.go: registering this node's zone
+//	absences.go          which nodes are down, and for how long
+//	zone.go              registering this node's zone
 //	probation.go         which nodes keep failing, and get no leaderships until they stay up
 //	loadpoll.go          asking the nodes for their load, and answering that
 //
@@ -27,9 +31,11 @@
 //	missing.go             what a restore has not brought back
 //	standby.go             the declaration of a standby, and the access that it copies
 //	keyspace.go            keyspaces; etcdfile.go: import and export; restore.go: restore and copy
-//	access.go, revoke.go   trust and revocations; binding.go: keeping clients with their keyspace when those change
+//	access.go, revoke.go   trust and revocations
+//	binding.go             keeping clients with their keyspace when those change
 //	settings.go            settings; dryrun.go: the checks of a change alone
-//	upgrade.go             raising the upgrade level; levelcheck.go: refusing what needs a higher one
+//	upgrade.go             raising the upgrade level
+//	levelcheck.go          refusing what needs a higher one
 //
 // Joining:
 //

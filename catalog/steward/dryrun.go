@@ -8,6 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
+// tableOf returns the settings that apply to g: the cluster's for group 0, and otherwise a
+// keyspace's.
 func tableOf(g *catalog.Group) map[string]setting {
 	if g.ID == wire.MetadataGroup {
 		return clusterSettings

@@ -20,7 +20,7 @@ import (
 // has one.
 func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	if _, err := os.Stat(filepath.Join(tlsDir, pki.NodeFile)); !errors.Is(err, fs.ErrNotExist) {
-		return nil // loading it will report what is wrong with it
+		return nil // if the certificate is unusable, loading it will report that
 	}
 	t, err := pki.ParseJoinToken(token)
 	if err != nil {
@@ -37,8 +37,8 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 		return err
 	}
 	if u, err := url.Parse(j.EtcdAddr); err == nil && u.Hostname() != "" && u.Hostname() != host {
-		// A host that no certificate can have must not keep the node out. The etcd port warns that
-		// it is missing.
+		// Ask for the etcd port's host too, if a certificate can have it. An invalid host must not
+		// keep the node out; the etcd port warns if its host is missing from the certificate.
 		if wider, err := pki.NewRequest(j.Cluster, j.Node, []string{host, u.Hostname()}); err == nil {
 			key = wider
 		}
@@ -73,7 +73,7 @@ func (j *Joiner) Enter(
 		err = c.Join(start.Identity, start.View)
 	}
 	if err != nil {
-		// a superseded directory keeps its marker file, so the next start joins again
+		// A superseded directory keeps its marker file, so the next start joins again.
 		return start.Identity, err
 	}
 	return start.Identity, birth.Unmark(dir)

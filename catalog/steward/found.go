@@ -83,7 +83,7 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 	go func() {
 		defer close(written)
 		err := guard.Call(func() error { return write(w) })
-		if err != nil { // a bare io.EOF would pass for the end of the state
+		if err != nil { // wrap it: a bare io.EOF would pass for the end of the state
 			err = fmt.Errorf("write the existing state: %w", err)
 		}
 		w.CloseWithError(err)
@@ -104,9 +104,10 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 // onlyOfKind marks a state that may become a group only if there is none of its kind.
 type onlyOfKind struct{ Staged }
 
-// awaitTurn waits until no import of the kind has an id below id. It returns errAlreadyCreated if
-// there is a group of the kind. Group 0 reserves ids in rising order, so of two imports the later
-// one sees the earlier one, or the group that it has become.
+// awaitTurn makes concurrent imports of one kind take turns, so that only one creates a group. It
+// waits until no import of the kind has an id below id, and returns errAlreadyCreated if there is a
+// group of the kind. Group 0 reserves ids in rising order, so of two imports the later sees the
+// earlier, or the group that it has become.
 func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) error {
 	if err := s.retry(ctx, func() error { return s.cfg.Meta.CatchUp(ctx) }); err != nil {
 		return err

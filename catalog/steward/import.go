@@ -69,8 +69,9 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	})
 }
 
-// importStaged creates a group from state, with i's kind and name, and until as in
-// catalog.EndImport. Once it exists, await is called.
+// importStaged creates a group from state, with the kind and name in i. until is as in
+// catalog.EndImport. Once the group exists, importStaged calls await, which waits for as many
+// voters as the caller needs.
 func (a *Admin) importStaged(
 	ctx context.Context,
 	i catalog.Import,
@@ -78,10 +79,11 @@ func (a *Admin) importStaged(
 	state Staged,
 	await func(wire.GroupID) error,
 ) (wire.GroupID, error) {
-	defer func() { _ = state.Discard() }() // the next start removes orphaned files
-	i.Node, i.Token = a.s.cfg.Self, uint64(birth.NewGeneration())
+	defer func() { _ = state.Discard() }() // if this fails, the next start removes the files
+	i.Node = a.s.cfg.Self
+	i.Token = uint64(birth.NewGeneration())
 	a.s.setImportRunning(i.Token, true)
-	defer func() { a.s.touch(i.ID) }() // a failed import leaves files
+	defer func() { a.s.touch(i.ID) }() // have Decide remove the files of a failed import
 	defer a.s.setImportRunning(i.Token, false)
 	if err := a.s.importState(ctx, &i, until, state); err != nil {
 		return 0, err
@@ -158,7 +160,8 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 		}
 	}
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
-		// free the name for the caller's next attempt; if this fails, Decide does it a moment later
+		// Free the name for the caller's next attempt. If this fails, Decide cancels the import a
+		// moment later.
 		if i.Name != "" {
 			_, _ = s.propose(ctx, catalog.EndImport{ID: i.ID, Token: i.Token})
 		}
@@ -252,7 +255,7 @@ func (s *Steward) proposeUntilDone(ctx context.Context, c catalog.Change) (r cat
 	return r, err
 }
 
-// retry repeats do while ImportRetries allows it, until ctx ends or the reconciler stops. It
+// retry repeats do while ImportRetries allows it, until ctx ends or the steward stops. It
 // returns the last error.
 func (s *Steward) retry(ctx context.Context, do func() error) error {
 	backoff := time.NewTicker(ImportPause)

@@ -15,12 +15,12 @@ var errNeedsUpgrade = &wire.Error{
 	Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
 }
 
-// reachLevelFor makes sure that the cluster has the level that c needs. Every command that the
-// reconciler proposes passes through here.
+// reachLevelFor makes sure that the cluster has the upgrade level that c needs. Every command that
+// the steward proposes passes through here.
 //
-// Raising the level cannot be undone, so a command that would fail or change nothing must not cause
-// one. For such a command the result is what group 0 would answer, and there is nothing left to
-// propose. Otherwise the result is zero.
+// Raising the level cannot be undone, so a command that would fail or change nothing must not raise
+// it. For such a command, reachLevelFor returns what group 0 would answer, and the caller must not
+// propose it. Otherwise the result is zero.
 func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.Result, error) {
 	if deletion, ok := c.(catalog.DeleteGroup); ok {
 		s.raiseLevelForDelete(ctx, deletion.ID)
@@ -42,9 +42,10 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 	return catalog.Result{}, s.Admin().RequireLevel(ctx, needed, what)
 }
 
-// raiseLevelForDelete takes the cluster to level 3 before a keyspace is deleted, because only then
-// does the catalog remember its name. That is left out in a cluster that version 0.2 has
-// bootstrapped, which may want to downgrade. A deletion does not depend on it.
+// raiseLevelForDelete tries to take the cluster to level 3 before a keyspace is deleted, because
+// only from that level on does the catalog remember the deleted name. It skips a cluster that
+// version 0.2 has bootstrapped, whose operator may want to downgrade. The deletion goes ahead even
+// if raising the level fails.
 func (s *Steward) raiseLevelForDelete(ctx context.Context, id wire.GroupID) {
 	if v := s.cfg.Meta.View(); v.AfterVersion02() && v.NameOf(id) != "" {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
@@ -66,9 +67,9 @@ func tryOn(v *catalog.View, c catalog.Change) (catalog.Result, error) {
 	return catalog.ParseResult(results[0])
 }
 
-// validateLevel keeps a command above the cluster's level out of group 0's log, whichever way it
-// has come. The error has CodeNotApplied and so may be retried, because a new leader may have yet
-// to apply the new level.
+// validateLevel keeps a command above the cluster's level out of group 0's log, whoever has
+// proposed it. The error has CodeNotApplied and so may be retried, because a new leader may have
+// yet to apply the new level.
 func (s *Steward) validateLevel(c catalog.Change) error {
 	if needed, what := catalog.LevelOf(c); needed > s.cfg.Meta.View().Level() {
 		return &wire.Error{Code: wire.CodeNotApplied, Detail: s.cfg.Meta.View().Level().TooLowFor(needed, what)}
@@ -76,7 +77,8 @@ func (s *Steward) validateLevel(c catalog.Change) error {
 	return nil
 }
 
-// requireSetting refuses a setting that waits for the operator to finalize an upgrade.
+// requireSetting refuses a setting that is available only after the operator has finalized an
+// upgrade.
 func requireSetting(v *catalog.View, name string) error {
 	needed, _ := level.OfSetting(name)
 	return v.Require(needed, "the setting "+name)

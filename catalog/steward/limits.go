@@ -7,7 +7,7 @@ import "time"
 // every node is a member of group 0.
 const MaxNodes = 128
 
-// Limits and intervals of a reconciler.
+// Limits and intervals of a steward.
 const (
 	// maxTasks bounds the running tasks. Tasks that run together share commits and messages.
 	maxTasks = 512
@@ -25,13 +25,13 @@ const (
 	// backoffAfterTransfer is the backoff after transfers that keep failing: a leader takes no
 	// proposals while it tries.
 	backoffAfterTransfer = 10 * time.Second
-	// LookEvery is the interval at which a reconciler checks unfinished groups again, and at which
+	// LookEvery is the interval at which a steward checks unfinished groups again, and at which
 	// a large cluster is planned.
 	LookEvery = 200 * time.Millisecond
 	// WeighEvery is the interval at which the leader of group 0 asks the nodes for their load, and
-	// so how often anything moves for that.
+	// so at which it rebalances.
 	WeighEvery = 10 * time.Second
-	// batchDelayPerGroup, times the number of groups, is how long a reconciler of a large cluster
+	// batchDelayPerGroup, times the number of groups, is how long a steward of a large cluster
 	// lets changes accumulate after a pass. Each commit of the catalog copies the table of groups,
 	// so a larger table needs larger batches.
 	batchDelayPerGroup = 4 * time.Microsecond
@@ -42,9 +42,10 @@ const (
 	// maxEarlyWait is how long the first nodes that are back from an outage wait for the others
 	// before replicas move to them.
 	maxEarlyWait = 5 * time.Minute
-	// A node that has failed twice must stay up for firstProbation peer timeouts (Config.Silence).
-	// That doubles with each further failure, up to maxProbation times. A node that stays up for
-	// that long has a clean record again.
+	// A node that has failed twice is on probation: it must stay up for firstProbation peer
+	// timeouts (Config.Silence) before it is given leaderships. The period doubles with each
+	// further failure, up to maxProbation peer timeouts. A node that stays up for that long has a
+	// clean record again.
 	firstProbation = 30
 	maxProbation   = 600
 
@@ -60,7 +61,7 @@ const (
 	// that its process is alive.
 	alivePeerTimeouts = 3
 	// maxAttempts bounds how often a command is decided again because the topology changed
-	// meanwhile. Each group adds one.
+	// meanwhile. Administrative commands get one more attempt for each group.
 	maxAttempts = 16
 	// catchUpPeerTimeouts is how many peer timeouts (Config.Silence) a node tries to catch up
 	// before it refuses a call: enough for an election.
@@ -69,8 +70,8 @@ const (
 	// command's next attempt.
 	yieldFor = time.Second
 
-	// reservedRevocations are the last places in the list of revocations, which routine work leaves
-	// to a certificate that has leaked.
+	// reservedRevocations is the number of places in the list of revocations that routine work
+	// leaves free, so that a leaked certificate can still be revoked.
 	reservedRevocations = 100
 	// tokenTTL is how long a join token is valid, long enough to carry it from one terminal to
 	// another.

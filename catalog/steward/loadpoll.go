@@ -13,25 +13,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Gauge measures the load of this node, and reaches the others. It is safe for concurrent use.
+// Gauge measures the load of this node, and asks other nodes for theirs. Every WeighEvery, the
+// leader of group 0 collects a reading from each node, and rebalances by them. A Gauge is safe for
+// concurrent use.
 type Gauge interface {
 	// TakeWork returns the requests that each group has had at this node since the last call.
 	TakeWork() map[wire.GroupID]int64
 	// Room returns the free space (by how many bytes this node's files may grow), and the sizes of
 	// its replicas.
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
-	// Ask has Steward.ServeWeighing of a node, which may be this one, answer a request.
+	// Ask sends request to the Steward.ServeWeighing of a node, which may be this one, and returns
+	// the reply.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
 	// Relieved is called with the rebalancing moves that this node has proposed. It must not block.
 	Relieved(placement.Relief)
 }
 
-// loadRequest is the request for a node's placement.Reading. It carries what every node needs to
-// know of the last round: to place new groups, and to go on if it becomes the leader of group 0.
+// loadRequest asks a node for its placement.Reading. It also carries the results of the last round
+// (see placement.Conditions). Every node needs those to place new groups, and to carry on if it
+// becomes the leader of group 0.
 type loadRequest struct {
 	Tight  []wire.NodeID
 	Shifts []placement.Shift
-	// UpdateOnly asks for no reading.
+	// UpdateOnly says that the request only passes on those results, and wants no reading.
 	UpdateOnly bool
 }
 
@@ -53,35 +57,36 @@ type loadState struct {
 	// planned since it was measured.
 	load         *placement.Load
 	loadReported bool
-	// readAt is when this node last read its request counters, and filling what it found on its
-	// disk then.
+	// readAt is when this node last read its request counters. filling says whether its disk was
+	// filling then.
 	readAt  time.Time
 	filling bool
-	// measuring is held while this node measures its disk, so that one which hangs costs one
-	// goroutine.
+	// measuring is held while this node measures its disk, so that a disk which hangs blocks only
+	// one goroutine.
 	measuring sync.Mutex
 }
 
-func (w *loadState) current() loadRequest {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.loadRequest
+func (state *loadState) current() loadRequest {
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	return state.loadRequest
 }
 
-func (w *loadState) change(do func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+// change calls do with the lock held.
+func (state *loadState) change(do func()) {
+	state.mu.Lock()
+	defer state.mu.Unlock()
 	do()
 }
 
 // observe adds what is known of the load to o.
-func (w *loadState) observe(o *Observation) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	o.Conditions.Tight = w.Tight
-	o.Conditions.Shifts = w.Shifts
-	o.Conditions.Load = w.load
-	o.Weighed = w.loadReported
+func (state *loadState) observe(o *Observation) {
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	o.Conditions.Tight = state.Tight
+	o.Conditions.Shifts = state.Shifts
+	o.Conditions.Load = state.load
+	o.Weighed = state.loadReported
 }
 
 // Filling reports whether this node's disk had too little space for the size of its replicas at the
@@ -93,7 +98,8 @@ func (s *Steward) Filling() bool {
 }
 
 // rebalance proposes one round of rebalancing moves, and sends all nodes the shifts that result
-// from them. It runs as the plan's task, so no plan sees the moves without their shifts.
+// from them (placement.Shift). It runs under PlanKey, so no plan sees the moves without
+// their shifts.
 func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 	err := s.placeAll(ctx, a.PlaceAll)
 	if err == nil {
@@ -111,15 +117,19 @@ func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 // pollLoad asks all nodes for their load every WeighEvery, while this node leads group 0.
 func (s *Steward) pollLoad(ctx context.Context) {
 	var aggregator placement.Scales
-	w := &s.loadState
+	state := &s.loadState
 	for ticks.Sleep(ctx, WeighEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			aggregator = placement.Scales{}
-			w.change(func() { w.load, w.loadReported = nil, false })
+			state.change(func() { state.load, state.loadReported = nil, false })
 			continue
 		}
 		load, lowOnSpace := aggregator.Weigh(s.gatherReadings(ctx))
-		w.change(func() { w.load, w.loadReported, w.Tight = load, load != nil, lowOnSpace })
+		state.change(func() {
+			state.load = load
+			state.loadReported = load != nil
+			state.Tight = lowOnSpace
+		})
 		if load != nil {
 			s.Wake()
 		}
@@ -181,17 +191,17 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 
-	w := &s.loadState
+	state := &s.loadState
 	if from != s.cfg.Self {
-		w.change(func() { w.Tight, w.Shifts = update.Tight, update.Shifts })
+		state.change(func() { state.Tight, state.Shifts = update.Tight, update.Shifts })
 	}
 	if update.UpdateOnly {
 		return nil, nil
 	}
-	if !w.measuring.TryLock() {
+	if !state.measuring.TryLock() {
 		return nil, &wire.Error{Code: wire.CodeStorage, Detail: "the last disk check has not finished"}
 	}
-	defer w.measuring.Unlock()
+	defer state.measuring.Unlock()
 
 	work := s.takeWork()
 	freeBytes, sizes, err := s.cfg.Gauge.Room()
@@ -199,18 +209,20 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 		return nil, &wire.Error{Code: wire.CodeStorage, Cause: err}
 	}
 	reading := placement.NewReading(freeBytes, work, sizes)
-	w.change(func() { w.filling = reading.Filling() })
+	state.change(func() { state.filling = reading.Filling() })
 	return loadService.Reply.Encode(&reading), nil
 }
 
-// takeWork returns the requests that each group has had here since the last call, by the minute.
+// takeWork returns the rate of requests of each group at this node since the last call, in requests
+// a minute.
 func (s *Steward) takeWork() map[wire.GroupID]int64 {
-	w, work := &s.loadState, s.cfg.Gauge.TakeWork()
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	work := s.cfg.Gauge.TakeWork()
+	state := &s.loadState
+	state.mu.Lock()
+	defer state.mu.Unlock()
 	// If two leaders ask one after the other, a few requests must not look like a high rate.
-	elapsed := max(time.Since(w.readAt), WeighEvery/2)
-	w.readAt = time.Now()
+	elapsed := max(time.Since(state.readAt), WeighEvery/2)
+	state.readAt = time.Now()
 	for id, requests := range work {
 		work[id] = int64(float64(requests) / elapsed.Minutes())
 	}

@@ -11,8 +11,8 @@ import (
 
 // NoteMissing records that a restore has not brought back some properties of a keyspace, or of the
 // cluster if the name is empty. Status reports them until they are set. It first removes the
-// records of the properties named in back. It needs upgrade level 5, and is exported for flotilla's
-// own packages, as are the next two functions.
+// records of the properties named in back, which are not missing any more. It needs upgrade level
+// 5, and is exported for flotilla's own packages, as are the next two functions.
 func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []catalog.Missing, back ...string) error {
 	if err := catalog.CheckKeyspaceName(keyspace); err != nil && keyspace != "" {
 		return badRequest("%v", err)
@@ -34,20 +34,22 @@ func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []cata
 	})
 }
 
-// SettleMissing is called after an operator has set the named properties, even to the values that
-// they had. They are then no longer missing. If none was, nothing is proposed.
+// SettleMissing records that the named properties are not missing any more. Call it after an
+// operator has set them, even to the values that they had. If none of them was missing, it proposes
+// nothing.
 func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...string) error {
 	meta, _ := a.s.cfg.Meta.View().FindGroup(wire.MetadataGroup)
-	if !slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
+	named := func(m catalog.Missing) bool {
 		return m.Keyspace == keyspace && slices.Contains(names, m.Name)
-	}) {
+	}
+	if !slices.ContainsFunc(meta.Missing, named) {
 		return nil
 	}
 	return a.NoteMissing(ctx, keyspace, nil, names...)
 }
 
-// SettingOf returns the value that Admin.SetKeyspace takes to give a keyspace the setting name as
-// it is in w. It is empty if there is no such setting.
+// SettingOf returns the setting name of w as the text that Admin.SetKeyspace takes. It is empty if
+// there is no such setting.
 func SettingOf(w catalog.Wishes, name string) string {
 	s, found := keyspaceSettings[name]
 	if !found {

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Engine is the part of the multi-Raft engine that a reconciler uses. It is safe for concurrent
+// Engine is the part of the multi-Raft engine that a steward uses. It is safe for concurrent
 // use. Errors are *wire.Error.
 type Engine interface {
 	// Held returns the groups that have a replica or a snapshot on this node. A group may be
@@ -62,7 +62,7 @@ type Replica struct {
 	Closed bool
 }
 
-// Meta is group 0 as a reconciler uses it. Steward.Vet must be the Vet of that group.
+// Meta is group 0 as a steward uses it. Steward.Vet must be the Vet of that group.
 type Meta interface {
 	birth.Meta
 	// CatchUp returns once this node has applied all that was committed before the call.

@@ -12,7 +12,7 @@ import (
 // election, and each new leader resets the TTLs of the leases. So a peer that has failed twice must
 // stay up for a while before this node hands it a leadership.
 //
-// Every node judges by what it sees itself, so this needs no group 0. It is safe for
+// Every node judges by what it sees itself, so probation works without group 0. It is safe for
 // concurrent use.
 type probation struct {
 	mu    sync.Mutex
@@ -51,27 +51,29 @@ func (p *probation) observe(
 		}
 	}
 
-	for n, c := range p.peers {
+	for n, peer := range p.peers {
 		incarnation, up := connected[n]
 		switch {
 		case !up:
-			c.up = false
-			c.mayBeLocal = c.mayBeLocal || len(connected) == 0
-		case incarnation != c.incarnation || !c.up && !c.mayBeLocal:
-			*c = peerHistory{
+			peer.up = false
+			peer.mayBeLocal = peer.mayBeLocal || len(connected) == 0
+		case incarnation != peer.incarnation || !peer.up && !peer.mayBeLocal:
+			// The peer has restarted, or is back from an outage of its own.
+			*peer = peerHistory{
 				incarnation: incarnation,
 				up:          true,
 				upSince:     now,
-				failures:    c.failures + 1,
+				failures:    peer.failures + 1,
 			}
-		case !c.up:
-			c.up, c.mayBeLocal = true, false
-		case now.Sub(c.upSince) >= maxProbation*peerTimeout:
-			c.failures = 0
+		case !peer.up:
+			// The peer is back, and the outage may have been this node's.
+			peer.up, peer.mayBeLocal = true, false
+		case now.Sub(peer.upSince) >= maxProbation*peerTimeout:
+			peer.failures = 0
 		}
 
-		c.flapping = up && now.Sub(c.upSince) < c.probationPeriod(peerTimeout)
-		if c.flapping {
+		peer.flapping = up && now.Sub(peer.upSince) < peer.probationPeriod(peerTimeout)
+		if peer.flapping {
 			flapping = append(flapping, n)
 		}
 	}
@@ -80,12 +82,12 @@ func (p *probation) observe(
 }
 
 // probationPeriod returns how long the peer must stay up. A single restart costs nothing.
-func (c *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duration {
-	if c.failures < 2 {
+func (peer *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duration {
+	if peer.failures < 2 {
 		return 0
 	}
 	const enoughDoublings = 10
-	return min((firstProbation*peerTimeout)<<min(c.failures-2, enoughDoublings), maxProbation*peerTimeout)
+	return min((firstProbation*peerTimeout)<<min(peer.failures-2, enoughDoublings), maxProbation*peerTimeout)
 }
 
 // Flapping returns the peers that are on probation after three failures or more, sorted. Two may
@@ -93,8 +95,8 @@ func (c *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duration {
 func (s *Steward) Flapping() (nodes []wire.NodeID) {
 	s.probation.mu.Lock()
 	defer s.probation.mu.Unlock()
-	for n, c := range s.probation.peers {
-		if c.flapping && c.failures > 2 {
+	for n, peer := range s.probation.peers {
+		if peer.flapping && peer.failures > 2 {
 			nodes = append(nodes, n)
 		}
 	}

@@ -16,44 +16,42 @@ import (
 // itself, so it may still be connected. All its replicas are discarded, so every group needs a
 // quorum without it. That is checked twice: here against the connected nodes, and by group 0
 // against the lost replicas when it applies the command.
-func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceRequest) ([]byte, error) {
+func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
-	n, known := view.Topology.Find(q.Node)
-	if from == wire.NoNode ||
-		q.Node != from ||
-		q.Node == s.cfg.Self ||
-		q.Generation == 0 ||
-		!known ||
-		n.Generation == 0 {
+	n, known := view.Topology.Find(req.Node)
+	wellFormed := from != wire.NoNode && req.Node == from && req.Node != s.cfg.Self && req.Generation != 0
+	registered := known && n.Generation != 0
+	if !wellFormed || !registered {
 		return nil, &wire.Error{
 			Code:   wire.CodeBadRequest,
-			Detail: fmt.Sprintf("node %d cannot be replaced as node %d here", from, q.Node),
+			Detail: fmt.Sprintf("node %d cannot be replaced as node %d here", from, req.Node),
 		}
 	}
-	if view.Bars(q.Version) {
+	if view.Bars(req.Version) {
 		return nil, errNeedsUpgrade
 	}
 
 	done := codec.Marshal(&replaceReply{n.Addr}, joinVersion)
-	if n.Generation == q.Generation {
+	if n.Generation == req.Generation {
 		return done, nil
 	}
-	if q.Addr != n.Addr { // the node has moved, and this may be the directory that it left behind
+	// the node has moved, and the request may come from the directory that it left behind
+	if req.Addr != n.Addr {
 		if err := s.awaitDisconnected(ctx, n.ID, n.Generation); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := canReplace(view, q.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica); err != nil {
+	if err := canReplace(view, req.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica); err != nil {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
 	}
 	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: catalog.AdmitNode{
-		ID:         q.Node,
-		Generation: q.Generation,
+		ID:         req.Node,
+		Generation: req.Generation,
 		Old:        n.Generation,
 		Addr:       n.Addr,
 		HTTP:       n.HTTP,
-		Version:    q.Version,
+		Version:    req.Version,
 	}})
 	switch {
 	case err != nil:
@@ -61,19 +59,19 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceReque
 	case r.Outcome == catalog.RefusedRemoved:
 		return nil, &wire.Error{
 			Code:   wire.CodeUnsafe,
-			Detail: fmt.Sprintf("node %d was removed from the cluster", q.Node),
+			Detail: fmt.Sprintf("node %d was removed from the cluster", req.Node),
 		}
 	case r.Outcome.Refused():
 		return nil, &wire.Error{
 			Code:   wire.CodeOverloaded,
-			Detail: fmt.Sprintf("node %d cannot be replaced now: %s", q.Node, r.Outcome),
+			Detail: fmt.Sprintf("node %d cannot be replaced now: %s", req.Node, r.Outcome),
 		}
 	}
 	return done, nil
 }
 
-// canReplace is placement.CanReplace, and also counts the damage that node self knows of and the
-// catalog does not yet.
+// canReplace is placement.CanReplace, but also counts the damaged and refusing replicas that node
+// self knows of and that are not in the catalog yet.
 func canReplace(
 	v *catalog.View,
 	n, self wire.NodeID,
@@ -86,10 +84,13 @@ func canReplace(
 	var endangered []wire.GroupID
 	for g := range v.Live() {
 		r, here := replica(g.ID)
-		// a follower does not learn when a refusal has ended
-		asks := !r.Out && (r.Leads || r.Leaderless)
+		// Only a leader or a replica without one knows who refuses now. A follower does not learn
+		// when a refusal has ended.
+		knowsRefusals := !r.Out && (r.Leads || r.Leaderless)
 		serves := func(x wire.NodeID) bool {
-			return alive(x) && (x != self || !r.Damaged && !r.Stateless) && (!asks || !slices.Contains(r.Refusing, x))
+			brokenHere := x == self && (r.Damaged || r.Stateless)
+			refuses := knowsRefusals && slices.Contains(r.Refusing, x)
+			return alive(x) && !brokenHere && !refuses
 		}
 		if here && !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
 			endangered = append(endangered, g.ID)
@@ -122,9 +123,9 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 		return fmt.Errorf("replace the disk of node %d: there is no other node to take its data from", self.ID)
 	}
 
-	q := replaceRequest{Node: self.ID, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
+	req := replaceRequest{Node: self.ID, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
 	err := j.try(ctx, func(addr string) error {
-		reply, err := j.Ask(ctx, addr, q.append(nil))
+		reply, err := j.Ask(ctx, addr, req.append(nil))
 		view = withAddressOf(reply, view)
 		return err
 	})
@@ -137,8 +138,9 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	return nil
 }
 
-// withAddressOf returns view with the node's registered address from the reply to a replace, if the
-// reply has one. A view from before a move would have the node join under its old address.
+// withAddressOf returns view with this node's address replaced by the registered address in reply,
+// if reply is a valid replaceReply. With a view from before a move, the node would join under its
+// old address.
 func withAddressOf(reply []byte, view *catalog.View) *catalog.View {
 	var answer replaceReply
 	if codec.Unmarshal(reply, &answer, joinVersion) != nil || dialable(answer.Addr) != nil {

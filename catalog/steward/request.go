@@ -52,7 +52,7 @@ type admitReply struct {
 	View   catalog.View `record:"-"`
 }
 
-// certifyReply is the reply to certifyRequest, both PEM.
+// certifyReply is the reply to certifyRequest. Both fields are PEM.
 type certifyReply struct{ Certificate, Authority []byte }
 
 // replaceReply is the reply to replaceRequest: the address under which the node is registered.
@@ -75,18 +75,22 @@ func (q *certifyRequest) append(dst []byte) []byte {
 	return codec.Append(dst, q, joinVersion, kindCertify)
 }
 
-// readRequest reads an *admit, *replace or *certify.
+// readRequest decodes an *admitRequest, a *replaceRequest or a *certifyRequest.
 func readRequest(b []byte) (q any, err error) {
 	r := wire.NewReader(b)
 	fields := r.ArrayLen(maxText)
 	version := r.Uint()
 	kind := r.Uint()
-	q = map[uint64]any{
-		kindAdmit:              &admitRequest{},
-		kindAdmitWithKeyspaces: &admitRequest{Keyspaces: true},
-		kindReplace:            &replaceRequest{},
-		kindCertify:            &certifyRequest{},
-	}[kind]
+	switch kind {
+	case kindAdmit:
+		q = &admitRequest{}
+	case kindAdmitWithKeyspaces:
+		q = &admitRequest{Keyspaces: true}
+	case kindReplace:
+		q = &replaceRequest{}
+	case kindCertify:
+		q = &certifyRequest{}
+	}
 	if q == nil || version != joinVersion {
 		r.Fail("join request", wire.ErrInvalid)
 		return nil, r.Err()

@@ -28,25 +28,25 @@ const (
 
 // RestoreOptions say how Admin.RestoreKeyspace reads its input, and what it does to the name.
 type RestoreOptions struct {
-	// State says that the input is a stream of package mvcc/state, and no snapshot of etcd.
+	// State says that the input is a stream of package mvcc/state rather than a snapshot of etcd.
 	State bool
-	// Quota is in bytes. With 0, a state keeps its own, and a snapshot of etcd gets that of the
-	// keyspace which it replaces, or the default.
+	// Quota is in bytes. If it is 0, a state keeps its own quota, and a snapshot of etcd gets the
+	// quota of the keyspace that it replaces, or the default.
 	Quota int64
 	// Bump is added to the revision, and the history is then compacted there.
 	Bump int64
-	// Replace lets the result take the place of the keyspace with that name, whether that has a
-	// majority, or exists at all. The revision rises above every revision that the name has had, so
-	// every watcher has to list again.
+	// Replace lets the result take the place of the keyspace with that name. That keyspace need not
+	// have a majority, or exist at all. The revision rises above every revision that the name has
+	// had, so every watcher has to list again.
 	Replace bool
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter
 	// ones in the same order. The revision then falls even with Replace, so all clients of the
 	// keyspace must be restarted.
 	Renumber bool
-	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that the
-	// cluster no longer knows. The keyspace then keeps the saved link. If it follows a source, it
-	// keeps its revisions too. It needs State and Replace. The group that had the name must have
-	// lost voters for good, and is deleted.
+	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that is
+	// missing from the cluster's catalog. The keyspace then keeps the saved link. If it follows a
+	// source, it keeps its revisions too. Recover needs State and Replace. The group that had the
+	// name must have lost voters permanently, and is deleted.
 	Recover bool
 }
 
@@ -75,10 +75,10 @@ func (a *Admin) restorer() (Restorer, error) {
 }
 
 // RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the
-// new one is on its voters. The name then moves in one step, and the old one is kept for a day,
-// suspended, under a name that Imported.Notes gives. That needs every node to run a version after
-// 0.2, and such nodes cannot take part afterwards. An old keyspace whose majority cannot be
-// notified is kept until it is deleted.
+// new one is on its voters. The name then moves in one step. The old keyspace is kept for a day,
+// suspended, under a name that Imported.Notes gives; if its majority cannot be notified, it is kept
+// until it is deleted. Replacing needs every node to run a version after 0.2, and older nodes
+// cannot take part afterwards.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	restorer, err := a.restorer()
 	switch {
@@ -159,12 +159,14 @@ func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
 	return a.SettleMissing(ctx, "", property.Backup)
 }
 
-// derivedName returns name with a suffix, cut so that it is still a name.
+// derivedName returns name with a suffix. It shortens name as needed for a valid name of a
+// keyspace.
 func derivedName(name, suffix string) string {
 	const longest = 63
 	return strings.TrimRight(name[:min(len(name), longest-len(suffix))], "-") + suffix
 }
 
+// successorName returns a temporary name for the keyspace that is being built to replace name.
 func successorName(name string) string {
 	return derivedName(name, "-restoring-"+strings.ToLower(rand.Text()[:6]))
 }
@@ -189,21 +191,17 @@ func (a *Admin) ReplaceKeyspaceState(
 func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.GroupID, state io.Reader,
 	confirm func(ctx context.Context, successor wire.GroupID) error,
 ) (wire.GroupID, error) {
-	id, _, err := a.replaceState(
-		ctx,
-		name,
-		state,
-		func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
-			if err := confirm(ctx, successor); err != nil {
-				return 0, &wire.Error{
-					Code:   wire.CodeConflict,
-					Cause:  err,
-					Detail: "nothing was replaced",
-				}
+	holder := func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
+		if err := confirm(ctx, successor); err != nil {
+			return 0, &wire.Error{
+				Code:   wire.CodeConflict,
+				Cause:  err,
+				Detail: "nothing was replaced",
 			}
-			return old, nil
-		},
-	)
+		}
+		return old, nil
+	}
+	id, _, err := a.replaceState(ctx, name, state, holder)
 	return id, err
 }
 
@@ -239,7 +237,9 @@ func (a *Admin) SetTenant(ctx context.Context, id wire.GroupID, tenant uint64) e
 	})
 }
 
-// replaceState asks holder which group is to lose the name, just before that happens.
+// replaceState replaces the keyspace called name. It imports state as a successor under a temporary
+// name, waits until the successor is on its voters, and then swaps the names. Just before the swap
+// it calls holder, which returns the group that is to lose the name, or 0.
 func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	holder func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error),
 ) (id wire.GroupID, oldName string, err error) {
@@ -248,7 +248,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 		return 0, "", stageError(err)
 	}
 
-	// only now, so that a bad input does not raise the level
+	// Raise the level only after staging, so that a bad input does not raise it.
 	if err := a.RequireLevel(ctx, level.Tenants, "restoring in place"); err != nil {
 		return 0, "", errors.Join(err, staged.Discard())
 	}
@@ -268,10 +268,12 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 		old, err = holder(asking, id)
 	}
 
-	// the holder may have read the whole successor meanwhile
+	// The swap gets a timeout of its own, because holder may have taken long to read the whole
+	// successor.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
-	// the Swap passes on only a stored id
+	// Store the old keyspace's tenant id if it is only derived, because the Swap passes on only a
+	// stored id.
 	if g, _ := a.s.cfg.Meta.View().FindGroup(old); err == nil && old != 0 && g.Tenant == 0 {
 		err = a.SetTenant(ctx, old, a.s.cfg.Meta.View().TenantOf(old))
 	}
@@ -279,7 +281,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 		oldName, err = a.s.swap(ctx, id, old, name)
 	}
 	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
-		// otherwise it is deleted after a day
+		// Discard the successor. If this fails, it is deleted after a day.
 		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name})
 	}
 	if err != nil {
@@ -288,8 +290,8 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	return id, oldName, nil
 }
 
-// prepareSwap gives the successor id the settings of a keyspace, and waits until it is on all its
-// voters that are up, and those are a majority.
+// prepareSwap gives the successor id the settings of the keyspace called name. It then waits until
+// all the successor's voters that are up have its state, and these are a majority.
 func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
 	_, err := s.proposeUntilDone(ctx, catalog.PrepareSwap{ID: id, Name: name})
 	if err == nil {
@@ -361,9 +363,10 @@ func (s *Steward) expireLoop(ctx context.Context) {
 	}
 }
 
-// mayHaveLaterWrites reports whether c would delete a keyspace that a restore has replaced and is
-// not known to have retired. Its majority may have been partitioned, and have acknowledged writes
-// that are nowhere else. Only an operator deletes those.
+// mayHaveLaterWrites reports whether c would delete a replaced keyspace that is not known to have
+// retired, that is, to have stopped taking writes. Its majority may have been partitioned during
+// the restore, and have acknowledged writes that exist nowhere else. Only an operator deletes such
+// a keyspace.
 func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) bool {
 	if !catalog.IsReplaced(c.Name, c.ID) {
 		return false
@@ -374,6 +377,7 @@ func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) boo
 	return !ok || !keyspaces.Retired(ctx, c.ID)
 }
 
+// expired returns the commands that delete the keyspaces whose catalog.Group.Until has passed.
 func expired(v *catalog.View, now time.Time) (due []catalog.Discard) {
 	for g := range v.Live() {
 		if g.Until != 0 && g.Until < now.Unix() {

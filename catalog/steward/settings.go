@@ -14,10 +14,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Limits of settings. With them and checkLength, all settings as text fit one reply of the client
-// protocol.
+// Limits of settings. Together with checkLength they make sure that all settings, as text, fit one
+// reply of the client protocol.
 const (
-	// maxReplication is that of a cluster's first start: larger quorums only add cost.
+	// maxReplication is the same bound as at a cluster's first start. Larger quorums only add cost.
 	maxReplication  = 9
 	maxReadReplicas = 9
 	maxMaintenance  = 8
@@ -27,7 +27,7 @@ const (
 	maxReplaceAfter = 365 * 24 * time.Hour
 )
 
-// The words for a value that is not there.
+// The words that settings use as values besides numbers and names.
 const (
 	wordNone    = "none"
 	wordOff     = "off"
@@ -80,10 +80,13 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 //
 //	replication    the voters of each data group, 1 to 9
 //	leader-zones   up to four zones whose nodes are to lead, with commas between them, or none
-//	replace-after  how long a node may be down before its replicas are rebuilt elsewhere, such as 15m, or off
-//	maintenance    the ids of up to eight nodes that are not replaced however long they are down, or none
+//	replace-after  how long a node may be down before its replicas are rebuilt elsewhere,
+//	               such as 15m, or off
+//	maintenance    the ids of up to eight nodes that are not replaced however long they are down,
+//	               or none
 //	balance        load, to even out measured work and bytes too, or count
-//	compaction     the history that keyspaces keep: a duration, a number of revisions, off for all, or unset for the nodes' flags
+//	compaction     the history that keyspaces keep: a duration, a number of revisions,
+//	               off for all, or unset for the nodes' flags
 //
 // A wrong name or value is CodeBadRequest, and one that the present nodes cannot meet is
 // CodeConflict. So is any change while a node may run version 0.2 or older, and such nodes cannot
@@ -128,8 +131,8 @@ func (a *Admin) show(id wire.GroupID, table map[string]setting) map[string]strin
 	return values
 }
 
-// set proposes only a value that is right and changes something, since a proposal may raise the
-// upgrade level.
+// set changes the setting name of group id. It proposes only a value that is valid and changes
+// something, since a proposal may raise the upgrade level.
 func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setting, name, value string) error {
 	s, found := table[name]
 	if !found {
@@ -153,8 +156,8 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 	})
 }
 
-// checkLength refuses settings that a client could not read back. That takes nearly the longest
-// value of every one of them.
+// checkLength refuses settings that are too long for a client to read back. That happens only if
+// nearly every setting has its longest value.
 func checkLength(v *catalog.View, g *catalog.Group, table map[string]setting) error {
 	size := 0
 	for name, s := range table {
@@ -261,7 +264,8 @@ func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
 
 func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
 	after := v.ReplaceAfter()
-	if seconds := g.Wishes.ReplaceAfter; seconds != 0 { // g may be ahead of v
+	// g may have a value that v does not have yet
+	if seconds := g.Wishes.ReplaceAfter; seconds != 0 {
 		after = time.Duration(seconds%catalog.Never) * time.Second
 	}
 	if after == 0 {

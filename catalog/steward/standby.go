@@ -13,7 +13,7 @@ import (
 // The methods of this file serve a cluster that is the standby of another. They are exported for
 // flotilla's own packages, and need upgrade level 5.
 
-// ChangeStandby replaces the cluster's declaration by what edit makes of it. edit may be called
+// ChangeStandby replaces the cluster's catalog.Standby by the result of edit. edit may be called
 // several times.
 func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) catalog.Standby) error {
 	err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
@@ -31,7 +31,8 @@ func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) ca
 	return a.SettleMissing(ctx, "", property.Standby)
 }
 
-// SetIssuers says which other clusters' certificates for its name a keyspace accepts.
+// SetIssuers sets the other clusters whose certificates a keyspace accepts, if they were issued for
+// its name.
 func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.Issuer) error {
 	for _, issuer := range issuers {
 		_, err := x509.ParseCertificate([]byte(issuer.CA))

@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config configures a reconciler. A field is required unless its comment allows nil.
+// Config configures a steward. A field is required unless its comment allows nil.
 type Config struct {
 	Self   wire.NodeID
 	Engine Engine
@@ -86,11 +86,13 @@ type StepFailed struct {
 	Err  error
 }
 
-// Steward is the reconciler of one node: it runs the tasks that make the node match the catalog.
-// Its methods are safe for concurrent use.
+// Steward runs the tasks that make one node match the catalog, such as creating a replica or
+// changing the members of a group that the node leads. Run is a loop of passes. Each pass gathers
+// what the node knows (observe), calls Decide, and starts the resulting tasks in goroutines
+// (start). Its methods are safe for concurrent use.
 type Steward struct {
 	cfg        Config
-	restorer   Restorer // nil unless cfg.EtcdFiles is one
+	restorer   Restorer // nil unless cfg.EtcdFiles implements Restorer
 	woken      chan struct{}
 	stopped    chan struct{} // closed when Run ends
 	tasks      sync.WaitGroup
@@ -99,7 +101,7 @@ type Steward struct {
 	loadState  loadState
 	probation  probation
 	// balanced is the last Decision.Balanced, and conditions are those under which it was found.
-	// Only Run uses them, and absences.
+	// Only Run uses these two fields and absences.
 	balanced   uint64
 	conditions placement.Conditions
 	absences   Absences
@@ -111,13 +113,13 @@ type Steward struct {
 	mu struct {
 		sync.Mutex
 		schedule *Schedule
-		touched  map[wire.GroupID]bool // not yet in the work queue
+		touched  map[wire.GroupID]bool // groups to examine that are not in queue yet
 		// imports holds the tokens of the imports that this process is running.
 		imports map[uint64]bool
 	}
 }
 
-// New returns a reconciler that does nothing before Run.
+// New returns a steward that does nothing before Run.
 func New(cfg Config) *Steward {
 	s := &Steward{
 		cfg:     cfg,
@@ -134,10 +136,10 @@ func New(cfg Config) *Steward {
 	return s
 }
 
-// Wake notifies the reconciler that something has changed, so that it decides again soon.
+// Wake notifies the steward that something has changed, so that it decides again soon.
 func (s *Steward) Wake() { syncutil.Notify(s.woken) }
 
-// touch has the reconciler check a group soon.
+// touch has the steward check a group soon.
 func (s *Steward) touch(id wire.GroupID) {
 	s.mu.Lock()
 	s.mu.touched[id] = true
@@ -160,6 +162,7 @@ func (s *Steward) Run(ctx context.Context) {
 	defer interval.Stop()
 	for woken := true; ctx.Err() == nil; {
 		s.startDueTasks(ctx)
+		// In a large cluster, let changes accumulate before the next pass.
 		v := s.queue.view
 		if woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
 			return
@@ -183,13 +186,13 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 	for id := range s.mu.touched {
 		s.queue.Touch(id)
 	}
-
 	clear(s.mu.touched)
 	s.mu.Unlock()
 	for more := true; more && ctx.Err() == nil; {
 		o := s.observe()
 		d := Decide(o)
-		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
+		s.balanced = d.Balanced
+		s.planned = placement.Large(o.View) && (s.planned || !o.Planning)
 		s.queue.Keep(&d)
 		if d.Weighed {
 			s.loadState.change(func() { s.loadState.loadReported = false })
@@ -214,9 +217,10 @@ func (s *Steward) observe() *Observation {
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	freeSlots := s.mu.schedule.Room()
 	s.mu.Unlock()
-	// after Planning, so that it includes a plan that has ended
+	// Read the view after Planning, so that the view shows the effects of a plan that has ended.
 	o.View = s.cfg.Meta.View()
-	// after garbage collection, the queue may never see the tombstones of deleted groups
+	// Tombstones were garbage-collected, so the queue may never see those of some deleted groups.
+	// Look for their files directly.
 	if o.View.Spent != s.queue.view.Spent {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.queue.Touch(id)
@@ -226,6 +230,7 @@ func (s *Steward) observe() *Observation {
 		s.mu.Unlock()
 	}
 
+	// Gather the conditions of the nodes. If they have changed, the placement is planned again.
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
@@ -238,6 +243,7 @@ func (s *Steward) observe() *Observation {
 		s.conditions, o.Balanced = o.Conditions, 0
 	}
 
+	// Take as many groups from the queue as there are free slots for tasks.
 	s.queue.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
 	o.Groups = s.queue.Take(freeSlots)
 	for _, id := range o.Groups {
@@ -256,7 +262,8 @@ func (s *Steward) observe() *Observation {
 }
 
 // start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended
-// since the pass began, t may repeat its work, so the group is left to the next pass.
+// since this pass began, t was decided on old facts and may repeat that task's work. The group is
+// then left to the next pass.
 func (s *Steward) start(ctx context.Context, t *Task) {
 	s.mu.Lock()
 	begun := !s.mu.touched[t.Key.Group] && s.mu.schedule.Begin(t, time.Now())
@@ -289,6 +296,7 @@ func (s *Steward) runTask(ctx context.Context, t *Task) error {
 	return nil
 }
 
+// perform carries out one action of a task on group id. r is zero except after Propose.
 func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r catalog.Result, err error) {
 	switch a := a.(type) {
 	case CreateReplica:
@@ -329,9 +337,9 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 	return catalog.ParseResult(reply)
 }
 
-// proposeAll proposes commands in batches, in no order within one, and stops after a batch with an
-// error. A command that failed or was not proposed has the zero result. If any outcome is unknown,
-// the error says so.
+// proposeAll proposes commands in batches, and stops after a batch with an error. The commands
+// within a batch are in no order. A command that failed or was not proposed has the zero result. If
+// any outcome is unknown, the error says so.
 func (s *Steward) proposeAll(ctx context.Context, commands []catalog.Change) (results []catalog.Result, err error) {
 	results = make([]catalog.Result, len(commands))
 	for first := 0; first < len(commands) && err == nil; first += maxProposing {

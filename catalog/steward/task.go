@@ -17,9 +17,9 @@ type Task struct {
 	Actions []Action
 
 	backoff time.Duration // how long the key is blocked after a failure
-	// if set, the backoff doubles up to this with each further failure
+	// maxBackoff, if set, makes the backoff double with each further failure, up to this bound.
 	maxBackoff time.Duration
-	refusal    func(catalog.Outcome) error // nil if every refusal is harmless
+	refusal    func(catalog.Outcome) error // turns a refusal into an error; nil if all are harmless
 }
 
 func groupTask(id wire.GroupID, what string, actions ...Action) Task {
@@ -68,10 +68,10 @@ type (
 	Transfer struct{ To wire.NodeID }
 	// Propose calls Meta.ProposeMeta.
 	Propose struct{ Command catalog.Change }
-	// PlaceAll proposes placements at once, so that they share entries and commits. Their order and
-	// refusals do not matter.
+	// PlaceAll proposes placements concurrently, so that they share entries and commits. Their
+	// order and refusals do not matter.
 	PlaceAll struct {
-		From     *catalog.View // what they were planned on
+		From     *catalog.View // the view that they were planned on
 		Commands []catalog.PlaceGroup
 	}
 	// Relieve is PlaceAll for one round of rebalancing. Its shifts are then those of the next
@@ -132,7 +132,7 @@ func (s *Schedule) End(t *Task, err error, now time.Time) {
 	s.notBefore[t.Key], s.lastBackoff[t.Key] = now.Add(backoff), backoff
 }
 
-// forget drops the backoffs of the groups that gone names.
+// forget drops the backoffs of the groups for which gone is true.
 func (s *Schedule) forget(gone func(wire.GroupID) bool) {
 	for key := range s.notBefore {
 		if gone(key.Group) {

@@ -38,7 +38,7 @@ type NodeVersion struct {
 	Up bool
 }
 
-// Obstacle returns the blocker: the reason why FinalizeUpgrade would be refused now, or "".
+// Obstacle returns the reason why FinalizeUpgrade would be refused now, or "".
 //
 // A node that is down blocks the upgrade whatever it ran last, because it may be downgrading to the
 // older version.
@@ -66,14 +66,15 @@ func (u UpgradeStatus) Obstacle() string {
 func (a *Admin) UpgradeStatus() UpgradeStatus { return a.s.upgradeStatus(a.s.cfg.Meta.View()) }
 
 func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
-	u, alive := UpgradeStatus{Level: v.Level(), Top: level.Top}, s.alive()
+	u := UpgradeStatus{Level: v.Level(), Top: level.Top}
+	alive := s.alive()
 	for _, id := range logAppliers(v) {
 		n, _ := v.Topology.Find(id)
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
 		if n.Generation == 0 {
 			row.Level = 0
 		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level {
-			// it was downgraded, and has yet to register that
+			// The node was downgraded, and has yet to register that.
 			row.Version, row.Level = "", advertised
 		}
 		u.Nodes = append(u.Nodes, row)
@@ -87,18 +88,14 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 // data afterwards. It is safe to repeat. Unless every node is running and knows that level, the
 // error names the others and has CodeConflict.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
-	return a.s.raise(
-		ctx,
-		a.UpgradeStatus().Top,
-		"the operator has finalized the upgrade",
-		func(v *catalog.View) (catalog.Change, error) {
-			if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
-				return nil, conflictError("%s", why)
-			}
-			// this node is no blocker, so no other knows a higher level
-			return catalog.RaiseLevel{To: level.Top}, nil
-		},
-	)
+	decide := func(v *catalog.View) (catalog.Change, error) {
+		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
+			return nil, conflictError("%s", why)
+		}
+		// There is no obstacle, so no node knows a higher level than this program.
+		return catalog.RaiseLevel{To: level.Top}, nil
+	}
+	return a.s.raise(ctx, a.UpgradeStatus().Top, "the operator has finalized the upgrade", decide)
 }
 
 // BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each one
@@ -113,7 +110,8 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 		if err := syncutil.Sleep(ctx, joinPoll); err != nil {
 			return err
 		}
-		// the first epoch would fence the request off, and it would wait for its timeout
+		// Wait for the first epoch. It would fence off a request that was sent before it, and that
+		// request would then wait for its timeout.
 		if s.cfg.Meta.View().Epoch == 0 {
 			continue
 		}
@@ -175,8 +173,8 @@ func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what str
 	})
 }
 
-// decideLevel3 returns the command that takes the cluster to level 3. A node that is down counts
-// with the version that it last ran.
+// decideLevel3 returns the command that takes the cluster to level 3, or an error that names the
+// nodes which are too old. A node that is down counts with the version that it last ran.
 func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	var c catalog.Upgrade
 	alive := s.alive()
@@ -199,7 +197,8 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	return c, nil
 }
 
-// raise proposes what decide returns, unless the cluster is at level to already.
+// raise proposes the command that decide returns, unless the cluster has already reached the level
+// to. cause is passed to Config.Raised.
 func (s *Steward) raise(
 	ctx context.Context,
 	to catalog.Level,
@@ -221,9 +220,10 @@ func (s *Steward) raise(
 	})
 }
 
-// validateRaise lets a rise to level to into group 0's log only if it will take effect, because an
-// older node cannot even read one that is refused. The leader asks, since the proposer may be
-// partitioned from such a node. Like that of validateLevel, the refusal is transient.
+// validateRaise lets a command that raises the level into group 0's log only if it will take
+// effect, because an older node cannot even read a command that is refused. This check runs at the
+// leader, since the proposer may be cut off from such a node. As with validateLevel, the refusal
+// may be retried.
 func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	v := s.cfg.Meta.View()
 	if v.Level() >= to {
@@ -253,8 +253,8 @@ func (s *Steward) runningBelow(l catalog.Level) []wire.NodeID {
 	})
 }
 
-// advertisedLevel returns the highest level that n knew when it last connected. One that has not
-// connected counts as the oldest.
+// advertisedLevel returns the highest level that n knew when it last connected. A node that has not
+// connected counts as the oldest version.
 func (s *Steward) advertisedLevel(n catalog.Node) catalog.Level {
 	advertised := catalog.Node{Upgraded: s.cfg.Upgraded != nil && s.cfg.Upgraded(n)}
 	if s.cfg.TopLevel != nil {

@@ -12,50 +12,57 @@ import (
 // must not make all nodes unready.
 const laggingElections = 10
 
-// lagTracker finds the groups in which this node votes and is behind, as far as they keep it from
-// being ready. It visits only those that have changed or whose state is uncertain.
+// lagTracker finds the groups in which this node votes and is so far behind that the node is not
+// ready. It visits only the groups that have changed, or that it is still watching from an
+// earlier update.
 type lagTracker struct {
 	self NodeID
-	// this is the cluster's first start, so a group without a term has no history
+	// firstStart says that this is the cluster's first start, so a group without a term has no
+	// history to be behind on.
 	firstStart      bool
 	election        time.Duration
 	leaderlessTicks int // leaderlessElections in ticks
-	// when each was first seen behind; zero for one that has yet to hear from its leader
+	// since has the groups that are being watched, and when each was first seen behind. The time is
+	// zero for a group that has yet to hear from its leader.
 	since map[GroupID]time.Time
 }
 
-// update returns those groups. Before the node is ready, noLeader says that some replica knows no
-// leader, and so cannot tell.
-func (c *lagTracker) update(
+// update returns the groups that keep the node from being ready, sorted. changed are the groups
+// whose replica has changed since the last call, local returns the status of a replica, and ready
+// says whether the node has been ready. Until then, noLeader says that some replica knows no
+// leader, and so cannot tell whether it is behind.
+func (t *lagTracker) update(
 	changed []GroupID,
 	local func(GroupID) (GroupStatus, bool),
 	ready bool,
 ) (behind []GroupID, noLeader bool) {
 	for _, id := range changed {
-		if _, known := c.since[id]; !known {
-			c.since[id] = time.Time{}
+		if _, known := t.since[id]; !known {
+			t.since[id] = time.Time{}
 		}
 	}
 
-	uncertain := map[GroupID]time.Time{}
-	for id, since := range c.since {
+	watched := map[GroupID]time.Time{}
+	for id, since := range t.since {
 		switch s, _ := local(id); {
-		case s.Err != nil || !s.Members.IsVoter(c.self):
-		case s.Leader == wire.NoNode && s.SteadyTicks > c.leaderlessTicks:
-			// the group has stopped, and waiting does not fix that
-		case slices.Contains(s.Behind, c.self):
+		case s.Err != nil || !s.Members.IsVoter(t.self):
+			// Only a voter that is in service counts.
+		case s.Leader == wire.NoNode && s.SteadyTicks > t.leaderlessTicks:
+			// The group has had no leader for long. Waiting for it would not help.
+		case slices.Contains(s.Behind, t.self):
 			if since.IsZero() {
 				since = time.Now()
 			}
-			uncertain[id] = since
-			if !ready || time.Since(since) >= laggingElections*c.election {
+			watched[id] = since
+			if !ready || time.Since(since) >= laggingElections*t.election {
 				behind = append(behind, id)
 			}
-		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !c.firstStart):
-			uncertain[id], noLeader = since, true
+		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !t.firstStart):
+			watched[id] = since
+			noLeader = true
 		}
 	}
-	c.since = uncertain
+	t.since = watched
 	slices.Sort(behind)
 	return behind, noLeader
 }

@@ -22,9 +22,9 @@ func (h *Host) Handle(service string, handler func(ctx context.Context, from Nod
 	})
 }
 
-// Call has a service of a node, which may be this one, answer a request of up to 1 MiB. The fence
-// checks it like a forwarded write. Up to 4,096 calls to one node may be under way. They leave
-// capacity for forwarded writes, however long they take.
+// Call sends a request of up to 1 MiB to a service of a node, which may be this one, and returns
+// the reply. The epoch fence checks the request like a forwarded write. Up to 4,096 calls to one
+// node may be under way. However long they take, they leave capacity for forwarded writes.
 //
 // Errors are *Error: CodeUnreachable if the node is not connected or lacks the service, the
 // handler's own if it is an *Error, and CodeUnknownOutcome if the handler failed otherwise or no
@@ -50,8 +50,9 @@ func (h *Host) openCalls(context.Context) error {
 	return nil
 }
 
-// inbound is the engine as the transport sees it. It diverts calls, and stores the large replies of
-// keyspaces until the caller fetches them.
+// inbound is the engine as the transport sees it. Calls of services travel as forwarded requests
+// too, so it diverts them to their handlers. It also keeps the large replies of keyspaces until the
+// caller fetches them (see parkLarge).
 type inbound struct {
 	*multiraft.Engine
 	host *Host
@@ -66,7 +67,7 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 	id := multiraft.ForwardedTo(request)
 	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.catalogGroup(id).Name != "" {
 		reservation := memory(id).Reservation()
-		defer reservation.Close() // by then a parked reply counts by itself
+		defer reservation.Close() // by then a parked reply has a reservation of its own
 		ctx = budget.WithCopy(ctx, reservation)
 	}
 	reply, err := in.Engine.HandleForward(ctx, from, request)
@@ -74,7 +75,7 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 }
 
 func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, error)) (leave func(error)) {
-	if !in.host.cfg.Keyspaces { // saves an allocation
+	if !in.host.cfg.Keyspaces { // without keyspaces nothing is parked, so save the allocation
 		return in.Engine.StartForward(from, request, done)
 	}
 	id := multiraft.ForwardedTo(request)
@@ -86,7 +87,8 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 // parkLarge stores ("parks") a keyspace's large reply, and returns a ticket with which the caller
 // fetches it.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
-	// The requests of other groups may come from a version that knows no tickets.
+	// Only a keyspace's replies are parked. Requests to other groups may come from a version that
+	// knows no tickets.
 	if len(reply) <= peerrpc.MaxInlineBytes || in.host.catalogGroup(id).Name == "" {
 		return reply, err
 	}

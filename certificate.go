@@ -27,7 +27,7 @@ func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.So
 	case c.TLS != nil:
 		return c.TLS, nil
 	case c.CADir != "":
-		if bootstrapping { // any other node could reach nobody with a CA of its own
+		if bootstrapping { // only then: a joining node with a CA of its own could reach nobody
 			if err := pki.EnsureCA(c.CADir, c.Cluster); err != nil {
 				return nil, err
 			}
@@ -61,8 +61,8 @@ func (c *Config) hosts() (hosts []string) {
 }
 
 // resetKey returns the secret with which a restarted node notifies peers and clients that their
-// connections are gone. It must be the same at each start, which the key of a certificate from
-// CADir is not.
+// connections are gone. It must be the same at each start. A certificate from CADir has a new key
+// each time, so the secret is then derived from the CA's key.
 func (h *Host) resetKey() ([32]byte, error) {
 	if h.cfg.CADir == "" {
 		return birth.ResetKey(h.tls.Current())
@@ -114,10 +114,14 @@ func (h *Host) watchExpiry() {
 			}
 		}
 
-		now, expiry := time.Now(), h.tls.Current().Expiry()
-		level, wait := slog.LevelError, expiryCheckInterval
+		now := time.Now()
+		expiry := h.tls.Current().Expiry()
+		level := slog.LevelError
+		wait := expiryCheckInterval
 		if !now.After(expiry.At) {
-			level, wait = slog.LevelWarn, min(wait, expiry.At.Sub(now)+time.Millisecond)
+			// Not expired yet. Check again right after the expiry at the latest.
+			level = slog.LevelWarn
+			wait = min(wait, expiry.At.Sub(now)+time.Millisecond)
 		}
 
 		warning := expiry.Warning(now)

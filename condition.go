@@ -17,8 +17,8 @@ type Condition = multiraft.Condition
 //
 //	interface {
 //		StateMachine
-//		// Progress returns a counter that the machine raises whenever it has done a part of its work, but not while it waits
-//		// and not in concurrent queries. It is called once.
+//		// Progress returns a counter that the machine raises whenever it has done a part of its
+//		// work, but not while it waits and not in concurrent queries. It is called once.
 //		Progress() *atomic.Uint64
 //	}
 type Progressor = multiraft.Progressor
@@ -37,8 +37,8 @@ func (g *Group) Condition() Condition {
 	return c
 }
 
-// isJoining reports whether the replica here is no member, or has yet to apply the change that made
-// it one.
+// isJoining reports whether the local replica is not a member, or has yet to apply the change that
+// made it one.
 func (g *Group) isJoining() bool {
 	self := g.host.identity.NodeID
 	entry, _ := peek.Group(g.host.catalog.View(), g.id)
@@ -66,8 +66,9 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
-	// A replica that serves and knows of the commits is only slow. One that does not know may be
-	// partitioned from the leader.
+	// Ask the leader if the local replica does not serve, or if it knows of the commits up to floor
+	// and is only slow to apply them. A replica that does not know of them may be partitioned from
+	// the leader.
 	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !caughtUp && s.Commit >= floor {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
 			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
@@ -83,7 +84,8 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 		return g.queryAnywhere(ctx, request)
 	}
 
-	// Query would wait for the replica here.
+	// The local replica is behind and does not serve. Query would wait for it, so ask the
+	// other voters.
 	return g.queryVoters(ctx, request, &Error{
 		Code:   CodeNoLeader,
 		Group:  g.id,

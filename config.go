@@ -58,10 +58,10 @@ type Config struct {
 	// nodes cannot take part afterwards.
 	Zone string
 
-	// InitialCluster is the fixed set of nodes a new cluster starts with, the same at each of them.
-	// Bootstrap is the same with this node alone. Either is needed on the first start from Dir. At
-	// a later start, a list of the same nodes at other addresses moves them there
-	// (docs/reference/recovery.md).
+	// InitialCluster is the fixed set of nodes that a new cluster starts with, the same at each of
+	// them. Bootstrap starts a new cluster of this node alone. One of the two is needed on the
+	// first start from Dir. At a later start, a list of the same nodes at other addresses moves
+	// them there (docs/reference/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
 	// FoundingWait is how long a node that bootstraps a cluster alone listens before it is ready.
@@ -82,15 +82,15 @@ type Config struct {
 	// TLS holds the node's certificate. If it is nil, TLSDir (default Dir/tls) is read.
 	TLS    *pki.Source
 	TLSDir string
-	// CADir replaces both: it is a directory with the cluster's CA and its key, from which the node
-	// issues and renews its own certificate. If it does not exist when a cluster is bootstrapped,
-	// it is created. Nodes on one machine can share it; for others, copy it before their first
-	// start. Read access to it gives all rights in the cluster.
+	// CADir is an alternative to TLS and TLSDir: a directory with the cluster's CA and its key,
+	// from which the node issues and renews its own certificate. If it does not exist when a
+	// cluster is bootstrapped, it is created. Nodes on one machine can share it; for others, copy
+	// it before their first start. Read access to it gives all rights in the cluster.
 	CADir string
 
-	// Heartbeat is the tick of the node, ElectionTimeout the shortest silence after which a leader
-	// is replaced. On Linux, one whose process has died on a machine that still answers is replaced
-	// at once. Defaults 100 ms and 1 s.
+	// Heartbeat is the tick of the node. ElectionTimeout is the shortest silence after which a
+	// leader is replaced. On Linux, a leader whose process has died on a machine that still answers
+	// is replaced immediately. Defaults 100 ms and 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
 
@@ -125,9 +125,9 @@ type Config struct {
 	// After an error that may pass (see ErrReopen), the constructor is called again.
 	NewMachine  func(GroupID) StateMachine
 	OpenMachine func(GroupID) (StateMachine, error)
-	// MachineWorkers bounds how many machines of data groups run at once, and how many write a
-	// snapshot at once. Goroutines are started as they are needed. While fewer machines block, they
-	// delay no other group. Default 256.
+	// MachineWorkers bounds how many machines of data groups run at the same time, and how many
+	// write a snapshot at the same time. Goroutines are started as they are needed. As long as
+	// fewer machines than that block, they delay no other group. Default 256.
 	MachineWorkers int
 	// NoGoexit promises that no machine and no Vet (the command validator below) calls
 	// runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call of Vet. Panics are
@@ -167,8 +167,8 @@ type Config struct {
 	// log. Anybody can cause calls, and they are concurrent. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
 	// Logger gets the node's events; default none. For its metrics, see package server/metrics.
-	// Without one, slog.Default gets a report of a machine that groups share or that began with
-	// state, because those lose data.
+	// Without a Logger, two mistakes that lose data are still reported to slog.Default: a machine
+	// that groups share, and a machine that began with state.
 	Logger *slog.Logger
 }
 
@@ -186,7 +186,7 @@ const (
 	defaultReplication = 3
 	defaultHeartbeat   = 100 * time.Millisecond
 	defaultElection    = time.Second
-	// corruption is rare; it only has to be found before a second copy is corrupt too
+	// Corruption is rare, and only has to be found before a second copy is corrupt too.
 	defaultScrub = time.Hour
 
 	maxGroups   = 10_000 // tested up to here
@@ -293,10 +293,13 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// detach makes c independent of its caller. Paths become absolute, maps and slices are copied, and
-// Logger, HandshakeFailed and ClientConn can no longer end the process.
+// detach makes c independent of its caller. Paths become absolute, and maps and slices are copied.
+// Logger, HandshakeFailed and ClientConn are wrapped, so that a panic in them does not end the
+// process.
 func (c *Config) detach() error {
-	c.InitialCluster, c.Kinds, c.Join = maps.Clone(c.InitialCluster), maps.Clone(c.Kinds), slices.Clone(c.Join)
+	c.InitialCluster = maps.Clone(c.InitialCluster)
+	c.Kinds = maps.Clone(c.Kinds)
+	c.Join = slices.Clone(c.Join)
 	c.LeaveClosed = slices.Clone(c.LeaveClosed)
 	if c.Logger != nil {
 		c.Logger = slog.New(guardedHandler{c.Logger.Handler()})
@@ -306,7 +309,7 @@ func (c *Config) detach() error {
 			_ = guard.Call(func() error {
 				notify(from, why)
 				return nil
-			}) // a line in the log would let unauthenticated callers flood it
+			}) // not logged, because unauthenticated callers could flood the log
 		}
 	}
 

@@ -20,7 +20,7 @@ type DiskUsage struct {
 	// Unfinished is the part of Snapshots and Keyspaces in files that are being written to
 	// replace others.
 	Unfinished int64
-	// Evidence is what is kept of replicas that have diverged.
+	// Evidence is the size of the copies that are kept of diverged replicas.
 	Evidence int64
 }
 
@@ -31,7 +31,7 @@ func (u DiskUsage) Total() int64 {
 
 const (
 	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That
-	// bounds the cost of many snapshots.
+	// bounds the cost of measuring a directory with many snapshots.
 	usageReuse  = 500
 	maxUsageAge = time.Minute
 	// usageTimeout bounds the wait for a measurement, because a node whose disk hangs must
@@ -92,7 +92,7 @@ func (h *Host) measureDisk() {
 		u.Keyspaces += u.bytesBelow(dir)
 	}
 
-	// none of it replaces another file
+	// Count with a throwaway DiskUsage, because no evidence is Unfinished, whatever its name.
 	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir))
 	if free, err := fileutil.FreeSpace(h.cfg.Dir); err == nil {
 		u.Free = free
@@ -102,7 +102,9 @@ func (h *Host) measureDisk() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(m.running)
-	m.last, m.expires, m.running = &u, time.Now().Add(min(usageReuse*time.Since(began), maxUsageAge)), nil
+	m.running = nil
+	m.last = &u
+	m.expires = time.Now().Add(min(usageReuse*time.Since(began), maxUsageAge))
 }
 
 // bytesBelow sums the sizes of the files at and below path, and adds the unfinished ones to u. It

@@ -1,6 +1,6 @@
 // Package flotilla replicates your state machines with Raft. One node runs many groups, each with a
 // log and a machine of its own. Nodes talk QUIC with TLS, keep their logs on disk, and move
-// replicas by themselves when nodes join or leave.
+// replicas automatically when nodes join or leave.
 //
 // docs/embedding.md teaches the package by example, and examples/ has whole programs. The program
 // cmd/flotilla is built on it too: its keyspaces, each an etcd of its own, are groups whose machine
@@ -16,7 +16,8 @@
 //
 // Each group needs a machine of its own. Every machine is a [StateMachine]:
 //
-//	Apply(batch []Command) (results [][]byte, err error) // a Command has Data, Term and an Index that others may share
+//	// A Command has Data, Term and an Index that other commands may share.
+//	Apply(batch []Command) (results [][]byte, err error)
 //	Query(request []byte) ([]byte, error)
 //
 // A [Snapshotter] lets the log be shortened:
@@ -50,7 +51,9 @@
 //
 //	node, err := flotilla.Open(ctx, flotilla.Config{
 //		NodeID: 1, Listen: "10.0.0.1:7400", Dir: "data", CADir: "ca", NewMachine: newCounter,
-//		InitialCluster: map[flotilla.NodeID]string{1: "10.0.0.1:7400", 2: "10.0.0.2:7400", 3: "10.0.0.3:7400"},
+//		InitialCluster: map[flotilla.NodeID]string{
+//			1: "10.0.0.1:7400", 2: "10.0.0.2:7400", 3: "10.0.0.3:7400",
+//		},
 //	})
 //	err = node.WaitReady(ctx)
 //
@@ -89,7 +92,8 @@
 //	host.go          Host; the steps of Open and Close
 //	identity.go      bootstrapping a cluster, joining one, or recognising it again
 //	certificate.go   where the node's certificate comes from; its renewal and expiry
-//	splitbrain.go    staying out of a cluster that has gone on without the node; noticing one that was bootstrapped over an earlier one
+//	splitbrain.go    staying out of a cluster that has gone on without the node; noticing one that
+//	                 was bootstrapped over an earlier one
 //	readiness.go     when the node serves, and when it is ready
 //	behind.go        which replicas are so far behind that it is not ready
 //	zone.go          registering the node's zone, and preferring peers in it
@@ -115,12 +119,14 @@
 // Administration, disks and repair:
 //
 //	admin.go         Admin
-//	steward.go       what the reconciler (package steward), which carries out placement, may do to this node
+//	steward.go       what the steward, which carries out placement, may do to this node
 //	load.go          measuring the work and the sizes of the replicas here, for rebalancing
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
-//	repair.go        reporting damage; what the scrub and package internal/replica/repair may do to this node
-//	rejoin.go        replacing a data directory that is unreadable, went back in time or is refused; shutting out lost nodes
+//	repair.go        reporting damage; what the scrub and package internal/replica/repair may do to
+//	                 this node
+//	rejoin.go        replacing a data directory that is unreadable, went back in time or is refused;
+//	                 shutting out lost nodes
 //	hashcheck.go     Comparable; what the comparison of replicas may do to this node
 //
 // Reporting:

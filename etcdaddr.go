@@ -38,7 +38,8 @@ func (h *Host) etcdPeer(node NodeID) etcdPeer {
 	return etcdPeer{}
 }
 
-// loadEtcdPeers must run before the transport starts.
+// loadEtcdPeers reads etcdPeersFile, and treats a missing or damaged file as empty. It must run
+// before the transport starts.
 func (h *Host) loadEtcdPeers() {
 	path := filepath.Join(h.cfg.Dir, etcdPeersFile)
 	if b, err := os.ReadFile(path); err != nil || json.Unmarshal(b, &h.etcdPeers) != nil {

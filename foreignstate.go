@@ -20,15 +20,17 @@ import (
 // StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
 
-// errMayBeOwn accompanies ErrForeignState at a bootstrap node that may turn out to be a member that
+// errMayBeOwn accompanies ErrForeignState at a bootstrapping node that may really be a member which
 // has lost its data directory. Only its peers can tell it so, and therefore Open must not fail.
 var errMayBeOwn = errors.New("if this node has only lost its data directory, it joins again and replaces the state by itself")
 
 // StateReporter is a Durable machine that can tell whether it is empty. Implement it if its files
-// may hold data without an applied index, such as that of an earlier program. Without it, a node
-// cannot refuse such data. It can only keep a copy in Dir/machines, and log an error if other
-// replicas began with less. A StateReporter is also refused if its state has outlived the data
-// directory, where that of another machine is copied and replaced.
+// may hold data without an applied index, such as the data of an earlier program. Without it, a
+// node cannot refuse such data. The node can only keep a copy in Dir/machines, and log an error if
+// other replicas began with less.
+//
+// A StateReporter is also refused if its state has outlived the data directory. The state of any
+// other machine is copied and replaced in that case.
 type StateReporter interface {
 	Durable
 	// HasState reports whether the machine held any data when it was created. It is called after
@@ -36,23 +38,29 @@ type StateReporter interface {
 	HasState() bool
 }
 
-// takeOwnership decides whether the node may write, and so also erase, the state of m, which
-// includes the log up to applied. shared says that another group has the same machine.
+// takeOwnership decides whether the node may write, and so also erase, the state of the Durable
+// machine m. applied is the index that m reports, and shared says that another group has the same
+// machine. There are three outcomes:
+//   - The state is this node's own, or empty: the node records that it owns the state.
+//   - The state is foreign: the machine is refused, and the state stays untouched (refuseState).
+//   - Its origin is uncertain: the node keeps a copy, and then takes ownership (copyState).
 func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) error {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	log, hasLog := h.store.State(id)
 	isOwner := ownership.Has(id)
+	// unwritten says that this node cannot have written any of the state.
 	unwritten := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
 	snapshot, _, _ := h.snapshotStore.Newest(id)
+	// ahead says that the state goes beyond both the log and the snapshot.
 	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	// at the first start, only a directory created by Restore has used logs
+	// At the first start, only a directory that Restore has created has logs with a history.
 	restored := !isOwner && h.incarnation == 1
 	reporter, reports := m.(StateReporter)
 	switch {
 	case shared && applied > 0 && (!hasLog || unwritten || ahead):
 		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s",
 			ErrSharedMachine, m, id, sharedMachineAdvice)
-	case shared: // its state was checked for the first group
+	case shared: // the state was checked for the first group
 	case applied == 0 && reports:
 		var has bool
 		err := h.callMachine(id, "HasState", func() error {
@@ -65,19 +73,21 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 	case applied > 0 && unwritten:
-		// An earlier replica on this node, whose log is lost, was destroyed before the group added
-		// this one.
+		// State from before this replica's join index may be that of an earlier replica on this
+		// node, whose log is lost. That replica was destroyed before the group added this one. Any
+		// later state is foreign.
 		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || reports && !isOwner {
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, true)
 	case unwritten || restored || ahead:
 		// The origin of these states is uncertain, but refusing them would stop correct programs
-		// and repairs. One that is ahead of the log may be so because the disk has lost writes.
+		// and repairs. A state may be ahead of the log because the disk has lost writes.
 		return h.copyState(id, m, applied, false)
 	}
 
-	// a full disk must not stop the replica: without the record, less is erased and never more
+	// A full disk must not stop the replica. It is safe to go on without the record, because the
+	// node then erases less, never more.
 	if !isOwner {
 		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
@@ -112,9 +122,8 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	}
 	for next := Index(1); next <= log.Last; {
 		entries, err := h.store.Entries(log.Group, nil, next, log.Last+1, 4<<10)
-		if err != nil ||
-			len(entries) == 0 ||
-			slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData }) {
+		isCommand := func(e wire.Entry) bool { return e.Kind == wire.EntryData }
+		if err != nil || len(entries) == 0 || slices.ContainsFunc(entries, isCommand) {
 			return false
 		}
 		next += Index(len(entries))
@@ -177,8 +186,9 @@ func (h *Host) serveInitial(_ context.Context, _ NodeID, id GroupID) (initialRep
 	return initialReply{Known: size != machinestate.UnknownSize, Bytes: uint64(max(size, 0))}, err
 }
 
-// watchInitialStates compares each initial state with those of the other voters, until they have
-// all answered.
+// watchInitialStates looks for machines that began with state which the other replicas lack. It
+// compares the size of each initial state with those of the other voters, until they have all
+// answered.
 func (h *Host) watchInitialStates() {
 	for ticks.Sleep(h.ctx, 2*h.cfg.ElectionTimeout) == nil {
 		for id, state := range h.initialStates.Range {

@@ -43,8 +43,8 @@ func (g *Group) ID() GroupID { return g.id }
 
 // Propose replicates data, has the group's machine apply it and returns the result. If another node
 // leads, the command is forwarded. A planned hand-over only delays it. If no leader is known
-// otherwise, it fails at once with CodeNoLeader; ProposeWait waits for one. Deadline and retries
-// are up to the caller, but the wait ends soon after the leader was lost or replaced.
+// otherwise, it fails immediately with CodeNoLeader; ProposeWait waits for one. Deadline and
+// retries are up to the caller, but the wait ends soon after the leader was lost or replaced.
 //
 // Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it
 // again only if that is harmless or your machine detects repeats.
@@ -85,6 +85,7 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 	}
 }
 
+// proposeElsewhere proposes data through another member, because no replica is in service here.
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
 	entry, found := peek.Group(g.host.catalog.View(), g.id)
 	if found && !entry.Deleted && len(data) > g.host.cfg.maxCommand(entry.Kind) {
@@ -93,8 +94,9 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 	return tryOtherMembers(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
 }
 
-// proposeAt has the node to propose data. No local replica notices when that node is replaced as
-// the leader, so a proposal that takes long asks it. As at a replica, a former leader has two
+// proposeAt sends a proposal to another node. There is no local replica that would notice if that
+// node is replaced as the leader. So once the proposal has taken an election timeout, a timer asks
+// the node at that interval whether it still leads. As at a replica, a former leader has two
 // election timeouts to report the outcome.
 func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -197,10 +199,11 @@ func (g *Group) inService() bool {
 	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
-// tryOtherMembers asks the other members of the group one by one, those in this zone first, and
-// follows their hints at the leader. It goes on only after an error that rules out an effect. If
-// there is no other member, it returns why the replica here does not serve. While the leadership
-// changes hands, it begins again, for an election timeout at most.
+// tryOtherMembers calls ask for the other members of the group one by one, those in this zone
+// first, and follows their hints about the leader. It goes on to the next member only after an
+// error that rules out an effect. If there is no other member, it returns why the local replica
+// does not serve. While the leadership is changing hands it starts over, for an election timeout
+// at most.
 func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		out, moving, err := askMembers(g, ask)
@@ -212,7 +215,8 @@ func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 }
 
 // askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving
-// says that all refused, and that one named a leader that had named another or is stopping.
+// says that the leadership seems to be changing hands: all members refused, and one of them named
+// as the leader a node that had itself named another, or is stopping.
 func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
@@ -222,10 +226,9 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	view := g.host.catalog.View()
 	entry, _ := view.FindGroup(g.id)
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
-	for _, id := range append(
-		g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners)),
-		entry.Voters...,
-	) {
+	members := g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners))
+	// The wanted voters come last. They may have become members since the last report.
+	for _, id := range append(members, entry.Voters...) {
 		for id != wire.NoNode && refusals[id] == 0 {
 			out, err = ask(id)
 			if !retryableElsewhere(err) {
@@ -343,9 +346,9 @@ func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 	return nil
 }
 
-// confirmUnknown lets CodeUnknownGroup, which is final, pass only if the cluster has no such group.
-// If the replicas are only being created or moved, it returns a retryable error. Other errors pass
-// unchanged.
+// confirmUnknown checks a CodeUnknownGroup, which callers take as final. It returns that error only
+// if the cluster really has no such group. If the replicas are only being created or moved, it
+// returns a retryable error instead. Other errors pass unchanged.
 func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if err == nil || CodeOf(err) != CodeUnknownGroup {
 		return err

@@ -34,7 +34,8 @@ type Comparable interface {
 	FreezeToCompare() (state Frozen, format string, err error)
 }
 
-// errDiverged is the error of a replica that an earlier process has found to differ.
+// errDiverged is the error of a replica that an earlier process has found to differ from the
+// majority.
 var errDiverged = fmt.Errorf("%w: %w", ErrDamaged, hashcheck.ErrDiverged)
 
 func (h *Host) openChecker(context.Context) (err error) {
@@ -51,7 +52,8 @@ func (h *Host) openChecker(context.Context) (err error) {
 	return err
 }
 
-// checkedHost implements hashcheck.Node.
+// checkedHost implements hashcheck.Node. It is the node as seen by the checker, which compares the
+// replicas of Comparable machines.
 type checkedHost struct{ *Host }
 
 func (h checkedHost) Led() (ids []GroupID) {

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// leaderlessElections is after how many election timeouts without a leader a group is no longer
-// taken to be electing one. It leaves time for several split votes.
+// leaderlessElections is the number of election timeouts after which a group without a leader
+// counts as stuck rather than electing. It leaves time for several split votes.
 const leaderlessElections = 10
 
 // Health is what is wrong with a node at present. In the zero value nothing is.
@@ -29,9 +29,9 @@ type Health struct {
 	// Behind are the groups in which this node votes and is behind (GroupStatus.Behind), since its
 	// start or for ten election timeouts. Do not stop another node while there are any.
 	Behind []GroupID
-	// Borrowing lists state transfers: the keyspaces whose replica on this node has lost its state
-	// and is fetching that of a peer. That includes the time in which the peer reads its state, the
-	// rebuilding after the transfer, and the backoff after one that broke halfway.
+	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching
+	// that of a peer. That includes the time in which the peer reads its state, the rebuilding
+	// after the transfer, and the backoff after a transfer that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election
 	// timeouts.
@@ -68,10 +68,14 @@ type Health struct {
 // neither disk nor peers.
 func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
-	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
+	health.SlowDisk = h.engine.DiskSlow()
+	health.Filling = h.steward.Filling()
 	health.Foreign, health.Reverted = h.foreignAndReverted()
-	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.KeptInService(), h.checker.Disputed()
-	health.Isolated, health.Frozen = !h.catalogSync.ReachesLeader(), h.catalogLeaderless()
+	health.Diverged = h.checker.Diverged()
+	health.Spared = h.checker.KeptInService()
+	health.Disputed = h.checker.Disputed()
+	health.Isolated = !h.catalogSync.ReachesLeader()
+	health.Frozen = h.catalogLeaderless()
 	health.Flapping = h.steward.Flapping()
 	health.Borrowing = h.repairer.Fetching()
 	if h.bootstrapping.Load() {

@@ -75,7 +75,7 @@ type Host struct {
 	peerConnected chan struct{} // wakes keepEtcdPeers
 	engine        *multiraft.Engine
 	steward       *steward.Steward
-	changed       *multiraft.Feed // the replicas that the reconciler must check again
+	changed       *multiraft.Feed // the replicas that the steward must check again
 	scrub         *scrub.Scrubber
 	checker       *hashcheck.Checker
 	restores      *machinestate.RestoreNotes
@@ -86,13 +86,13 @@ type Host struct {
 	events        syncutil.Topic[Event]
 	views         syncutil.Topic[*catalog.View]
 
-	// ctx is cancelled when the node closes, health when it fails. Close waits for the goroutines
-	// in tasks.
+	// ctx is cancelled when the node closes, and health when it fails. Close waits for the
+	// goroutines in tasks.
 	ctx, health  context.Context
 	cancel, fail context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
-	// stopSteward stops the reconciler, and the reopening and checking of replicas, before the
+	// stopSteward stops the steward, and the reopening and checking of replicas, before the
 	// node closes.
 	stopSteward context.CancelFunc
 
@@ -108,13 +108,15 @@ type Host struct {
 	// program that lose data.
 	alertLog *slog.Logger
 
-	// firstStart is set if this start has founded or joined the cluster. Any other asks the peers
-	// first, and sets started afterwards.
+	// firstStart is set if this start has bootstrapped or joined the cluster. At any other start,
+	// the node first asks its peers whether it is still a member (see splitbrain.go). started is
+	// set when that is done and the replicas run. presence notices long pauses of the process,
+	// after which the node asks again.
 	firstStart bool
 	started    atomic.Bool
 	presence   *rollcall.Presence
-	// answers has the peers whose answer is awaited, and toNotify those to which a refusal has yet
-	// to be forwarded.
+	// answers has the peers that have yet to say whether this node is still a member. toNotify has
+	// the peers to which a refusal has yet to be forwarded.
 	answers, toNotify rollcall.Roll
 	// removalReports counts the peers that say that this node was removed.
 	removalReports    birth.Verdict
@@ -123,14 +125,14 @@ type Host struct {
 
 	abandonOnce sync.Once
 	// nextGeneration is the generation that replaces this data directory if it is lost. All
-	// attempts name the same, so that they count as one.
+	// attempts to rejoin name the same generation, so that they count as one.
 	nextGeneration wire.Generation
 	ready          chan struct{}
 	closing        atomic.Bool
 	// bootstrapping is set while a newly bootstrapped node waits for the other listed nodes.
 	bootstrapping atomic.Bool
 	// bootstrapped is set if this start has bootstrapped the cluster. splitBrain carries the
-	// evidence of an earlier one.
+	// evidence that an earlier cluster exists.
 	bootstrapped bool
 	splitBrain   chan quictransport.Event
 	// missingVotes are the groups that lack this node's vote. The pointer is nil until the
@@ -140,9 +142,9 @@ type Host struct {
 	// See Provisional.
 	answersAlone atomic.Bool
 	behind       atomic.Pointer[[]GroupID] // Health.Behind
-	// proposals made here, by outcome.
+	// applied, notApplied and unknown count the proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
-	// commitTimes has how long the applied ones took.
+	// commitTimes has how long the applied proposals took.
 	commitTimes latency.Histogram
 	disk        diskMeter
 
@@ -222,13 +224,14 @@ func (h *Host) watch() {
 	}
 }
 
-// registerAndServe registers this data directory and its new address, if any, with the cluster,
-// then lets the node serve. A directory that has registered before needs no group 0 to serve. What
-// is new about it is registered when that is back.
+// registerAndServe registers this data directory and its new address, if any, with the cluster, and
+// then lets the node serve. A directory that has registered before can serve without a leader of
+// group 0. Its changes are then registered when group 0 is back.
 func (h *Host) registerAndServe() {
 	starting, started := context.WithCancel(h.ctx)
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
+	// If group 0 stays without a leader, go on without it.
 	h.tasks.Go(func() { h.answersAlone.Store(h.awaitLeaderless(starting, true)) })
 	h.tasks.Go(func() {
 		if h.awaitLeaderless(starting, false) {
@@ -237,12 +240,14 @@ func (h *Host) registerAndServe() {
 			serve()
 		}
 	})
+	// Check the address once the catalog has caught up, or after a while if it does not.
 	checkAddress := sync.OnceFunc(h.checkAddress)
 	h.tasks.Go(func() {
 		if syncutil.Sleep(h.ctx, catchUpElections*h.cfg.ElectionTimeout) == nil {
 			checkAddress()
 		}
 	})
+	// The normal path: register with group 0, wait until the engine has caught up, and serve.
 	if h.steward.BeginAtTop(h.ctx) != nil {
 		return // the node closes
 	}
@@ -469,7 +474,8 @@ func (h *Host) nextIncarnation(context.Context) (err error) {
 }
 
 func (h *Host) openTransport(ctx context.Context) (err error) {
-	h.meta, h.presence = &metadata{host: h}, h.newPresence()
+	h.meta = &metadata{host: h}
+	h.presence = h.newPresence()
 	resetKey, err := h.resetKey()
 	if err != nil {
 		return err
@@ -511,13 +517,13 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		},
 	})
 	if err == nil {
-		h.cfg.Conn = nil // the transport's now
+		h.cfg.Conn = nil // the transport owns the socket from here on
 	}
 	return err
 }
 
-// openSocket comes before bootstrap, which may need to know the port. Open closes it until the
-// transport owns it.
+// openSocket runs before bootstrap, which may need to know the port. Until the transport owns the
+// socket, Open closes it after a failure.
 func (h *Host) openSocket(ctx context.Context) (err error) {
 	if h.cfg.Conn == nil {
 		h.cfg.Conn, err = h.addrCache.ListenUDP(ctx, h.cfg.Listen)
@@ -574,8 +580,9 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Peers:           h.connected,
 		Log:             h.log,
 	}, h.calls)
-	// before groups are added: restoring group 0 wakes the reconciler
-	h.steward, h.scrub = h.newSteward(), h.newScrubber()
+	// The steward must exist before groups are added, because restoring group 0 wakes it.
+	h.steward = h.newSteward()
+	h.scrub = h.newScrubber()
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.catalogGroup(g.Group))
 		if risksDataLoss(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {
@@ -588,6 +595,8 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	return nil
 }
 
+// startUp is the last step of Open. It starts the transport, and then the replicas. At a restart,
+// the replicas start only after the peers were asked whether this node is still a member.
 func (h *Host) startUp(context.Context) error {
 	h.bootstrapping.Store(h.neverParticipated())
 	h.loadEtcdPeers()
@@ -619,7 +628,7 @@ func (h *Host) startWork(stewardCtx context.Context) {
 	if h.ctx.Err() != nil {
 		return
 	}
-	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
+	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect this node
 		h.quarantineAll(why)
 	}
 
@@ -662,7 +671,8 @@ func (h *Host) startWork(stewardCtx context.Context) {
 
 // Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes
 // pending requests until ctx ends. Then it notifies the peers, waits for its goroutines and closes
-// its files. The directory can be opened again at once. Later calls return the first call's error.
+// its files. The directory can be opened again immediately. Later calls return the first
+// call's error.
 func (h *Host) Close(ctx context.Context) error { return h.stop(ctx, false) }
 
 // Kill stops the node abruptly, as kill -9 would, and closes its files. For tests.

@@ -27,10 +27,10 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 		return err
 	}
 	if id, _ := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
-		return nil // it rejoins
+		return nil // the directory is marked to rejoin
 	}
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
-		return nil // no first start, or something that the next steps name
+		return nil // not a first start, or an error that the next steps report
 	}
 	if err := h.identify(ctx, &catalog.View{}); err != nil {
 		return err
@@ -134,9 +134,9 @@ const bootstrapReminder = 5 * time.Second
 // which a cluster's id is derived.
 const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
-// HandleMessages keeps Raft messages from the engine while the node waits for listed nodes, or has
-// yet to ask its peers after a pause. After a start they wait in the engine, which does not
-// run yet.
+// HandleMessages drops Raft messages while a newly bootstrapped node waits for the listed nodes, or
+// while the node has yet to ask its peers after a pause. Messages that come while it asks them
+// after a start are passed on. They wait in the engine, which does not run yet.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
 	if h := in.host; !h.bootstrapping.Load() && !(h.started.Load() && h.isAway()) {
 		in.Engine.HandleMessages(from, msgs)
@@ -159,8 +159,8 @@ func (h *Host) neverConnected() (ids []NodeID) {
 	return ids
 }
 
-// awaitInitialMembers lets Raft messages in once the generation of every listed node is on
-// this disk.
+// awaitInitialMembers waits until every listed node has connected and its generation is saved on
+// this disk. It then lets Raft messages in.
 func (h *Host) awaitInitialMembers() {
 	poll := time.NewTicker(h.cfg.Heartbeat / 4)
 	remind := time.NewTicker(bootstrapReminder)
@@ -182,9 +182,9 @@ func (h *Host) awaitInitialMembers() {
 	h.bootstrapping.Store(false)
 }
 
-// expectedGeneration returns the data directory with which a peer must come, 0 for any. Until a
-// listed node has registered, it is the one that the cluster was bootstrapped with: that one may
-// have voted.
+// expectedGeneration returns the generation (data directory) with which a peer must connect, or 0
+// for any. Until a listed node has registered, that is the generation with which it bootstrapped
+// the cluster, because that directory may have voted.
 func (h *Host) expectedGeneration(id NodeID) wire.Generation {
 	n, _ := h.catalog.View().Topology.Find(id)
 	if n.State == catalog.NodeListed && !h.bootstrapping.Load() {
@@ -197,9 +197,9 @@ func (h *Host) registration(peer NodeID) wire.Registration {
 	return h.catalog.View().Registration(peer)
 }
 
-// undoBootstrap lets a directory join if it bootstrapped from a list and has never taken part. It
-// replaces the catalog by an empty one. That is the state which a crash during a first start
-// leaves, and joining drops the untouched logs.
+// undoBootstrap lets a directory join a cluster if it was bootstrapped from a list but has never
+// taken part. It replaces the catalog by an empty one. The directory then looks as after a crash
+// during a first start, and joining drops the untouched logs.
 func (h *Host) undoBootstrap(ctx context.Context) error {
 	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.neverParticipated() {
 		return nil
@@ -226,8 +226,8 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 
 // abandonDirectory fails a node that cannot go on with its data directory. If the directory never
 // registered and the cluster knows another one, it is marked, and the next Open empties it and
-// joins. The reconciler stops, because no update reaches the catalog here any more: it would never
-// see a task done, and repeat it without any backoff.
+// joins. The steward is stopped because no update reaches the local catalog any more. It would
+// never see a task done, and would repeat it without any backoff.
 func (h *Host) abandonDirectory(why error) {
 	h.abandonOnce.Do(func() {
 		if h.stopSteward != nil { // it is nil until Open starts the node
@@ -246,9 +246,11 @@ func (h *Host) abandonDirectory(why error) {
 // startOver empties a directory that is marked as superseded, and sets the Config up to join. The
 // cluster does not count on its data.
 func (h *Host) startOver(context.Context) error {
-	// a restart need not name them, and the catalog is about to go
+	// Take the node's id and cluster from the marker. A restart need not name them, and the catalog
+	// is about to be deleted.
 	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
-		h.cfg.NodeID, h.cfg.Cluster = cmp.Or(h.cfg.NodeID, id), cmp.Or(h.cfg.Cluster, cluster)
+		h.cfg.NodeID = cmp.Or(h.cfg.NodeID, id)
+		h.cfg.Cluster = cmp.Or(h.cfg.Cluster, cluster)
 	}
 
 	data := append(
@@ -297,7 +299,8 @@ func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, reques
 // joinerLogBase returns the position at which a joiner's log of group 0 begins, if its catalog
 // starts as view.
 func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
-	// after view was taken: changes take effect before the machine goes on
+	// Read the membership after view was taken. A change of members takes effect before the machine
+	// applies later entries, so this membership is at least as new as view.
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
 	if s.Members.Index > view.Applied || s.Members.Joint() {
 		return steward.Base{}, errors.New("the members of group 0 are changing")
@@ -309,9 +312,8 @@ func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 // checkInitialCluster checks the InitialCluster of a restart, and takes new addresses from it.
 func (h *Host) checkInitialCluster() (err error) {
 	view := h.catalog.View()
-	h.addrChange, err = h.bootstrapConfig().Move(
-		view, birth.AuthorityOf(h.tls.Current()), h.store, h.cfg.Dir, h.cfg.Listen,
-	)
+	ca := birth.AuthorityOf(h.tls.Current())
+	h.addrChange, err = h.bootstrapConfig().Move(view, ca, h.store, h.cfg.Dir, h.cfg.Listen)
 	for _, n := range view.Topology.Nodes {
 		if addr := h.addrChange.Addr(n); addr != n.Addr {
 			h.log.Warn("the initial cluster gives a node a new address",
@@ -340,10 +342,8 @@ func (h *Host) checkAddress() {
 	if h.ctx.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
 		h.log.Warn(
 			"this node does not listen on its registered address",
-			"listen",
-			h.cfg.Listen,
-			"registered",
-			self.Addr,
+			"listen", h.cfg.Listen,
+			"registered", self.Addr,
 			"next",
 			"listen there; if that address is forwarded to this node, advertise the registered address; if the nodes have moved, "+
 				"give each the new list as its initial cluster",

@@ -55,7 +55,7 @@ type KeyspaceFiles interface {
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
 }
 
-// The node asks no more of such a store than KeyspaceFiles says.
+// This checks that the node needs no more methods of such a store than KeyspaceFiles has.
 var _ hooks.Files = KeyspaceFiles(nil)
 
 // Keyspace returns the group of a keyspace. If this node knows the name, no other is asked.
@@ -116,9 +116,9 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	return nil
 }
 
-// mayExceedRate reports whether a snapshot may travel faster than SnapshotRate: one of an imported
-// keyspace, or one that a replica fetches from a peer. A rate below the default may stand for a
-// narrow link, so it always holds.
+// mayExceedRate reports whether a snapshot may travel faster than SnapshotRate. That is allowed for
+// an imported keyspace, and for a replica that fetches a peer's state. A rate below the default may
+// stand for a narrow link, so it is never exceeded.
 func (h *Host) mayExceedRate(id GroupID, at Index) bool {
 	imported := at == snapshotstream.BareStateIndex && h.catalogGroup(id).Name != ""
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate

@@ -33,8 +33,8 @@ func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 	}
 }
 
-// leader returns the leader that the replica here knows. Without one that serves, it asks the
-// members.
+// leader returns the leader that the local replica knows. If no replica is in service here, it asks
+// the members.
 func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	switch s, here := g.host.engine.GroupStatus(g.id); {
 	case g.host.closing.Load():

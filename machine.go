@@ -141,7 +141,7 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		h.machineUsers.remove(c.ID)
-		// a program with a Logger gets this from the engine
+		// If the program has a Logger, the engine logs this.
 		if risksDataLoss(err) && h.alertLog != h.log {
 			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
@@ -150,7 +150,7 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 
 	c.Vet = k.Vet
 	if own, has := m.(interface{ Vet(command []byte) error }); has && k.Vet == nil && h.cfg.isKeyspace(kind) {
-		c.Vet = own.Vet // unlike that of the kind, it knows its group
+		c.Vet = own.Vet // unlike the kind's Vet, the machine's knows its group
 	}
 	return nil
 }
@@ -160,8 +160,9 @@ func risksDataLoss(err error) bool {
 	return errors.Is(err, ErrForeignState) || errors.Is(err, ErrSharedMachine)
 }
 
-// admitMachine fills in c.Machine and c.Applied. An embedder's machine that is refused stays out of
-// c, because the engine would close it when the replica is destroyed, and so erase its state.
+// admitMachine checks that the new machine m is safe to use, and fills in c.Machine and c.Applied.
+// An embedder's machine that is refused stays out of c, because the engine would close it when the
+// replica is destroyed, and so erase its state.
 func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachine) (err error) {
 	keyspace := h.cfg.isKeyspace(kind)
 	if keyspace {
@@ -195,7 +196,8 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 		return
 	}
 	t := reflect.TypeOf(m)
-	if t.Kind() != reflect.Pointer { // methods with a pointer receiver are what a value lacks
+	// also find the methods with a pointer receiver, which a value lacks
+	if t.Kind() != reflect.Pointer {
 		t = reflect.PointerTo(t)
 	}
 
@@ -245,14 +247,14 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		h.guard.LeaveClosed(g.ID)
 	}
 
-	// The store of keyspaces is asked even for one that is left closed. It opens nothing then, but
-	// learns that it must keep the file.
+	// Create the machine even for a keyspace that is left closed. The store of keyspaces opens
+	// nothing then, but learns that it must keep the file.
 	c.Fault = h.createMachine(&c, g.Kind)
 	if h.guard.LeftClosed(g.ID) {
 		c.Fault = guard.ErrLeftClosed
 	}
 
-	// it has a machine all the same, whose Close removes the state
+	// A diverged replica keeps its machine, because the machine's Close removes the state.
 	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) {
 		c.Fault = errDiverged
 	}
@@ -260,7 +262,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.QuickVet, c.Stamped, c.Referable = true, true, true
 	}
 	if len(g.Members.Voters) == 0 {
-		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet) // it is no group yet
+		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet) // the group is still being imported
 	}
 	if h.cfg.isKeyspace(g.Kind) && (g.Spreading || len(g.Members.Voters) == 0) {
 		c.Vet = h.rejectUntilReplicated(g.ID, c.Vet)
@@ -279,9 +281,9 @@ func (h *Host) catalogGroup(id GroupID) *catalog.Group {
 	return &g
 }
 
-// leaveClosed ties the names of Config.LeaveClosed to the groups that have them at the start, or
-// had them until a restore. So a keyspace that is created under such a name afterwards is opened.
-// Names that the catalog here lacks stay in the list, for groupConfig.
+// leaveClosed resolves the names in Config.LeaveClosed to the groups that have them at this start,
+// or had them until a restore. So a keyspace that is created under such a name afterwards is
+// opened. Names that the local catalog does not know stay in the list, for groupConfig.
 func (h *Host) leaveClosed() {
 	h.cfg.LeaveClosed = slices.DeleteFunc(h.cfg.LeaveClosed, func(name string) (found bool) {
 		for g := range h.catalog.View().Live() {

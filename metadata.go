@@ -66,7 +66,7 @@ func (m *metadata) failIfFenced(err error) error {
 	return err
 }
 
-// onChange updates the fence, the transport, the reconciler and listeners after the catalog has
+// onChange updates the fence, the transport, the steward and listeners after the catalog has
 // changed.
 func (m *metadata) onChange(before *catalog.View) {
 	now := m.host.catalog.View()

@@ -16,7 +16,7 @@ import (
 // for that. Only a query that would fall below the index waits for the replica, or goes to another.
 
 // watermark is the highest index and term that a monotonic handle has observed. Other handles have
-// a nil one, which remembers nothing.
+// a nil watermark, which remembers nothing.
 type watermark struct{ index, term atomic.Uint64 }
 
 func (s *watermark) raise(index Index, term Term) {
@@ -51,8 +51,8 @@ func (g *Group) Term() Term {
 	return Term(g.seen.term.Load())
 }
 
-// hasApplied reports whether the replica here has applied floor. It waits a moment for one that
-// serves, since the notice of a commit is usually under way.
+// hasApplied reports whether the local replica has applied the index floor. If the replica serves,
+// hasApplied waits for up to a heartbeat, since the notice of a commit is usually under way.
 func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if s.Applied >= floor {
@@ -67,8 +67,8 @@ func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 	return g.Wait(ctx, floor) == nil
 }
 
-// recordLocalRead is called after the replica here has answered, because it may have applied more
-// since the query began.
+// recordLocalRead raises the watermark to what the local replica has applied. Call it after the
+// replica has answered, because the replica may have applied more since the query began.
 func (g *Group) recordLocalRead() {
 	if g.seen != nil {
 		s, _ := g.host.engine.GroupStatus(g.id)
@@ -76,9 +76,9 @@ func (g *Group) recordLocalRead() {
 	}
 }
 
-// recordOutage raises the watermark. It is called before another replica answers. If the one here
-// is out of service, it may have shown all that it knew to be committed, even before the node was
-// started and the handle was created.
+// recordOutage raises the watermark to the commit index of a local replica that is out of service.
+// Call it before another replica answers. The local replica may have shown all that it knew to be
+// committed, even before the node was started and the handle was created.
 func (g *Group) recordOutage() {
 	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
 		stored, _ := g.host.store.State(g.id)
@@ -86,8 +86,8 @@ func (g *Group) recordOutage() {
 	}
 }
 
-// queryAt has the replica of another node answer. If stale is set, it refuses a state below the
-// handle's floor.
+// queryAt sends a query to the replica on another node. If stale is set, that replica answers from
+// its own state, and an answer below the handle's floor is refused.
 func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bool) ([]byte, error) {
 	g.recordOutage()
 	floor := g.seen.floor()
@@ -111,7 +111,7 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	}
 
 	g.seen.raise(result.Index, result.Term)
-	if stale { // that index is from before the answer, which may show more
+	if stale { // result.Index is from before the answer, which may show later commands
 		p, err := g.positionAt(ctx, at)
 		if err != nil {
 			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}

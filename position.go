@@ -14,7 +14,8 @@ type Position struct {
 	Commit, Applied Index
 }
 
-// positionReply is a Position as it travels. Unlike that type, it must never get another field.
+// positionReply is a Position as it travels between nodes. Unlike Position, it must never get
+// another field.
 type positionReply struct {
 	Leader          NodeID
 	Term            Term

@@ -24,11 +24,12 @@ const (
 )
 
 // watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps
-// h.missingVotes up to date until the node closes.
+// h.missingVotes up to date until the node closes. A vote is "missing" while a group is a voter
+// short because this node's replica is lost or being rebuilt.
 //
 // A node serves once it has caught up (see registerAndServe). It is ready once its lost replicas
 // vote again and none is behind, because operators take "ready" as permission to stop the next
-// node. Nothing of it is stored. The catalog shows which votes are missing, also after a restart.
+// node. None of this is stored. The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
 	pollInterval := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
@@ -57,13 +58,14 @@ func (h *Host) watchReadiness() {
 		}
 
 		awaited := behind
-		if !h.catalogLeaderless() { // only group 0 can give a vote back
+		if !h.catalogLeaderless() { // a lost vote cannot come back without group 0
 			awaited = slices.Concat(missing, behind)
 		}
 
 		switch {
 		case noLeader && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks():
-			// a group that has a leader hears it within that time
+			// Some replica knows no leader, and so cannot tell whether it is behind. Wait for an
+			// election timeout, within which it would hear from a leader if there is one.
 		case len(awaited) == 0:
 			reminded = time.Now()
 			if !ready && h.Serving() {
@@ -95,7 +97,7 @@ func (h *Host) catalogLeaderless() bool {
 // lacked the vote or are out of service.
 type voteCount struct {
 	view    *catalog.View
-	voting  map[GroupID]bool // the node votes, or is expected to
+	voting  map[GroupID]bool // the groups in which the node votes, or is expected to
 	recheck []GroupID
 	// stoppedTicks is stoppedElections in ticks.
 	stoppedTicks int
@@ -103,9 +105,10 @@ type voteCount struct {
 	noStateSource func(GroupID) bool
 }
 
-// update returns the groups whose vote is missing. changed are those whose replica has changed
-// since the last call. A ready node counts as missing only the votes that it held: when a dead node
-// is removed, all others get new replicas at once, and they must not all turn unready.
+// update returns the groups that lack this node's vote. changed are the groups whose replica has
+// changed since the last call. Once the node is ready, only votes that it has held count as
+// missing. When a dead node is removed, all other nodes get new replicas at the same time, and they
+// must not all turn unready.
 func (c *voteCount) update(
 	view *catalog.View,
 	changed []GroupID,
@@ -132,19 +135,22 @@ func (c *voteCount) update(
 		case !lacks:
 			c.voting[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
 		case !ready || c.voting[g.ID]:
-			missing, c.voting[g.ID] = append(missing, g.ID), true
+			missing = append(missing, g.ID)
+			c.voting[g.ID] = true
 		}
 	}
 	return missing
 }
 
-// stopped reports whether g is a keyspace that is out of service here, does not go on elsewhere
-// either, and gets no state from a peer. Its other nodes are probably in the same state, and if
-// they all turned unready, one tenant's loss would take the cluster from all others.
+// stopped reports whether g is a keyspace that is out of service here, makes no progress elsewhere
+// either, and cannot get a peer's state. Such a keyspace does not keep the node from being ready.
+// Its other nodes are probably in the same state, and if they all turned unready, the loss of one
+// tenant would take the cluster from all other tenants.
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
 	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
-	return g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID) &&
-		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && !mayFetchState
+	votesInKeyspace := g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID)
+	stoppedEverywhere := replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks
+	return votesInKeyspace && stoppedEverywhere && !mayFetchState
 }
 
 // lacksVote reports whether g is a vote short until the replica on view's node has been created and
@@ -158,16 +164,17 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 	case !slices.Contains(g.Voters, self):
 		return false
 	case replica.Err != nil && !repair.Damaged(replica.Err) && !multiraft.Passing(replica.Err):
-		return false // its machine failed, and waiting does not fix that
+		return false // the machine failed, and waiting does not fix that
 	case !votes:
-		// A replica that only moves here is not missed: the voter that it replaces stays until
-		// it votes.
+		// The node is to become a voter. No vote is missing if the replica only moves here, because
+		// the voter that it replaces stays until then.
 		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool {
 			return slices.Contains(g.Lost, n)
 		})
 		return len(intact) < len(g.Voters)
 	case replica.Err != nil:
-		// otherwise it is never rebuilt
+		// The replica is rebuilt only if the others have a quorum. Otherwise there is nothing to
+		// wait for.
 		return view.DecidesWithout(g, self, func(NodeID) bool { return true })
 	}
 	// A new replica replays old memberships, so its own view of the membership counts only from the

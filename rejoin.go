@@ -53,7 +53,7 @@ func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 
 // ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or
 // entries that other nodes have seen it store. It comes with an *UnsafeError if the node cannot
-// rejoin by itself.
+// rejoin automatically.
 var ErrReverted = starts.ErrReverted
 
 // openStarts adds this start to the directory's history of process starts, before any peer can hear
@@ -89,8 +89,8 @@ func (h *Host) openStarts(context.Context) (err error) {
 	return nil
 }
 
-// closeStarts saves the last counts. If that fails the record is a second old, as after a crash, so
-// Close succeeds all the same.
+// closeStarts saves the record of starts a last time. If that fails, the record is a second old, as
+// it is after a crash, so Close succeeds all the same.
 func (h *Host) closeStarts(context.Context) error {
 	if err := h.starts.Save(); err != nil {
 		h.logStartsError(err)
@@ -100,8 +100,8 @@ func (h *Host) closeStarts(context.Context) error {
 
 func (h *Host) logStartsError(err error) { h.log.Warn("record of starts", "error", err) }
 
-// quarantineAll takes every replica out of service. It also stops the reconciler, which would
-// create and destroy replicas by a catalog that is out of date.
+// quarantineAll takes every replica out of service. It also stops the steward, which would
+// otherwise create and destroy replicas according to a catalog that is out of date.
 func (h *Host) quarantineAll(why error) {
 	h.stopSteward()
 	for _, g := range h.store.Groups() {
@@ -109,8 +109,8 @@ func (h *Host) quarantineAll(why error) {
 	}
 }
 
-// handleRefusal handles refusals that concern this node's identity: it was removed, replaced
-// or cloned.
+// handleRefusal handles a peer's refusal of this node that concerns its identity: the node was
+// removed, replaced or cloned.
 func (h *Host) handleRefusal(e quictransport.Event) {
 	if h.detectSplitBrain(e) {
 		return
@@ -138,8 +138,9 @@ func (h rejoiner) Fail(why error)                      { h.fail(why) }
 // that run.
 const peerContactElections = 3
 
-// openRecovery shuts out the nodes that a recovery of group 0 has named, before any can connect,
-// and serves further recoveries.
+// openRecovery shuts out the lost nodes that a recovery of group 0 has named, before any of them
+// can connect. It also registers the services with which this node takes part in further
+// recoveries.
 func (h *Host) openRecovery(ctx context.Context) error {
 	gone, err := recovery.LoadGone(h.cfg.Dir, h.identity.Generation)
 	if err != nil {

@@ -15,20 +15,21 @@ import (
 )
 
 // ErrReopen may be returned, wrapped, by a constructor, Apply, Freeze or Restore, or be passed to
-// Host.ReportDamage. The replica goes out of service, and the node starts it again without a
-// restart of its own: it calls the constructor, and gives the new machine what it lacks from the
-// snapshot and log here. The earlier machine is not called again and not closed. So a Durable
-// machine whose state is damaged sets that aside, and begins at 0. Only if snapshot and log do not
-// suffice is the replica filled from its peers; that of a keyspace repairs its file with their
-// help, or fetches a snapshot from one.
+// Host.ReportDamage. The replica goes out of service, and the running node starts it again: it
+// calls the constructor, and brings the new machine up to date from the local snapshot and log. The
+// earlier machine is not called again and not closed. So a Durable machine whose state is damaged
+// should set that state aside, and begin at 0.
 //
-// The node also tries again by itself if the start of a replica lacks disk space, descriptors or
-// memory, or meets an I/O error. If the disk fails a read of the log later, a machine without Close
-// is replaced as after ErrReopen, and one with Close as after ErrDamaged.
+// Only if the snapshot and log do not suffice is the replica filled from its peers. A keyspace's
+// replica repairs its file with their help, or fetches a snapshot from one of them.
+//
+// The node also tries again automatically if the start of a replica lacks disk space, descriptors
+// or memory, or meets an I/O error. If the disk fails a read of the log later, a machine without
+// Close is replaced as after ErrReopen, and a machine with Close as after ErrDamaged.
 var ErrReopen = multiraft.ErrReopen
 
 // ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of
-// ErrDamaged, or of ErrReopen if cause is one. It does not block.
+// ErrDamaged, or of ErrReopen if cause wraps that. It does not block.
 func (h *Host) ReportDamage(id GroupID, cause error) {
 	if !guard.Aborted(cause) { // a panic in a keyspace says nothing about its data
 		cause = fmt.Errorf("%w: %w", ErrDamaged, cause)

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// Shared is a StateMachine that is designed to serve several groups as one object. Those call it
-// concurrently, each with indexes and snapshots of its own. If a constructor returns any other
+// Shared is a StateMachine that is designed to serve several groups as one object. The groups call
+// it concurrently, each with indexes and snapshots of its own. If a constructor returns any other
 // machine with state for a second group, the node logs an error.
 type Shared interface {
 	StateMachine
@@ -30,8 +30,8 @@ type machineUsers struct {
 	groups  map[any]map[GroupID]bool
 }
 
-// add records that group id uses object. It returns one of the other groups that do, and
-// their number.
+// add records that group id uses object. It returns one of the other groups that use it, and how
+// many others there are.
 func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -45,7 +45,8 @@ func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	for other = range u.groups[object] {
 		break
 	}
-	u.objects[id], u.groups[object][id] = object, true
+	u.objects[id] = object
+	u.groups[object][id] = true
 	return other, len(u.groups[object]) - 1
 }
 
@@ -82,8 +83,8 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 const maxWrappers = 8
 
 // objectOf returns a map key that is equal for two machines if they have their state in the same
-// memory. It returns nil for a machine without state. An adapter whose only field has a method
-// Apply counts as that field.
+// memory. It returns nil for a machine without state. It looks through up to depth wrappers: an
+// adapter whose only field has a method Apply counts as that field.
 func objectOf(v reflect.Value, depth int) any {
 	if depth == 0 {
 		return nil
@@ -111,7 +112,8 @@ func objectOf(v reflect.Value, depth int) any {
 			if key := objectOf(field, depth-1); key != nil && v.NumField() == 1 {
 				return key
 			} else if key != nil && v.CanInterface() && v.Comparable() {
-				// another field, such as the group's id, may tell two machines apart
+				// The struct as a whole is the key, because another field, such as the group's id,
+				// may tell two machines apart.
 				return v.Interface()
 			}
 		}

@@ -77,9 +77,9 @@ type Transfer = courier.Transfer
 // Transfers returns the snapshots that are on their way from here and to here now.
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 
-// exportTries is how many snapshots an export asks for. One that refers to a keyspace's file
-// becomes invalid if that is rewritten before the export has opened it. The header is empty then,
-// and nothing has been written.
+// exportTries is how many snapshots an export asks for at most. A snapshot that refers to a
+// keyspace's file becomes invalid if the file is rewritten before the export has opened it. The
+// header is empty then, and nothing has been written.
 const exportTries = 3
 
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call.
@@ -95,13 +95,12 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 			Code:   CodeNotLeader,
 			Group:  g.id,
 			Leader: g.likelyLeader(),
-			Detail: "this node has no " +
-				"replica, and can only guess the leader",
+			Detail: "this node has no replica, and can only guess the leader",
 		}
 	}
 
-	// Once the barrier is applied here, so is everything acknowledged before the call.
-	// without a leader, the newest reachable catalog will do
+	// Once the barrier is applied here, so is everything acknowledged before the call. A
+	// best-effort export of group 0 needs no leader, and takes the newest catalog in reach.
 	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) {
 		if err := g.host.meta.CatchUp(ctx); err != nil {
 			return snapshotstream.Header{}, err

@@ -16,9 +16,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A cluster may go on without a node that is away. Several such nodes can be the majority of a
-// group as they remember it, and would acknowledge writes that the cluster never sees. So a node
-// that comes back asks its peers before its replicas act, and stores a refusal (ADR 0032).
+// A cluster may go on without a node that is away, by removing it or by shutting it out in a
+// recovery. Several such nodes can be the majority of a group as they remember it, and would
+// acknowledge writes that the cluster never sees. So after a start or a long pause, a node asks its
+// peers whether it is still a member, before its replicas act. It asks by dialling them, and they
+// accept or refuse the connection. A refusal is stored, so that it outlasts a restart (ADR 0032).
 
 // A process that has not run for pauseElections election timeouts, and at least for minPause, has
 // been away as if it had restarted. Its peers have closed their connections long before, so asking
@@ -28,7 +30,7 @@ const (
 	minPause       = 5 * time.Second
 )
 
-// members returns the other nodes that the catalog here does not have as removed.
+// members returns the other nodes in the local catalog that are not removed.
 func (h *Host) members() (ids []NodeID) {
 	for _, n := range h.catalog.View().Topology.Nodes {
 		if n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved {
@@ -75,15 +77,16 @@ func (h *Host) newPresence() *rollcall.Presence {
 	return rollcall.NewPresence(max(pauseElections*h.cfg.ElectionTimeout, minPause))
 }
 
-// noteAnswer records what e says about this node's membership. It follows handleRefusal, so that a
-// refusal has taken effect when the last answer lets the replicas start.
+// noteAnswer records that a peer has answered whether this node is still a member, if e is such an
+// answer. Call it after handleRefusal, so that a refusal has taken effect when the last answer lets
+// the replicas start.
 func (h *Host) noteAnswer(e quictransport.Event) {
 	switch reason := closeErrorOf(e.Err).Reason; reason {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
 		h.answers.Note(e.Peer)
 		h.toNotify.Note(e.Peer)
 	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload:
-		// the next attempt decides
+		// This is not an answer. The next attempt to connect decides.
 	default:
 		if e.Kind == quictransport.EventConnected || e.Kind == quictransport.EventRefused {
 			h.answers.Note(e.Peer)
@@ -108,20 +111,25 @@ func (h *Host) handleBan(e quictransport.Event) {
 	}
 }
 
-// checkRemovalReports believes a removal that most members report, or that no quorum of group 0
-// contradicts by accepting this node.
+// checkRemovalReports stops the node if the reports of its removal are credible: most members
+// report it, or no quorum of group 0 contradicts it by accepting this node.
 func (h *Host) checkRemovalReports() {
-	e, self, view := h.lastRemovalReport.Load(), h.identity.NodeID, h.catalog.View()
-	if e != nil &&
-		(h.removalReports.Reached(self, view) ||
-			h.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))) {
-		h.stopRefused(*e)
+	report := h.lastRemovalReport.Load()
+	if report == nil {
+		return
+	}
+	self := h.identity.NodeID
+	view := h.catalog.View()
+	credible := h.removalReports.Reached(self, view) ||
+		h.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))
+	if credible {
+		h.stopRefused(*report)
 	}
 }
 
-// stopRefused ends the node's work for good, because of the refusal e. The replicas stop here,
-// since a program may be slow to close a node that has failed. The node fails before it stores the
-// refusal, since its disk may hang.
+// stopRefused ends the node's work permanently, because of the refusal e. It stops the replicas
+// itself, since a program may be slow to close a node that has failed. It fails the node before it
+// stores the refusal, since the disk may hang.
 func (h *Host) stopRefused(e quictransport.Event) {
 	h.refusedOnce.Do(func() {
 		refusal := birth.Refusal{
@@ -151,8 +159,8 @@ func (h *Host) stopRemoved(why error) {
 	h.fail(why)
 }
 
-// forwardRefusal refuses the other nodes that the refusal e names, for the same reason. They may be
-// unable to reach its sender.
+// forwardRefusal passes on the refusal e: this node refuses the other nodes that e names, for the
+// same reason. They may be unable to reach the peer that sent it.
 func (h *Host) forwardRefusal(e quictransport.Event) {
 	others := slices.DeleteFunc(h.members(), func(id NodeID) bool {
 		return id == e.Peer || !slices.Contains(e.Banned(), id)
@@ -174,9 +182,9 @@ func (h *Host) closeTransport(ctx context.Context) error {
 	return h.transport.Close(ctx)
 }
 
-// A node that bootstraps a cluster alone has nobody to ask whether it has lost the disk of an
-// earlier one. It finds out when a member of that cluster dials it. Once the new cluster has a
-// second node, such a caller is treated as stale and stops nothing.
+// A node that bootstraps a cluster alone has nobody to ask whether it is really a member of an
+// earlier cluster that has lost its disk. It finds out when a member of that cluster dials it. Once
+// the new cluster has a second node, such a caller is treated as stale and stops nothing.
 
 // alone reports whether the cluster has never had another node.
 func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }

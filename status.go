@@ -21,13 +21,14 @@ type Status struct {
 	Cluster   string
 	ClusterID string
 	Node      NodeID
-	// Epoch is the applied one, Observed the highest heard of; they differ while this node
-	// catches up.
+	// Epoch is the epoch that this node has applied, and Observed the highest that it has heard of.
+	// They differ while this node catches up.
 	Epoch    Epoch
 	Observed Epoch
 	Serving  bool
 	Nodes    []NodeStatus
-	// Groups are all of the cluster; those without a replica here have no role, term or indexes.
+	// Groups are all groups of the cluster. Those without a replica here have no role, term or
+	// indexes.
 	Groups []GroupStatus
 	// Transfers are the snapshots on their way from this node and to it.
 	Transfers []Transfer
@@ -64,7 +65,10 @@ func (h *Host) Status() Status {
 	for _, n := range view.Topology.Nodes {
 		state := n.State.String()
 		if n.State == catalog.NodeActive {
-			state = map[bool]string{true: "up", false: "down"}[slices.Contains(up, n.ID)]
+			state = "down"
+			if slices.Contains(up, n.ID) {
+				state = "up"
+			}
 		}
 		s.Nodes = append(s.Nodes, NodeStatus{
 			ID:      n.ID,
@@ -150,7 +154,9 @@ func (h *Host) Stats() Stats {
 		Snapshots:   h.courier.Stats(),
 		CommitTimes: h.commitTimes.Counts(),
 	}
-	s.Proposals.Applied, s.Proposals.NotApplied, s.Proposals.Unknown = h.applied.Load(), h.notApplied.Load(), h.unknown.Load()
+	s.Proposals.Applied = h.applied.Load()
+	s.Proposals.NotApplied = h.notApplied.Load()
+	s.Proposals.Unknown = h.unknown.Load()
 	return s
 }
 

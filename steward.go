@@ -19,6 +19,8 @@ import (
 	"flotilla/raft/wire"
 )
 
+// newSteward creates the node's steward, which creates and destroys replicas and changes
+// memberships to match the catalog. It also registers the services that go with it.
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	closer := &closing.Closer{
@@ -74,9 +76,9 @@ func (h *Host) incarnations() map[NodeID]wire.Incarnation {
 	return up
 }
 
-// stewardHost is the node as the reconciler (package steward) sees it. That decides what to do and
-// knows neither engine nor files, so that the simulator can run it too. This adapter implements its
-// ports: steward.Engine, steward.Importer and steward.KeyspaceHost.
+// stewardHost is the node as the steward sees it. The steward decides what to do, and knows neither
+// the engine nor files, so that the simulator can run it too. This adapter implements its
+// interfaces: steward.Engine, steward.Importer and steward.KeyspaceHost.
 type stewardHost struct{ *Host }
 
 func (h stewardHost) Held() []GroupID {
@@ -120,10 +122,10 @@ const stableLeaderElections = 3
 // to that start.
 const startingElections = 10
 
-// electionsUntilStable is stableLeaderElections, or 1 while a large cluster starts. A node that
-// stops first misses the last entries, so it loses the first elections of the groups that prefer
-// it. Those groups are healthy, and their leaders may hand over early. One election timeout is
-// enough for a leader to learn which followers answer.
+// electionsUntilStable returns stableLeaderElections, or 1 while a large cluster starts. The node
+// that stopped first has missed the last entries, so after the start it loses the first elections
+// of the groups that prefer it. Those groups are healthy, and their leaders may hand over early.
+// One election timeout is enough for a leader to learn which followers answer.
 func (h stewardHost) electionsUntilStable() int {
 	if placement.Large(h.catalog.View()) && time.Since(h.began) < startingElections*h.cfg.ElectionTimeout {
 		return 1
@@ -186,7 +188,8 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	if h.catalogGroup(g).Deleted {
 		h.allowedLeaders.Delete(g)
 	}
-	// there may have been no machine to close, so the state may still be there
+	// Keep the ownership of the machine's state if there may have been no machine to close. The
+	// state may then still be there.
 	if !here || s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed) {
 		return nil
 	}
@@ -282,9 +285,9 @@ func (h *Host) keyspaceHost() steward.KeyspaceHost {
 	return stewardHost{h}
 }
 
-// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has said
-// holds while it is down, because a version without keyspaces refuses the data directory from
-// then on.
+// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has
+// advertised stays true while it is down, because a version without keyspaces refuses its data
+// directory from then on.
 func (h stewardHost) HostsKeyspaces(n catalog.Node) bool {
 	profile, generation := h.transport.Profile(n.ID)
 	return profile.Keyspaces && (n.Generation == 0 || n.Generation == generation)
@@ -297,7 +300,8 @@ const firstLeaderElections = 3
 func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
 	ctx, cancel := context.WithTimeout(ctx, firstLeaderElections*h.cfg.ElectionTimeout)
 	defer cancel()
-	// A replica that is created here later would not know the leader at once.
+	// Wait for the local replica first. If it were created later, it would not know the leader
+	// immediately.
 	if g := h.Group(id); g.awaitReplica(ctx) == nil {
 		_, _ = g.WaitLeader(ctx) // the next request reports what is wrong
 	}
@@ -315,8 +319,8 @@ func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) erro
 	return hooks.SetQuota(ctx, h.Group(id), bytes)
 }
 
-// afterBackup returns a function that closes a group once the continuous backup has taken what it
-// lacks of it.
+// afterBackup wraps closeGroup, so that a group is closed only after the continuous backup has
+// saved its latest writes.
 func (h *Host) afterBackup(closeGroup func(context.Context, GroupID) error) func(context.Context, GroupID) error {
 	return func(ctx context.Context, id GroupID) error {
 		if err := h.keyspaces.BeforeDelete(ctx, id); err != nil {

@@ -44,7 +44,8 @@ type Command = multiraft.Command
 // calls it, concurrently with the machine's methods.
 //
 //	interface {
-//		// WriteTo writes the state and returns the number of bytes. Equal states must give equal bytes on all replicas.
+//		// WriteTo writes the state and returns the number of bytes. Equal states must give equal
+//		// bytes on all replicas.
 //		WriteTo(w io.Writer) (int64, error)
 //		// Close releases the state. It is called once, whether or not WriteTo was.
 //		Close() error

@@ -33,8 +33,8 @@ func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	return framing.Profile{}
 }
 
-// validateMetadata is the command validator of group 0. It hands the engine a refusal that is
-// transient in the form that the engine knows.
+// validateMetadata is the command validator of group 0. It turns a transient refusal into
+// multiraft.NotYet, by which the engine recognizes one.
 func (h *Host) validateMetadata(command []byte) error {
 	err := h.steward.Vet(command)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeNotApplied {

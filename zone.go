@@ -13,8 +13,8 @@ import (
 // yet. One attempt may take as long.
 const zoneElections = 10
 
-// registerZone records Config.Zone in the catalog. It keeps trying, because in a rolling upgrade
-// that is refused until the last node is upgraded.
+// registerZone records Config.Zone in the catalog. It keeps trying, because during a rolling
+// upgrade a zone is refused until the last node is upgraded.
 func (h *Host) registerZone() {
 	timeout := zoneElections * h.cfg.ElectionTimeout
 	began, warned := time.Now(), false

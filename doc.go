@@ -123,10 +123,10 @@
 //	load.go          measuring the work and the sizes of the replicas here, for rebalancing
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
-//	repair.go        reporting damage; what the scrub and package internal/replica/repair may do to
-//	                 this node
-//	rejoin.go        replacing a data directory that is unreadable, went back in time or is refused;
-//	                 shutting out lost nodes
+//	repair.go        reporting damage; what the scrub and package internal/replica/repair may do
+//	                 to this node
+//	rejoin.go        replacing a data directory that is unreadable, went back in time or is
+//	                 refused; shutting out lost nodes
 //	hashcheck.go     Comparable; what the comparison of replicas may do to this node
 //
 // Reporting:

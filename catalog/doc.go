@@ -28,7 +28,7 @@
 //	bootstrap.go          the initial state, and the validation of every state
 //	quorum.go             whether a group keeps its quorum without a node
 //	version.go            the program version that a node registers
-//	registration.go       what it sends to its peers
+//	registration.go       what a node tells its peers about its catalog
 //	limits.go, errors.go  bounds and errors; usage.go: how much of each bound is used
 //
 // The commands of group 0, each with the part of the state that it changes:
@@ -38,8 +38,10 @@
 //	command_*.go           nodes, groups and routing
 //	token.go               join tokens
 //	tombstone.go           deleted groups
-//	corrupt.go             corrupt replicas and disks; recovery.go: a lost majority of group 0
-//	keyspace.go            names; import.go: imports; swap.go: replacing a keyspace by its successor
+//	corrupt.go             corrupt replicas and disks
+//	recovery.go            a lost majority of group 0
+//	keyspace.go            names; import.go: imports
+//	swap.go                replacing a keyspace by its successor
 //	tenant.go              the id of a tenant, which outlasts restores
 //	missing.go             what a restore has not brought back
 //	standby.go             the cluster that this one follows, and whose certificates a keyspace
@@ -53,7 +55,7 @@
 //
 //	catalog.go                     Catalog: opening it, and its transactions
 //	file.go, lock*.go              creating, checking and locking the bbolt file
-//	scrub.go                       repairing it
+//	scrub.go                       repairing the file
 //	record.go, table.go            checksummed records, and the table of groups
 //	pages.go                       the table of revoked names
 //	state.go, format.go            the records of a state, and their versions

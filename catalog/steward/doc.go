@@ -13,7 +13,7 @@
 // The control loop:
 //
 //	steward.go, task.go  the loop, and the tasks that it runs
-//	ports.go             what it needs of a node
+//	ports.go             what the steward needs of a node
 //	limits.go            limits and intervals
 //	decide.go            Decide lists all that a node has to do now, by the rules of package
 //	                     placement
@@ -32,10 +32,10 @@
 //	standby.go             the declaration of a standby, and the access that it copies
 //	keyspace.go            keyspaces; etcdfile.go: import and export; restore.go: restore and copy
 //	access.go, revoke.go   trust and revocations
-//	binding.go             keeping clients with their keyspace when those change
+//	binding.go             keeping clients with their keyspace when trust changes
 //	settings.go            settings; dryrun.go: the checks of a change alone
 //	upgrade.go             raising the upgrade level
-//	levelcheck.go          refusing what needs a higher one
+//	levelcheck.go          refusing what needs a higher level
 //
 // Joining:
 //

@@ -26,15 +26,16 @@ import (
 
 const (
 	recordedName = "recorded"
-	// checkpointMargin lies before and after each recorded time. It is more than the precision of a
-	// restore.
+	// checkpointMargin is how long the state must stay unchanged before and after a recorded time.
+	// It exceeds the precision of a restore by time.
 	checkpointMargin = 200 * time.Millisecond
 	// restoreBackoff is the wait before a restore is tried again. It is long because each try
 	// starts a process that reads the bucket.
 	restoreBackoff = 2 * time.Second
-	// minRestores is how many restores judge a stretch of the recording.
+	// minRestores is the least number of restores with which a stretch of the recording is judged.
 	minRestores = 10
-	// restoresAtOnce shortens the judging, because a restore mostly waits.
+	// restoresAtOnce is how many restores run in parallel. That saves time, because a restore
+	// mostly waits.
 	restoresAtOnce = 3
 )
 
@@ -42,12 +43,14 @@ const (
 type checkpoint struct {
 	time     time.Time
 	revision int64
-	// sum covers all keys with their revisions and leases, all leases, and all users.
+	// sum is a hash of all keys with their revisions and leases, of all leases, and of all users.
 	sum [32]byte
-	// byPut says that the last command has made the revision, so that a restore to that revision
-	// gives this state.
+	// byPut is set if the last change was the put that made this revision. Only then does a restore
+	// to the revision give exactly this state, since leases and users change without a new
+	// revision.
 	byPut bool
-	// keys is like sum, for the keys alone. If keysOnly is set, a restore is judged by that.
+	// keys is a hash of the keys alone. If keysOnly is set, a restore is judged by keys and not
+	// by sum.
 	keys     [32]byte
 	keysOnly bool
 }
@@ -55,23 +58,26 @@ type checkpoint struct {
 func (p checkpoint) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
 func (p checkpoint) byTime() string     { return "--at=" + p.time.Format(time.RFC3339Nano) }
 
-// recording has the recorded past of a keyspace that one writer changes throughout the run.
+// recording is the reference against which the backup is judged. One writer changes the keyspace
+// recordedName throughout the run, and notes a checkpoint after each change. The judge restores the
+// keyspace to the time or revision of a checkpoint, and compares the result with that checkpoint.
 type recording struct {
 	started bool
-	// completeFrom is from when on the backup must have every checkpoint. It is zero until the
-	// bucket loses objects.
+	// completeFrom is the time from which the backup must be able to restore every checkpoint. It
+	// is zero until the bucket loses objects.
 	completeFrom time.Time
-	restores     int
+	// restores counts the restores that checkRestores has judged.
+	restores int
 
 	mu          sync.Mutex
 	checkpoints []checkpoint
 }
 
 // since returns the checkpoints that were recorded after t.
-func (d *recording) since(t time.Time) []checkpoint {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(d.checkpoints), func(p checkpoint) bool {
+func (rec *recording) since(t time.Time) []checkpoint {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(rec.checkpoints), func(p checkpoint) bool {
 		return !p.time.After(t)
 	})
 }
@@ -82,7 +88,8 @@ func (r *run) bucketPath() string { return filepath.Join(r.dir, workDir, "bucket
 // an outage.
 func (r *run) startRecording(ctx context.Context) error {
 	hasOutage := slices.ContainsFunc(r.Kinds, schedule.Kind.IsOutage)
-	if !r.has(schedule.BucketDown) && !r.has(schedule.BucketLoses) && !hasOutage || r.recording.started {
+	needed := hasOutage || r.has(schedule.BucketDown) || r.has(schedule.BucketLoses)
+	if !needed || r.recording.started {
 		return nil
 	}
 	if err := r.retryCommand(ctx, "keyspace", "create", recordedName); err != nil {
@@ -92,7 +99,7 @@ func (r *run) startRecording(ctx context.Context) error {
 		return err
 	}
 
-	// this waits for the first base
+	// This command waits until the keyspace's first base is in the bucket.
 	if err := r.retryCommand(ctx, "backup", "verify", recordedName); err != nil {
 		return err
 	}
@@ -111,9 +118,10 @@ func (r *run) startRecording(ctx context.Context) error {
 	return nil
 }
 
-// write makes the nth change. It records the state only if that stands still for a while, because
-// an earlier change whose outcome is unknown may come at any time.
-func (d *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
+// write makes the nth change: a lease, a put, a new user or a deletion. It then records a
+// checkpoint, but only if the state stays the same for a while, because an earlier change with an
+// unknown outcome may still be applied at any time.
+func (rec *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
 	var put *pb.PutResponse
 	switch key := fmt.Appendf(nil, "key-%d", n%17); n % 5 {
 	case 0:
@@ -146,14 +154,16 @@ func (d *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (er
 	testbed.Sleep(ctx, checkpointMargin)
 	after, err := readCheckpoint(ctx, conn)
 	if err == nil && after == before {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		after.time, after.byPut = at, put.GetHeader().GetRevision() == after.revision
-		d.checkpoints = append(d.checkpoints, after)
+		rec.mu.Lock()
+		defer rec.mu.Unlock()
+		after.time = at
+		after.byPut = put.GetHeader().GetRevision() == after.revision
+		rec.checkpoints = append(rec.checkpoints, after)
 	}
 	return err
 }
 
+// readCheckpoint reads and hashes the current state of a keyspace. It leaves the time unset.
 func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, error) {
 	keys, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	if err != nil {
@@ -188,23 +198,23 @@ func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, err
 }
 
 // takeBucketAway moves the backup's directory for a while, as if it were not mounted.
-func (r *run) takeBucketAway(ctx context.Context, x *activeFault) error {
-	x.noEffect = !r.recording.started
-	if x.noEffect {
+func (r *run) takeBucketAway(ctx context.Context, fault *activeFault) error {
+	fault.noEffect = !r.recording.started
+	if fault.noEffect {
 		return nil
 	}
-	// Only the folder for new objects moves. The nodes would recreate the others, which they cannot
-	// below a real mount.
+	// Only the folder for new objects is moved. If the others were, the nodes would recreate them,
+	// which they could not do below a real mount point.
 	folder := filepath.Join(r.bucketPath(), ".partial")
 	if err := os.Rename(folder, folder+"-away"); err != nil {
 		return err
 	}
-	testbed.Sleep(ctx, x.For)
+	testbed.Sleep(ctx, fault.For)
 	return os.Rename(folder+"-away", folder)
 }
 
-// checkBackup is the last judgement of the backup. It brings the restores of the recorded keyspace
-// to 100, unless the run is a short one.
+// checkBackup judges the backup at the end of the run. Unless the run is short, it makes enough
+// restores of the recorded keyspace to reach 100 in total.
 func (r *run) checkBackup(ctx context.Context) error {
 	if !r.recording.started {
 		return nil
@@ -220,18 +230,19 @@ func (r *run) checkBackup(ctx context.Context) error {
 }
 
 // shippedCheckpoints waits until the backup has the last recorded revision, and returns the
-// checkpoints before that.
+// checkpoints of earlier revisions.
 func (r *run) shippedCheckpoints(ctx context.Context) ([]checkpoint, error) {
 	checkpoints := r.recording.since(r.recording.completeFrom)
 	if len(checkpoints) == 0 {
 		return nil, nil
 	}
 	last := checkpoints[len(checkpoints)-1].revision
-	return slices.DeleteFunc(checkpoints, func(p checkpoint) bool {
-		return p.revision == last
-	}), r.awaitShipping(ctx, judgeBackup, recordedName, last)
+	earlier := slices.DeleteFunc(checkpoints, func(p checkpoint) bool { return p.revision == last })
+	return earlier, r.awaitShipping(ctx, judgeBackup, recordedName, last)
 }
 
+// awaitShipping waits until status shows that the backup has the named keyspace up to revision. If
+// that takes too long, the judge by rejects.
 func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, revision int64) error {
 	return r.eventually(
 		ctx,
@@ -260,7 +271,7 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	}
 
 	verify := []string{"backup", "verify", recordedName}
-	if !r.recording.completeFrom.IsZero() { // after a loss, the past has gaps
+	if !r.recording.completeFrom.IsZero() { // After a loss of objects, the backup's past has gaps.
 		verify = append(verify, "--latest")
 	}
 	if err := r.retryCommand(ctx, verify...); err != nil {
@@ -275,7 +286,8 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 		want := checkpoints[rng.IntN(len(checkpoints))]
 		moment := want.byRevision()
 		if i%2 == 0 && r.clocksAreTrue() {
-			moment, byTime = want.byTime(), byTime+1
+			moment = want.byTime()
+			byTime++
 		} else if !want.byPut {
 			continue
 		}
@@ -297,6 +309,8 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	return nil
 }
 
+// clocksAreTrue reports whether the run has no clock faults, so that restores by time can
+// be judged.
 func (r *run) clocksAreTrue() bool {
 	return !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift)
 }

@@ -15,8 +15,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// The nodes check the bucket four times in a retention, so it is short while they are to notice a
-// loss. That also has them sort packs and delete what has expired.
+// shortRetention is the backup's retention while objects are lost. The nodes check the bucket four
+// times in each retention period, so a short one makes them notice the loss soon. It also makes
+// them sort packs and delete expired objects.
 const shortRetention = time.Minute
 
 // object is a file of the backup.
@@ -25,8 +26,8 @@ type object struct {
 	fs.FileInfo
 }
 
-// listBucket returns the objects, oldest first. It passes over those that the nodes remove
-// meanwhile.
+// listBucket returns the backup's objects, oldest first. It skips any that the nodes remove during
+// the walk.
 func (r *run) listBucket() (objects []object) {
 	_ = filepath.Walk(r.bucketPath(), func(path string, info fs.FileInfo, err error) error {
 		switch {
@@ -42,10 +43,10 @@ func (r *run) listBucket() (objects []object) {
 	return objects
 }
 
-// loseObjects deletes objects of the backup. With no command after the loss, the present must
-// become restorable again. A moment before it may be refused, but never restored wrongly. The past
-// is judged first, while the backup still has it.
-func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
+// loseObjects deletes objects of the backup. The current state must then become restorable again
+// without an operator's command. A restore to a moment before the loss may be refused, but must
+// never give a wrong state. The recorded past is judged first, while the backup still has it.
+func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
 	}
@@ -57,10 +58,10 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 	past := r.recording.since(time.Now().Add(-shortRetention / 2))
 	objects := r.listBucket()
 	lost := objects
-	if x.Variant == schedule.SomeObjects {
-		x.rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
+	if fault.Variant == schedule.SomeObjects {
+		fault.rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
 	}
-	if x.Variant != schedule.AllObjects {
+	if fault.Variant != schedule.AllObjects {
 		lost = lost[:len(lost)/2]
 	}
 
@@ -70,25 +71,25 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 		}
 	}
 
-	x.detail = fmt.Sprintf("%d of %d objects", len(lost), len(objects))
-	x.noEffect = len(lost) == 0
-	x.rand.Shuffle(len(past), func(i, j int) { past[i], past[j] = past[j], past[i] })
-	x.afterStep = func(ctx context.Context) error {
+	fault.detail = fmt.Sprintf("%d of %d objects", len(lost), len(objects))
+	fault.noEffect = len(lost) == 0
+	fault.rand.Shuffle(len(past), func(i, j int) { past[i], past[j] = past[j], past[i] })
+	fault.afterStep = func(ctx context.Context) error {
 		if err := r.awaitRefill(ctx); err != nil {
 			return err
 		}
 		if err := r.checkLostCheckpoints(ctx, past[:min(len(past), 4)]); err != nil {
 			return err
 		}
-		// a check of the bucket that is under way may still begin a new span
+		// A check of the bucket that is under way may still make the backup begin a new span.
 		r.recording.completeFrom = time.Now().Add(shortRetention / 4)
 		return r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath())
 	}
 	return nil
 }
 
-// awaitRefill waits until a busy, a quiet and the large keyspace can be restored, and a whole
-// cluster can be assembled.
+// awaitRefill waits until the nodes have replaced the lost objects: a busy keyspace, a quiet one
+// and the large one can be restored, and a whole cluster can be assembled from the bucket.
 func (r *run) awaitRefill(ctx context.Context) error {
 	var want checkpoint
 	var name, moment string
@@ -136,7 +137,8 @@ func (r *run) awaitRefill(ctx context.Context) error {
 	})
 }
 
-// checkLostCheckpoints tries each checkpoint once, and judges those that are not refused.
+// checkLostCheckpoints tries once to restore each of the checkpoints, which are from before the
+// loss. A restore may be refused, but one that succeeds must give the recorded state.
 func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint) error {
 	for _, p := range checkpoints {
 		moment, want := r.nearLoss(p)
@@ -150,9 +152,10 @@ func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint
 	return nil
 }
 
-// nearLoss returns how to ask for p, and what to expect, if the backup may have started over at
-// about its time. Leases and users make no revision, so a new base can have p's revision and more
-// of them.
+// nearLoss returns the flag that restores checkpoint p, and the state to expect, for a checkpoint
+// near the time at which the backup may have started over. A restore by revision is judged by its
+// keys alone: changes to leases and users make no revision, so a new base can have p's revision and
+// yet more leases and users than p.
 func (r *run) nearLoss(p checkpoint) (moment string, want checkpoint) {
 	if r.clocksAreTrue() {
 		return p.byTime(), p

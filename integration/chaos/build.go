@@ -19,8 +19,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// The names in a run's folder. What is in workDir matters only while the run lasts, or if it
-// has failed.
+// The names of files in a run's folder. The contents of workDir matter only while the run lasts, or
+// if it has failed.
 const (
 	workDir     = "work"
 	programFile = "program"
@@ -41,7 +41,7 @@ func build(ctx context.Context, o options, dir string) error {
 
 	commit := releases[o.from]
 	if exec.CommandContext(ctx, "git", "-C", o.source, "cat-file", "-e", commit+"^{commit}").Run() != nil {
-		return ctx.Err() // the run finds no release, and says that it leaves the upgrade out
+		return ctx.Err() // The run will find no release, and report that it leaves out the upgrade.
 	}
 
 	release, err := buildRelease(ctx, o.source, commit)
@@ -51,6 +51,8 @@ func build(ctx context.Context, o options, dir string) error {
 	return os.Symlink(release, filepath.Join(dir, releaseFile))
 }
 
+// buildProgram puts the program under test into dir. It copies a prebuilt one if that suits the
+// run, and compiles one otherwise.
 func buildProgram(ctx context.Context, o options, dir string) error {
 	prebuilt := o.program
 	patched := o.plant != "" || o.cover || o.has(schedule.ClockJump) || o.has(schedule.ClockDrift)
@@ -88,7 +90,8 @@ func compile(ctx context.Context, source, out string, flags ...string) error {
 	return err
 }
 
-// linkEtcd builds etcd in the module that has it as a tool.
+// linkEtcd builds etcd in the module integration/etcd, which has it as a tool, and makes link point
+// to the binary.
 func linkEtcd(source, link string) error {
 	path, err := testbed.NewProgram("etcd", func() (string, error) {
 		return testbed.Build("go.etcd.io/etcd/server/v3", "-C", filepath.Join(source, "integration", "etcd"))
@@ -99,8 +102,8 @@ func linkEtcd(source, link string) error {
 	return os.Symlink(path, link)
 }
 
-// writeOverlay writes the patched files for false clocks and for the planted fault. It returns
-// their index, for go build.
+// writeOverlay writes the patched source files for clock faults and for the planted fault. It
+// returns the path of their index, for go build's flag -overlay.
 func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -143,8 +146,8 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 	return path, os.WriteFile(path, index, 0o644)
 }
 
-// buildRelease returns the program of a commit. It never changes, so it is kept beside the driver,
-// in bin/.
+// buildRelease returns the path of the program built from a commit. That program never changes, so
+// it is cached in bin/, beside the driver.
 func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	path := filepath.Join(source, "bin", "flotilla-"+commit)
 	if _, err := os.Stat(path); err == nil {
@@ -166,7 +169,8 @@ func buildRelease(ctx context.Context, source, commit string) (string, error) {
 		return "", err
 	}
 
-	partial := fmt.Sprintf("%s.%d", path, os.Getpid()) // another run may look for it meanwhile
+	// Another run may look for path during the build.
+	partial := fmt.Sprintf("%s.%d", path, os.Getpid())
 	if err := compile(ctx, tree, partial); err != nil {
 		return "", err
 	}

@@ -20,25 +20,26 @@ import (
 
 const (
 	bulkName = "bulk"
-	// bulkValueBytes gives each record a leaf of its own, and makes txnOps of them a batch that
-	// does not fit in memory.
+	// bulkValueBytes is the size of each value. It is large enough that each record gets a leaf of
+	// its own, and that a transaction of txnOps values does not fit in a node's memory for batches.
 	bulkValueBytes = 40 << 10
 	txnOps         = 128
-	// minSizeMiB is large enough for txnOps values.
+	// minSizeMiB is the least --size. It holds txnOps values.
 	minSizeMiB = 6
-	// A write of bulkPuts values has about 1 MiB, and an answer of bulkPage values stays below the
-	// 4 MiB that gRPC takes.
+	// bulkPuts is the number of values in one write, about 1 MiB. bulkPage is the number of values
+	// in one read, which stays below gRPC's limit of 4 MiB.
 	bulkPuts, bulkPage = 25, 64
 	// bulkTimeout bounds one request.
 	bulkTimeout = 20 * time.Second
 )
 
-// bulk is the large keyspace. A key always gets the same value, and its revision shows whether a
-// write was lost. It is idle between the faults that use it, of which a step has one at most.
+// bulk is the driver's record of the large keyspace, which makes the nodes take their code paths
+// for large data. A key always gets the same value, so only its revision shows whether a write was
+// lost. The keyspace is idle between the faults that use it, and a step has at most one such fault.
 type bulk struct {
 	// written has for each key the revision of its last acknowledged write.
 	written []int64
-	// next is the key that is overwritten next, and turn the member that is asked next.
+	// next is the index of the next key to overwrite. turn selects the member to ask next.
 	next, turn int
 	// manyKeysRounds counts the calls of writeManyKeys that have ended.
 	manyKeysRounds int64
@@ -48,7 +49,8 @@ func (b *bulk) exists() bool { return len(b.written) > 0 }
 
 func bulkKey(i int) []byte { return fmt.Appendf(nil, "value/%06d", i) }
 
-// bulkValue cannot be compressed, so a base in the backup is as large as the keyspace.
+// bulkValue returns the value of key i. It is incompressible, so a base in the backup is as large
+// as the keyspace.
 func bulkValue(i int) []byte {
 	var seed [32]byte
 	copy(seed[:], bulkKey(i))
@@ -101,7 +103,8 @@ func (r *run) bulkTxn(ctx context.Context, what string, txn *pb.TxnRequest) (res
 
 // putBulk writes the keys from first up to end in one transaction, and returns its revision.
 func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.PutRequest) (int64, error) {
-	// Only one try takes effect. Otherwise those that time out on a slow node would pile up there.
+	// The comparison lets only one try take effect. Otherwise the tries that time out on a slow
+	// node would pile up there.
 	txn := pb.TxnRequest{
 		Compare: []*pb.Compare{{
 			Key:         bulkKey(first),
@@ -121,6 +124,8 @@ func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.P
 
 	revision := response.Header.Revision
 	if !response.Succeeded {
+		// The first key has another revision: either an earlier try took effect, or a write
+		// is lost.
 		found := response.Responses[0].GetResponseRange().Kvs
 		if len(found) == 0 || found[0].ModRevision <= r.bulk.written[first] {
 			r.board.Reject(judgeBulk, "the write of %s at revision %d is lost: there is %v",
@@ -137,7 +142,8 @@ func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.P
 	return revision, nil
 }
 
-// overwrite puts the next values, and drops the history.
+// overwrite rewrites the given number of values, going round the keyspace, and then compacts its
+// history.
 func (r *run) overwrite(ctx context.Context, values int) error {
 	for b := &r.bulk; values > 0; {
 		end := min(b.next+min(values, bulkPuts), len(b.written))
@@ -147,18 +153,20 @@ func (r *run) overwrite(ctx context.Context, values int) error {
 		if err != nil {
 			return err
 		}
-		values, b.next = values-(end-b.next), end%len(b.written)
+		values -= end - b.next
+		b.next = end % len(b.written)
 	}
 	return r.callBulk(ctx, "a compaction", func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: slices.Max(r.bulk.written)})
-		if rpctypes.Error(err) == rpctypes.ErrCompacted { // by an earlier try
+		if rpctypes.Error(err) == rpctypes.ErrCompacted { // An earlier try has compacted.
 			return nil
 		}
 		return err
 	})
 }
 
-// bulkReplicas returns the members that had a replica when the cluster last healed.
+// bulkReplicas returns the members that had a replica of the large keyspace when the cluster
+// last healed.
 func (r *run) bulkReplicas() []*cluster.Node {
 	return slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
 		return !r.observer.votes(n.ID, bulkName)
@@ -175,8 +183,8 @@ func (r *run) checkBulkEverywhere(ctx context.Context, by judge.Name) error {
 	return nil
 }
 
-// checkBulk reads all values of the large keyspace, or of a copy, at one node. An error is tried
-// again, and a wrong answer is not.
+// checkBulk reads all values of the large keyspace, or of a copy, at one node. A read that fails is
+// retried. A wrong answer is rejected immediately.
 func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *cluster.Node) error {
 	for first := 0; first < len(r.bulk.written); first += bulkPage {
 		var response *pb.RangeResponse

@@ -24,9 +24,11 @@ const (
 	churnCompact  = 8 // puts between compactions
 )
 
+// churnWriter keeps the nodes' storage busy. It pauses while quiet is set.
 type churnWriter struct{ quiet atomic.Bool }
 
-// startChurn writes until ctx ends. After an error it goes on at the next node.
+// startChurn creates the churn keyspace, and writes to it in the background until ctx ends. After
+// an error the writer goes on at the next node.
 func (r *run) startChurn(ctx context.Context) error {
 	if err := r.retryCommand(ctx, "keyspace", "create", churnName); err != nil {
 		return err
@@ -34,14 +36,15 @@ func (r *run) startChurn(ctx context.Context) error {
 	r.background.Go(func() {
 		for turn := 0; testbed.Sleep(ctx, churnInterval/5); turn++ {
 			members := r.cluster.Members()
-			// faults make it fail, and nothing depends on one write
+			// Faults make writes fail, and no judge depends on any of them.
 			_ = r.churn.write(ctx, members[turn%len(members)])
 		}
 	})
 	return nil
 }
 
-func (b *churnWriter) write(ctx context.Context, n *cluster.Node) error {
+// write puts random values through node n until a request fails or ctx ends.
+func (w *churnWriter) write(ctx context.Context, n *cluster.Node) error {
 	conn, err := n.Dial(churnName)
 	if err != nil {
 		return err
@@ -61,7 +64,7 @@ func (b *churnWriter) write(ctx context.Context, n *cluster.Node) error {
 		return err
 	}
 	for i := 0; err == nil; i++ {
-		if !b.quiet.Load() {
+		if !w.quiet.Load() {
 			err = put(i)
 		}
 		if !testbed.Sleep(ctx, churnInterval) {

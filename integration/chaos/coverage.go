@@ -35,12 +35,12 @@ func (r *run) readCoverage() (never []string, _ error) {
 
 	for _, root := range cover.Roots {
 		all, earlier := 0, len(never)
-		for function, was := range entered {
+		for function, wasEntered := range entered {
 			if !strings.HasPrefix(function, root+"/") {
 				continue
 			}
 			all++
-			if !was {
+			if !wasEntered {
 				never = append(never, function)
 			}
 		}

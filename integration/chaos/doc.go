@@ -21,11 +21,11 @@
 //	links.go     faults of the network, also between the sites
 //	machine.go   faults of disks and clocks
 //	members.go   nodes that join, drain and leave
-//	outages.go   events that could stop all tenants: group 0 without a majority, dead name servers, a crash loop
+//	outages.go   threats to all tenants: group 0 down, dead name servers, a crash loop
 //	logins.go    a cold start under clients with passwords, and its judge
 //	majority.go  judges that a keyspace with its majority serves, is backed up and can be exported
 //	tenants.go   keyspaces that are made, imported and deleted, and their judge
-//	standby.go   the other site, a tenant that one site follows from the other, and the judge of its standby
+//	standby.go   the other site, a tenant that both sites hold, and the judge of its standby
 //	switches.go  planned and forced switches between the sites, and their judges
 //	backup.go    a keyspace whose past is recorded, the bucket's fault, and the judge of restores
 //	churn.go     a writer that keeps snapshots, flushes, sweeps and rewrites going
@@ -36,7 +36,7 @@
 //	rot.go       damage below the page cache or on all replicas, and their judges
 //	sizes.go     the sizes that a run has reached, and the judge of memory
 //	coverage.go  the functions that a run has never entered
-//	exits.go     judges nodes that end by themselves, and takes the operator's step
+//	exits.go     judges nodes that exit unasked, and takes the operator's step
 //	healing.go   judges healing, status and health, divergence and the files
 //	observer.go  follows leaders and samples what the processes hold
 //	leaks.go     judges those samples

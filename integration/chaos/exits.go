@@ -19,16 +19,16 @@ const (
 	exitRemoved      = 10
 )
 
-// remedy is the step that the docs give an operator whose node has ended.
+// remedy is what the docs tell an operator to do when a node has exited.
 type remedy int
 
 const (
 	restart     remedy = iota + 1
-	wipeAndJoin        // docs/reference/recovery.md, for a damaged catalog
+	wipeAndJoin        // For a damaged catalog; see docs/reference/recovery.md.
 	stayDown
 )
 
-// expectedExit says that a fault may make a node end with a code.
+// expectedExit says that a fault may make a node exit with a code, and what the remedy is then.
 type expectedExit struct {
 	node   *cluster.Node
 	code   int
@@ -36,15 +36,17 @@ type expectedExit struct {
 	remedy remedy
 }
 
-// exits knows which ends of nodes the faults of this step explain. Any other end fails the run.
+// exits tracks which exits of nodes the faults of the current step can explain. Any other exit
+// fails the run.
 type exits struct {
 	mu       sync.Mutex
 	expected []expectedExit
-	// by the nodes that have ended, and wait for their remedy
+	// due has the nodes that have exited as expected, and wait for their remedy.
 	due     map[*cluster.Node]expectedExit
-	damaged []*cluster.Node // these may give up their directories
+	damaged []*cluster.Node // These nodes may give up their data directories.
 }
 
+// recordDamage notes that a fault has damaged n's files, so n may report a loss of data.
 func (e *exits) recordDamage(n *cluster.Node) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -57,10 +59,11 @@ func (e *exits) isDamaged(n *cluster.Node) bool {
 	return slices.Contains(e.damaged, n)
 }
 
-func (e *exits) expect(n *cluster.Node, x *activeFault, then remedy, code int) {
+// expect allows n to exit with code during this step, because of fault.
+func (e *exits) expect(n *cluster.Node, fault *activeFault, then remedy, code int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.expected = append(e.expected, expectedExit{n, code, x, then})
+	e.expected = append(e.expected, expectedExit{n, code, fault, then})
 }
 
 // forget drops the expected exits, once the cluster has healed.
@@ -70,7 +73,7 @@ func (e *exits) forget() {
 	e.expected, e.due, e.damaged = nil, nil, nil
 }
 
-// match finds the expected exit that matches, and makes its remedy due.
+// match looks up an exit of n among the expected ones. If it is there, its remedy becomes due.
 func (e *exits) match(n *cluster.Node, code int) (expectedExit, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -87,12 +90,12 @@ func (e *exits) match(n *cluster.Node, code int) (expectedExit, bool) {
 	return e.due[n], true
 }
 
-// isDue reports whether n has ended of a fault that is over, and waits for an operator.
+// isDue reports whether n has exited because of a fault that is over, and waits for its remedy.
 func (e *exits) isDue(n *cluster.Node) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	x, ok := e.due[n]
-	return ok && x.remedy != stayDown && x.fault.ended.Load()
+	exit, ok := e.due[n]
+	return ok && exit.remedy != stayDown && exit.fault.ended.Load()
 }
 
 // takeRemedy returns the remedy that is due for n, or 0.
@@ -103,20 +106,20 @@ func (e *exits) takeRemedy(n *cluster.Node) remedy {
 	return e.due[n].remedy
 }
 
-// exited judges a node that has ended by itself.
+// exited judges a node that has exited although the driver did not stop it.
 func (r *run) exited(n *cluster.Node, exit testbed.Exit) {
-	x, ok := r.exits.match(n, exit.Code)
+	expected, ok := r.exits.match(n, exit.Code)
 	if !ok {
 		r.board.Reject(judgeExits, "%v ended with code %d: %s", n, exit.Code, exit.LastLines)
-		r.fail() // at once, so that nobody starts the node again
+		r.fail() // Fail immediately, so that nothing starts the node again.
 		return
 	}
 	r.board.Count(judgeExits, 1)
-	r.logf("%v ended with code %d, which %s explains", n, exit.Code, x.fault.Name())
+	r.logf("%v ended with code %d, which %s explains", n, exit.Code, expected.fault.Name())
 }
 
-// restartIfDown starts a node that is down, after the step that its end calls for. Faults of one
-// step may call it at once.
+// restartIfDown starts n if it is down, after applying the remedy that its exit calls for. The
+// faults of one step may call it concurrently.
 func (r *run) restartIfDown(n *cluster.Node) error {
 	r.restartMu.Lock()
 	defer r.restartMu.Unlock()
@@ -135,9 +138,9 @@ func (r *run) restartIfDown(n *cluster.Node) error {
 	return n.Start()
 }
 
-// restartDue starts the nodes that a failed disk has ended, once it works again, and those that
-// have passed their crash point just as it was taken away. A request within a step may need them,
-// at either site.
+// restartDue starts the nodes whose remedy is due, at either site, because a request within a step
+// may need them. These are nodes whose failed disk works again, and nodes that reached their crash
+// point just as it was being removed.
 func (r *run) restartDue() error {
 	for _, n := range r.allNodes() {
 		if r.exits.isDue(n) {

@@ -21,8 +21,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// awaitHealing waits until every member is ready, every steady writer has been served, and status
-// says that all is well. No fault is in force. It starts the members that are down.
+// awaitHealing starts the members that are down. It then waits until every member is ready, every
+// steady writer has had a write acknowledged, and status says that all is well. It is called while
+// no fault is in force.
 func (r *run) awaitHealing(ctx context.Context) error {
 	since := time.Now()
 	serves := func(ctx context.Context) error {
@@ -35,23 +36,23 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		}
 		return errors.Join(append(errs, r.observer.servedSince(since))...)
 	}
-	if err := r.eventually(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves); err != nil ||
-		r.cluster.IsEtcd() {
+	err := r.eventually(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves)
+	if err != nil || r.cluster.IsEtcd() {
 		return err
 	}
 
-	// this comes before the status, because it may have to wait for a new copy
+	// The standby is checked before the status, because it may have to wait for a new copy.
 	if err := r.checkStandby(ctx); err != nil {
 		return err
 	}
 
 	var status *protocol.Status
-	err := r.eventually(
+	err = r.eventually(
 		ctx,
 		judgeStatus,
 		"a cluster that serves is reported healthy",
 		func(ctx context.Context) (err error) {
-			if err := serves(ctx); err != nil { // a node may have found its damage only now
+			if err := serves(ctx); err != nil { // A node may have only just found its damage.
 				return err
 			}
 			status, err = r.survey(ctx, r.cluster.Members())
@@ -72,8 +73,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// survey asks one of the nodes for the status, and rejects a divergence in it. The nodes take
-// turns, and upgraded ones come first.
+// survey asks one of the nodes for the cluster's status, and rejects any divergence that the status
+// reports. The nodes take turns. If some are upgraded, only those are asked.
 func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
 	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
 		return n.Version() != ""
@@ -96,7 +97,7 @@ func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Stat
 // settled returns nil if status shows a healthy cluster of exactly the members, with every replica
 // in its place.
 func (r *run) settled(status *protocol.Status) error {
-	if status.Verdict != protocol.Healthy && status.Verdict != "" { // version 0.1 has none
+	if status.Verdict != protocol.Healthy && status.Verdict != "" { // Version 0.1 gives no verdict.
 		return errors.New(describe(status))
 	}
 	var active []int
@@ -139,31 +140,31 @@ var expectedFindings = map[schedule.Kind][]string{
 	schedule.FullDisk:  {"disk", "node_failed", "node_down"},
 }
 
-// awaitReport waits until the node that x has struck is not ready, and another node's status says
-// what is wrong with it. x is the only fault in force.
-func (r *run) awaitReport(ctx context.Context, x *activeFault) error {
-	n := x.nodes[0]
-	if x.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
-		return nil // nothing may be written there
+// awaitReport waits until the node that the fault has struck stops reporting ready, and another
+// node's status says what is wrong with it. No other fault may be in force.
+func (r *run) awaitReport(ctx context.Context, fault *activeFault) error {
+	n := fault.nodes[0]
+	if fault.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
+		return nil // The node may have nothing to write, and so never notice.
 	}
 
 	limit := max(reportTimeout, r.healTimeout/3)
 	err := retry(ctx, limit, func(ctx context.Context) error {
-		if x.Kind != schedule.Pause && n.Running() {
+		if fault.Kind != schedule.Pause && n.Running() {
 			if err := n.Ready(ctx); err == nil {
 				return errors.New("it says that it is ready")
 			} else if !errors.Is(err, testbed.ErrRefused) {
 				return err
 			}
 		}
-		status, err := r.survey(ctx, x.others)
-		if err == nil && !reports(status, expectedFindings[x.Kind], n.ID) {
+		status, err := r.survey(ctx, fault.others)
+		if err == nil && !reports(status, expectedFindings[fault.Kind], n.ID) {
 			err = errors.New(describe(status))
 		}
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		r.board.Reject(judgeStatus, "%s at node %d is not reported within %v: %v", x.Kind, n.ID, limit, err)
+		r.board.Reject(judgeStatus, "%s at node %d is not reported within %v: %v", fault.Kind, n.ID, limit, err)
 		return errRejected
 	}
 	r.board.Count(judgeStatus, 1)
@@ -187,8 +188,8 @@ func reports(status *protocol.Status, codes []string, id int) bool {
 // Released versions use the last wording.
 var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is no longer usable|this disk is given up`)
 
-// divergenceLine finds the lines with which a node reports that logs or hashes differ, be it in one
-// round only.
+// divergenceLine finds the lines with which a node reports that logs or hashes differ, even if only
+// in one round of checks.
 var divergenceLine = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
 
 // caughtPanic finds the line with which a node reports a panic that it has survived. Released
@@ -211,7 +212,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 	r.board.Count(judgePanics, 1)
 	for lines := bufio.NewReader(log); ; {
 		line, err := lines.ReadString('\n')
-		if err == io.EOF { // the rest of that line comes later
+		if err == io.EOF { // The node has yet to write the rest of this line.
 			return nil
 		} else if err != nil {
 			return err
@@ -233,8 +234,9 @@ func (r *run) searchLog(n *cluster.Node) error {
 	}
 }
 
-// countChecks waits until the running processes have found replicas equal, and credits that to the
-// judge of divergence. Silence alone would also fit a cluster that compares nothing.
+// countChecks waits until the running nodes have compared replicas and found them equal, and
+// credits those comparisons to the judge of divergence. Without it, a cluster that compares nothing
+// would pass too.
 func (r *run) countChecks(ctx context.Context) error {
 	if r.oldVersion() != "" {
 		return nil

@@ -12,20 +12,21 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// writeLarge makes a write that takes the paths for large data, while the other faults of the step
-// are in force.
-func (r *run) writeLarge(ctx context.Context, x *activeFault) (err error) {
-	x.afterStep = func(ctx context.Context) error {
+// writeLarge makes a write to the large keyspace that takes the nodes' code paths for large data,
+// while the other faults of the step are in force.
+func (r *run) writeLarge(ctx context.Context, fault *activeFault) (err error) {
+	fault.afterStep = func(ctx context.Context) error {
 		if err := r.awaitHealing(ctx); err != nil {
 			return err
 		}
 		return r.checkBulkEverywhere(ctx, judgeBulk)
 	}
 	r.bulk.turn++
-	values := 1 // a compaction keeps the deletions of its own revision, so one more follows
-	switch x.Variant {
+	// A compaction keeps the deletions of its own revision, so at least one more write must follow.
+	values := 1
+	switch fault.Variant {
 	case schedule.LargeBatch:
-		err = r.writeBatch(ctx, x.rand.IntN(len(r.bulk.written)-txnOps))
+		err = r.writeBatch(ctx, fault.rand.IntN(len(r.bulk.written)-txnOps))
 	case schedule.ManyKeys:
 		err = r.writeManyKeys(ctx)
 	case schedule.Overwrite:
@@ -37,7 +38,8 @@ func (r *run) writeLarge(ctx context.Context, x *activeFault) (err error) {
 	return r.overwrite(ctx, values)
 }
 
-// writeBatch repeats txnOps values in one revision, which a watch must then deliver whole.
+// writeBatch rewrites txnOps keys in one revision, starting at index first. A watch must then
+// deliver that revision whole.
 func (r *run) writeBatch(ctx context.Context, first int) error {
 	end := first + txnOps
 	revision, err := r.putBulk(ctx, first, end, func(i int) *pb.PutRequest {
@@ -100,20 +102,20 @@ func watchRevision(
 	}
 }
 
-// longKeyBytes is the length of the many keys. The cache holds keys and not large values, so long
-// keys fill it at little cost.
+// longKeyBytes is the length of the keys of writeManyKeys. A node's cache holds keys but not large
+// values, so long keys fill it cheaply.
 const longKeyBytes = 1 << 10
 
-// writeManyKeys puts keys of half the keyspace's size, reads each, sorts them, and deletes all in
-// one command.
+// writeManyKeys puts keys that add up to half the keyspace's size, reads each of them, reads them
+// sorted, and deletes them all in one command.
 func (r *run) writeManyKeys(ctx context.Context) error {
 	keys := r.sizeMiB << 20 / 2 / longKeyBytes
 	first := []byte("crowd/")
 	end := []byte("crowd0")
 	counter := []byte("crowds")
-	// The deletion raises the counter's version, so that a try which arrives after it has
-	// no effect.
-	open := []*pb.Compare{{
+	// The final deletion raises the counter's version. This comparison makes a delayed try that
+	// arrives after the deletion have no effect.
+	sameRound := []*pb.Compare{{
 		Key:         counter,
 		Target:      pb.Compare_VERSION,
 		TargetUnion: &pb.Compare_Version{Version: r.bulk.manyKeysRounds},
@@ -121,11 +123,12 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 	var puts, gets []*pb.RequestOp
 	for i := range keys {
 		key := fmt.Appendf(nil, "%s%-*d", first, longKeyBytes-len(first), 1_000_000+i)
-		puts, gets = append(puts, putOp(&pb.PutRequest{Key: key})), append(gets, rangeOp(&pb.RangeRequest{Key: key}))
+		puts = append(puts, putOp(&pb.PutRequest{Key: key}))
+		gets = append(gets, rangeOp(&pb.RangeRequest{Key: key}))
 	}
 
 	for ops := range slices.Chunk(puts, txnOps) {
-		if _, err := r.bulkTxn(ctx, "many keys", &pb.TxnRequest{Compare: open, Success: ops}); err != nil {
+		if _, err := r.bulkTxn(ctx, "many keys", &pb.TxnRequest{Compare: sameRound, Success: ops}); err != nil {
 			return err
 		}
 	}
@@ -147,7 +150,7 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 		return err
 	}
 
-	_, err := r.bulkTxn(ctx, "a large deletion", &pb.TxnRequest{Compare: open, Success: []*pb.RequestOp{
+	_, err := r.bulkTxn(ctx, "a large deletion", &pb.TxnRequest{Compare: sameRound, Success: []*pb.RequestOp{
 		{
 			Request: &pb.RequestOp_RequestDeleteRange{
 				RequestDeleteRange: &pb.DeleteRangeRequest{Key: first, RangeEnd: end},
@@ -167,7 +170,7 @@ func rangeOp(get *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: get}}
 }
 
-// countKeys judges how many keys some ranges have together.
+// countKeys reads the ranges, and rejects unless they have want keys in total.
 func (r *run) countKeys(ctx context.Context, want int, ranges ...*pb.RequestOp) error {
 	response, err := r.bulkTxn(ctx, "reads of many keys", &pb.TxnRequest{Success: ranges})
 	if err != nil {

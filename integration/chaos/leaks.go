@@ -20,8 +20,8 @@ type usageSample struct {
 	cluster.Usage
 }
 
-// gauges are what must stay flat. Faults make them swing, so each may grow by a tenth and by
-// its slack.
+// gauges are the resources whose use must stay flat. Faults make them swing, so each may grow by a
+// tenth plus its slack.
 var gauges = []struct {
 	name  string
 	slack float64
@@ -41,7 +41,8 @@ func (o *observer) recordUsage(node int, at time.Duration, u cluster.Usage) {
 	o.usage[processID{node, u.Pid}] = append(o.usage[processID{node, u.Pid}], usageSample{at, u})
 }
 
-// judgeLeaks judges every process that has lived long enough.
+// judgeLeaks rejects if the resource usage of a process has grown. It judges only processes that
+// have lived for soakTime.
 func (r *run) judgeLeaks() {
 	r.observer.mu.Lock()
 	defer r.observer.mu.Unlock()

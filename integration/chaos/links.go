@@ -12,23 +12,30 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// injectNetworkFault injects any fault of the network. Clients reach every node throughout, so they
-// can ask one that is cut off.
-func (r *run) injectNetworkFault(ctx context.Context, x *activeFault) error {
-	fault, links := linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others))
-	return r.holdNetworkFault(ctx, x, fault, links)
+// injectNetworkFault injects a fault of the network between the members. Clients can reach every
+// node throughout, so they can also ask a node that is cut off.
+func (r *run) injectNetworkFault(ctx context.Context, active *activeFault) error {
+	fault, links := linkFault(active, cluster.IDs(active.nodes), cluster.IDs(active.others))
+	return r.holdNetworkFault(ctx, active, fault, links)
 }
 
-func (r *run) holdNetworkFault(ctx context.Context, x *activeFault, fault network.Fault, links []network.Link) error {
+// holdNetworkFault applies a network fault to the links for the time of the active fault, and
+// records how many packets it affected.
+func (r *run) holdNetworkFault(
+	ctx context.Context,
+	active *activeFault,
+	fault network.Fault,
+	links []network.Link,
+) error {
 	before := r.network.Counts()
 	heal, err := r.network.Inject(fault, links)
 	if err != nil {
 		return err
 	}
-	err = r.holdFault(ctx, x)
+	err = r.holdFault(ctx, active)
 	after := r.network.Counts()
-	x.noEffect = after.Seen == before.Seen
-	x.detail = fmt.Sprintf("%s; meanwhile %d packets were dropped, %d delayed and %d doubled",
+	active.noEffect = after.Seen == before.Seen
+	active.detail = fmt.Sprintf("%s; meanwhile %d packets were dropped, %d delayed and %d doubled",
 		description(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed,
 		after.Duplicated-before.Duplicated)
 	return errors.Join(err, heal())
@@ -50,27 +57,28 @@ func description(f network.Fault) string {
 	return "links are cut"
 }
 
-// pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because
-// a leader that hears nobody steps down before its successor begins. So the leader is paused with
-// its clock, like a suspended virtual machine. Afterwards only its quorum check keeps its reads
-// fresh. In a run without faults of clocks, it sees that time has passed.
-func (r *run) pauseCut(ctx context.Context, x *activeFault) error {
-	heal, err := r.network.Inject(linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others)))
+// pauseCut produces a leader that has been replaced and cannot know it. Cutting its links is not
+// enough, because a leader that hears from nobody steps down before its successor begins. So the
+// leader is also paused together with its clock, like a suspended virtual machine. When it resumes,
+// only its quorum check keeps it from serving stale reads. In a run without clock faults the clock
+// cannot be stopped, and the leader sees that time has passed.
+func (r *run) pauseCut(ctx context.Context, active *activeFault) error {
+	heal, err := r.network.Inject(linkFault(active, cluster.IDs(active.nodes), cluster.IDs(active.others)))
 	if err != nil {
 		return err
 	}
-	err = errors.Join(x.nodes[0].Clock.Drift(0.01), r.pause(ctx, x))
-	x.nodes[0].Clock.Heal()
+	err = errors.Join(active.nodes[0].Clock.Drift(0.01), r.pause(ctx, active))
+	active.nodes[0].Clock.Heal()
 	testbed.Sleep(ctx, 1500*time.Millisecond)
 	return errors.Join(err, heal())
 }
 
 // cutSites injects a fault between some nodes and the other site. The cluster stays whole.
-func (r *run) cutSites(ctx context.Context, x *activeFault) error {
+func (r *run) cutSites(ctx context.Context, active *activeFault) error {
 	fault := network.Fault{Cut: true}
-	switch x.Variant {
+	switch active.Variant {
 	case schedule.Flapping:
-		fault.Flap = time.Duration(200+x.rand.IntN(1300)) * time.Millisecond
+		fault.Flap = time.Duration(200+active.rand.IntN(1300)) * time.Millisecond
 	case schedule.Distant:
 		fault = network.Fault{
 			Delay:  40 * time.Millisecond,
@@ -78,27 +86,28 @@ func (r *run) cutSites(ctx context.Context, x *activeFault) error {
 			Loss:   0.02,
 		}
 	}
-	return r.holdNetworkFault(ctx, x, fault, r.linksToOtherSite(x.nodes))
+	return r.holdNetworkFault(ctx, active, fault, r.linksToOtherSite(active.nodes))
 }
 
 func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
 	return network.Between(cluster.Hosts(nodes), cluster.Hosts(r.standby.site.Members()))
 }
 
-// linkFault says what x does to which links. side has the ids of its nodes, and others those of the
-// other members.
-func linkFault(x *activeFault, side, others []int) (network.Fault, []network.Link) {
-	between := func(low, high int) int { return low + x.rand.IntN(high-low+1) }
-	cut, everywhere := network.Fault{Cut: true}, network.OneWay(side, side)
-	switch x.Kind {
+// linkFault translates an active fault into a network fault and the links that it applies to. side
+// has the ids of the fault's nodes, and others has the ids of the other members.
+func linkFault(active *activeFault, side, others []int) (network.Fault, []network.Link) {
+	between := func(low, high int) int { return low + active.rand.IntN(high-low+1) }
+	cut := network.Fault{Cut: true}
+	everywhere := network.OneWay(side, side)
+	switch active.Kind {
 	case schedule.OneWay:
-		if x.Variant == "deaf" {
+		if active.Variant == "deaf" {
 			return cut, network.OneWay(others, side)
 		}
 		return cut, network.OneWay(side, others)
 	case schedule.Bridge:
-		// The first node is cut off from all but the bridge and its own side, so a leader there
-		// loses its direct majority.
+		// The last node of side is the bridge, and keeps all its links. The rest of side is cut off
+		// from the others, so a leader there loses its direct majority.
 		last := len(side) - 1
 		return cut, network.Between(side[:last], others)
 	case schedule.Flap:
@@ -110,7 +119,7 @@ func linkFault(x *activeFault, side, others []int) (network.Fault, []network.Lin
 		return network.Fault{Delay: delay, Jitter: delay / 2}, everywhere
 	case schedule.Duplicate:
 		return network.Fault{Duplicate: float64(between(10, 50)) / 100}, everywhere
-	case schedule.SmallMTU: // from the minimum that IPv6 allows to that of a tunnel
+	case schedule.SmallMTU: // The MTU ranges from IPv6's minimum to that of a typical tunnel.
 		return network.Fault{MTU: between(1280, 1420)}, everywhere
 	}
 	return cut, network.Between(side, others)

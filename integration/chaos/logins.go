@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// A cold start meets so many keyspaces with Auth on, each with one user and so many of etcd's
-	// own clients.
+	// The cold start happens under loginKeyspaces keyspaces with Auth on. Each has one user, and
+	// clientsPerKeyspace clients of etcd's own library.
 	loginKeyspaces, clientsPerKeyspace = 4, 25
 	loginUser, loginPassword           = "root", "for tests only"
 	// loginTimeout is how long such a client waits for an answer before it tries again.
@@ -32,14 +32,15 @@ type passwordClient struct {
 
 func (c *passwordClient) disconnect() {
 	if c.Client != nil {
-		_ = c.Close() // it has been judged
+		_ = c.Close() // The client has been judged already.
 	}
 }
 
-// restartUnderLogins kills and starts the nodes under many password clients. Each must come back
-// with the watch that it had, and keyspaces without passwords must work beside them.
-func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
-	names, err := r.makeCanaries(ctx, x, 1+loginKeyspaces)
+// restartUnderLogins kills and restarts the nodes while many clients are logged in with passwords.
+// Each client must come back with the watch that it had, and keyspaces without passwords must work
+// meanwhile.
+func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error {
+	names, err := r.makeCanaries(ctx, fault, 1+loginKeyspaces)
 	if err != nil {
 		return err
 	}
@@ -50,7 +51,8 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 	}
 
 	var clients []*passwordClient
-	for i, members := 0, r.cluster.Members(); i < loginKeyspaces*clientsPerKeyspace; i++ {
+	members := r.cluster.Members()
+	for i := range loginKeyspaces * clientsPerKeyspace {
 		c := &passwordClient{keyspace: guarded[i/clientsPerKeyspace], node: members[i%len(members)]}
 		c.key = fmt.Sprintf("client %d of %s at node %d", i, c.keyspace, c.node.ID)
 		defer c.disconnect()
@@ -65,7 +67,7 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 		if err != nil {
 			return err
 		}
-		// Watch waits for the node's answer
+		// Watch blocks until the node answers, so a timer bounds it.
 		defer time.AfterFunc(r.healTimeout, func() { _ = c.Watcher.Close() }).Stop()
 		c.watch = c.Watch(ctx, c.key, clientv3.WithRev(1))
 		return r.checkClient(try, c)
@@ -74,21 +76,23 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 		return err
 	}
 
-	if err := r.kill(ctx, x); err != nil {
+	if err := r.kill(ctx, fault); err != nil {
 		return err
 	}
-	started, judged := time.Now(), make(chan error, 1)
-	go func() { judged <- r.checkMajorities(ctx, x, r.cluster.Members(), plain) }()
+	started := time.Now()
+	judged := make(chan error, 1)
+	go func() { judged <- r.checkMajorities(ctx, fault, r.cluster.Members(), plain) }()
 	err = each(ctx, clients, r.checkClient)
 	took := time.Since(started)
 	if err := errors.Join(err, <-judged); err != nil {
 		return err
 	}
-	x.detail += fmt.Sprintf("; %d clients were back after %.1f s", len(clients), took.Seconds())
+	fault.detail += fmt.Sprintf("; %d clients were back after %.1f s", len(clients), took.Seconds())
 	return nil
 }
 
-// enableAuth can repeat each of its steps after an unknown outcome.
+// enableAuth adds the root user to a keyspace and switches Auth on. Each of its steps can safely be
+// repeated after an unknown outcome.
 func (r *run) enableAuth(ctx context.Context, name string) error {
 	return r.eventually(ctx, judgeHealing, "Auth is switched on in "+name, func(ctx context.Context) error {
 		c, err := r.cluster.Connect(r.cluster.Members()[:1], name, loginUser, loginPassword)
@@ -108,8 +112,8 @@ func (r *run) enableAuth(ctx context.Context, name string) error {
 	})
 }
 
-// checkClient demands that c can put a value, and that its watch brings it. An answer that a
-// program takes as final is rejected at once.
+// checkClient demands that c can put a value, and that its watch delivers that value. An error that
+// a real program would take as final is rejected immediately, and not retried.
 func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 	value := rand.Text()
 	return r.eventually(ctx, judgeLogins, c.key+" writes and watches", func(bounded context.Context) error {

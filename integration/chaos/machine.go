@@ -12,74 +12,80 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-func (r *run) slowDisk(ctx context.Context, x *activeFault) error {
-	d, delay := x.nodes[0].Disk, time.Duration(10+x.rand.IntN(290))*time.Millisecond
+// slowDisk delays the calls to a node's disk by 10 to 300 ms.
+func (r *run) slowDisk(ctx context.Context, fault *activeFault) error {
+	d := fault.nodes[0].Disk
+	delay := time.Duration(10+fault.rand.IntN(290)) * time.Millisecond
 	if err := d.Slow(delay); err != nil {
 		return err
 	}
 	before := d.Stats()
-	err := r.holdFault(ctx, x)
-	x.recordAffected(d.Stats().Delayed-before.Delayed, fmt.Sprint("were delayed by ", delay))
+	err := r.holdFault(ctx, fault)
+	fault.recordAffected(d.Stats().Delayed-before.Delayed, fmt.Sprint("were delayed by ", delay))
 	return errors.Join(err, d.Slow(0))
 }
 
 // recordAffected records how many calls a fault of a disk has affected. One that affected none is
 // marked noEffect.
-func (x *activeFault) recordAffected(calls int64, how string) {
-	x.detail = fmt.Sprintf("%d calls %s", calls, how)
-	x.noEffect = calls == 0
+func (fault *activeFault) recordAffected(calls int64, how string) {
+	fault.detail = fmt.Sprintf("%d calls %s", calls, how)
+	fault.noEffect = calls == 0
 }
 
-func (r *run) hangDisk(ctx context.Context, x *activeFault) error {
-	d := x.nodes[0].Disk
+// hangDisk blocks the calls to a node's disk until the fault ends.
+func (r *run) hangDisk(ctx context.Context, fault *activeFault) error {
+	d := fault.nodes[0].Disk
 	before := d.Stats()
 	if err := d.Hang(); err != nil {
 		return err
 	}
 	defer d.Heal()
-	err := r.holdFault(ctx, x)
-	x.recordAffected(d.Stats().Hung-before.Hung, "hung")
+	err := r.holdFault(ctx, fault)
+	fault.recordAffected(d.Stats().Hung-before.Hung, "hung")
 	return err
 }
 
-// fillDisk leaves either less than the reserve of the log, or nothing. Only the second may halt the
-// node: see docs/reference/limits.md.
-func (r *run) fillDisk(ctx context.Context, x *activeFault) error {
-	n, leave := x.nodes[0], int64(20<<20)
-	if x.rand.IntN(2) == 0 {
+// fillDisk fills a node's disk, and leaves either less free space than the log's reserve, or none
+// at all. Only the second case may halt the node: see docs/reference/limits.md.
+func (r *run) fillDisk(ctx context.Context, fault *activeFault) error {
+	n := fault.nodes[0]
+	leave := int64(20 << 20)
+	if fault.rand.IntN(2) == 0 {
 		leave = 0
-		r.exits.expect(n, x, restart, exitUnhealthy)
+		r.exits.expect(n, fault, restart, exitUnhealthy)
 	}
 	before := n.Disk.Stats()
 	if err := n.Disk.Fill(leave); err != nil {
 		return err
 	}
 	defer n.Disk.Heal()
-	err := r.holdFault(ctx, x)
-	x.detail = fmt.Sprintf("%d MiB were left, and %d calls got ENOSPC",
+	err := r.holdFault(ctx, fault)
+	fault.detail = fmt.Sprintf("%d MiB were left, and %d calls got ENOSPC",
 		leave>>20, n.Disk.Stats().Refused-before.Refused)
 	return err
 }
 
 // failDisk answers calls with EIO. A node whose commit fails must end, and is started again when
 // its disk works.
-func (r *run) failDisk(ctx context.Context, x *activeFault) error {
-	n, i := x.nodes[0], x.rand.IntN(4)
+func (r *run) failDisk(ctx context.Context, fault *activeFault) error {
+	n := fault.nodes[0]
+	i := fault.rand.IntN(4)
 	calls := []disk.Calls{disk.Syncs, disk.Writes, disk.Reads, disk.Reads | disk.Writes | disk.Syncs}[i]
-	r.exits.expect(n, x, restart, exitUnhealthy)
+	r.exits.expect(n, fault, restart, exitUnhealthy)
 	before := n.Disk.Stats()
 	defer n.Disk.Heal()
 	if err := n.Disk.Fail(calls); err != nil {
 		return err
 	}
-	err := r.holdFault(ctx, x)
-	x.recordAffected(
+	err := r.holdFault(ctx, fault)
+	fault.recordAffected(
 		n.Disk.Stats().Failed-before.Failed,
 		"failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i],
 	)
 	return err
 }
 
+// fileKinds maps the variant of a fault to the kind of file that it damages.
 var fileKinds = map[string]disk.Kind{
 	schedule.CatalogFile:  disk.Catalog,
 	schedule.LogFile:      disk.Log,
@@ -89,28 +95,29 @@ var fileKinds = map[string]disk.Kind{
 	schedule.RecordFile:   disk.Small,
 }
 
-// damage flips a bit or cuts a file. The step does not end before the node has read all its files,
-// because damage that is yet to be found would add to that of later steps. Only a start reads every
-// kind of file, so most damage meets a node that is down.
-func (r *run) damage(ctx context.Context, x *activeFault) error {
-	running := (x.Variant == schedule.SnapshotFile || x.Variant == schedule.KeyspaceFile) && x.rand.IntN(2) == 0
+// damage flips a bit in a file, or truncates one. The step does not end before the node has read
+// all its files, because undetected damage would add to the damage of later steps. Only a start
+// reads every kind of file, so the node is usually killed first.
+func (r *run) damage(ctx context.Context, fault *activeFault) error {
+	mayRun := fault.Variant == schedule.SnapshotFile || fault.Variant == schedule.KeyspaceFile
+	running := mayRun && fault.rand.IntN(2) == 0
 	if !running {
-		cluster.Kill(x.nodes...)
+		cluster.Kill(fault.nodes...)
 	}
 
 	var damages []string
-	// the count of passes that shows a whole pass since the damage
+	// scrubs has for each node the count of scrub passes that proves a whole pass since the damage.
 	scrubs := map[*cluster.Node]float64{}
-	for _, n := range x.nodes {
+	for _, n := range fault.nodes {
 		corrupt := n.Disk.Flip
-		if x.Kind == schedule.CutFile {
+		if fault.Kind == schedule.CutFile {
 			corrupt = n.Disk.Cut
 		}
-		if x.Variant == schedule.CatalogFile {
-			r.exits.expect(n, x, wipeAndJoin, exitCorrupt)
+		if fault.Variant == schedule.CatalogFile {
+			r.exits.expect(n, fault, wipeAndJoin, exitCorrupt)
 		}
 
-		description, err := corrupt(fileKinds[x.Variant])
+		description, err := corrupt(fileKinds[fault.Variant])
 		if errors.Is(err, disk.ErrNoFile) {
 			continue
 		} else if err != nil {
@@ -120,25 +127,28 @@ func (r *run) damage(ctx context.Context, x *activeFault) error {
 		damages = append(damages, fmt.Sprintf("node %d: %s", n.ID, description))
 		scrubs[n] = 1
 		r.exits.recordDamage(n)
-		x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID)) // it may give up its directory
+		// The node may give up its directory.
+		fault.onHealed = append(fault.onHealed, r.load.DiskMayBeLost(n.ID))
 		if running {
-			// without an answer, two passes since its start will have to do
+			// The pass under way may have missed the damage, so wait for two. If the node does not
+			// answer, two passes since its start have to do.
 			passes, _ := n.Metric(ctx, scrubPasses)
 			scrubs[n] = passes + 2
 		}
 	}
 
-	x.detail = strings.Join(damages, "; ")
-	x.noEffect = len(damages) == 0
-	x.afterStep = func(ctx context.Context) error { return r.awaitScrubs(ctx, scrubs) }
-	return r.restartLater(ctx, x)
+	fault.detail = strings.Join(damages, "; ")
+	fault.noEffect = len(damages) == 0
+	fault.afterStep = func(ctx context.Context) error { return r.awaitScrubs(ctx, scrubs) }
+	return r.restartLater(ctx, fault)
 }
 
 const scrubPasses = "flotilla_scrub_passes_total"
 
+// awaitScrubs waits until each node's count of scrub passes has reached the wanted one.
 func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64) error {
-	// A scrub yields to commits, down to 0.5 MiB/s. Each of two passes may meet the large keyspace
-	// in a file, a snapshot and the log.
+	// A scrub yields to commits, and may slow to 0.5 MiB/s. Each of two passes may have to read the
+	// large keyspace three times: in its file, in a snapshot and in the log.
 	limit := r.healTimeout + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
 		err := r.eventuallyWithin(
@@ -151,7 +161,7 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 					return err
 				}
 				passes, err := n.Metric(ctx, scrubPasses)
-				if err == nil && passes < want-2 { // it has rejoined, and counts from 0
+				if err == nil && passes < want-2 { // The node has rejoined, and counts from 0.
 					want = 1
 				}
 				if err == nil && passes < want {
@@ -167,31 +177,36 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 	return nil
 }
 
-// jumpClock moves the wall clock by a second to some hours. A node that starts before its
-// certificate begins rightly refuses to.
-func (r *run) jumpClock(ctx context.Context, x *activeFault) error {
-	n, by := x.nodes[0], time.Second<<x.rand.IntN(16)
-	if x.Variant == "back" {
+// jumpClock moves a node's wall clock by anything from a second to some hours. A node whose clock
+// is set back to before its certificate is valid rightly refuses to start.
+func (r *run) jumpClock(ctx context.Context, fault *activeFault) error {
+	n := fault.nodes[0]
+	by := time.Second << fault.rand.IntN(16)
+	if fault.Variant == "back" {
 		by = -by
-		r.exits.expect(n, x, restart, exitAuth)
+		r.exits.expect(n, fault, restart, exitAuth)
 	}
-	x.detail, x.noEffect = fmt.Sprint("by ", by), n.Clock.Processes() == 0
+	fault.detail = fmt.Sprint("by ", by)
+	fault.noEffect = n.Clock.Processes() == 0
 	n.Clock.Jump(by)
 	defer n.Clock.Heal()
-	return r.holdFault(ctx, x)
+	return r.holdFault(ctx, fault)
 }
 
-func (r *run) driftClock(ctx context.Context, x *activeFault) error {
-	n, rate := x.nodes[0], 1.1+float64(x.rand.IntN(20))/10
-	if x.Variant == "slow" {
+// driftClock makes a node's clock run up to three times too fast or too slow.
+func (r *run) driftClock(ctx context.Context, fault *activeFault) error {
+	n := fault.nodes[0]
+	rate := 1.1 + float64(fault.rand.IntN(20))/10
+	if fault.Variant == "slow" {
 		rate = 1 / rate
 	} else {
-		defer r.load.FastClock(rate)() // leases end sooner by that clock
+		defer r.load.FastClock(rate)() // Leases expire sooner by a fast clock.
 	}
-	x.detail, x.noEffect = fmt.Sprintf("at %.2f times the rate", rate), n.Clock.Processes() == 0
+	fault.detail = fmt.Sprintf("at %.2f times the rate", rate)
+	fault.noEffect = n.Clock.Processes() == 0
 	if err := n.Clock.Drift(rate); err != nil {
 		return err
 	}
 	defer n.Clock.Heal()
-	return r.holdFault(ctx, x)
+	return r.holdFault(ctx, fault)
 }

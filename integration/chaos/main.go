@@ -20,12 +20,12 @@ const (
 	exitPassed      = 0
 	exitFailed      = 1
 	exitUsage       = 2
-	exitBroken      = 3 // the run itself could not go on, which says nothing of the cluster
+	exitBroken      = 3 // The driver could not go on, which says nothing about the cluster.
 	exitInterrupted = 130
 )
 
-// network.Isolate starts the program again. These variables tell it there what the first process
-// has chosen and built.
+// network.Isolate executes this program again inside new namespaces. These environment variables
+// give the second process the folder and the seed that the first has chosen.
 const dirVariable, seedVariable = "FLOTILLA_CHAOS_DIR", "FLOTILLA_CHAOS_SEED"
 
 const planLegend = `Each line is a step, with its earliest start. The faults of a step overlap, and each says when it begins within the step.
@@ -34,7 +34,7 @@ The numbers in brackets are ranks, not node ids: the run ranks the nodes again f
 `
 
 func main() {
-	// an inherited name would have the run use and delete a folder that is not its own
+	// An inherited variable would make the run use, and delete, a folder that is not its own.
 	if !network.Restarted() {
 		_, _ = os.Unsetenv(dirVariable), os.Unsetenv(seedVariable)
 	}
@@ -62,6 +62,7 @@ func main() {
 	os.Exit(code)
 }
 
+// work builds the programs, enters the namespaces and executes the run. It returns the exit code.
 func work(o options) (code int, err error) {
 	// The build comes first, because no module can be downloaded inside the namespaces.
 	if os.Getenv(dirVariable) == "" {

@@ -20,17 +20,18 @@ import (
 )
 
 const (
-	// canaries is how many keyspaces an outage makes for its judge. They have three voters,
-	// whatever the run's replication is, so that they can keep a majority that group 0 loses. They
-	// are deleted within the step, because the next may damage two nodes.
+	// canaries is how many temporary keyspaces an outage creates in order to judge them. They have
+	// three voters, whatever the run's replication is, so that they can keep their majority while
+	// group 0 loses its own. They are deleted within the step, because the next step may damage
+	// two nodes.
 	canaries = 3
 	// probeTimeout bounds one try of a few requests.
 	probeTimeout = 10 * time.Second
 )
 
-// makeCanaries makes keyspaces that last until the faults of x's step have ended, and waits until
+// makeCanaries creates keyspaces that last until all faults of the step have ended, and waits until
 // they serve at all nodes.
-func (r *run) makeCanaries(ctx context.Context, x *activeFault, count int) (names []string, _ error) {
+func (r *run) makeCanaries(ctx context.Context, fault *activeFault, count int) (names []string, _ error) {
 	for range count {
 		name := "canary-" + r.tenants.newName()
 		if err := r.retryCommand(ctx, "keyspace", "create", name); err != nil {
@@ -44,7 +45,7 @@ func (r *run) makeCanaries(ctx context.Context, x *activeFault, count int) (name
 		names = append(names, name)
 	}
 
-	x.afterStep = func(ctx context.Context) error {
+	fault.afterStep = func(ctx context.Context) error {
 		return each(ctx, names, r.discard)
 	}
 	return names, each(ctx, names, func(ctx context.Context, name string) error {
@@ -61,7 +62,7 @@ func (r *run) makeCanaries(ctx context.Context, x *activeFault, count int) (name
 	})
 }
 
-// each calls do for all items at once, and ends the other calls at the first error.
+// each calls do for all items concurrently, and cancels the other calls at the first error.
 func each[T any](ctx context.Context, items []T, do func(context.Context, T) error) error {
 	calls, ctx := errgroup.WithContext(ctx)
 	for _, item := range items {
@@ -70,7 +71,8 @@ func each[T any](ctx context.Context, items []T, do func(context.Context, T) err
 	return calls.Wait()
 }
 
-// groupsAt asks n for the groups, until it names the keyspaces.
+// groupsAt asks n for the status of the groups, and retries until that has the voters of all the
+// named keyspaces.
 func (r *run) groupsAt(
 	ctx context.Context,
 	n *cluster.Node,
@@ -82,8 +84,8 @@ func (r *run) groupsAt(
 		fmt.Sprintf("node %d gives its status", n.ID),
 		func(ctx context.Context) (err error) {
 			groups, err = n.Groups(ctx)
-			if err == nil &&
-				slices.ContainsFunc(names, func(name string) bool { return len(groups[name].Voters) == 0 }) {
+			lacksVoters := func(name string) bool { return len(groups[name].Voters) == 0 }
+			if err == nil && slices.ContainsFunc(names, lacksVoters) {
 				err = fmt.Errorf("it lacks the voters of one of %v", names)
 			}
 			return err
@@ -92,11 +94,12 @@ func (r *run) groupsAt(
 	return groups, err
 }
 
-// checkMajorities judges those of the named keyspaces and the churn writer that have a majority
-// among the working nodes. If there is none, x is marked noEffect. The caller keeps its fault in
-// force meanwhile. So a slow machine has all the time for healing, and a cluster that needs the
-// fault to end never passes.
-func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cluster.Node, names []string) error {
+// checkMajorities judges the named keyspaces and the churn keyspace, as far as they have a majority
+// among the working nodes. If none has, the fault is marked noEffect.
+//
+// The caller keeps the fault in force meanwhile. A slow machine therefore gets the full time for
+// healing, while a cluster that recovers only when the fault ends never passes.
+func (r *run) checkMajorities(ctx context.Context, fault *activeFault, working []*cluster.Node, names []string) error {
 	began := time.Now()
 	names = append(slices.Clone(names), churnName)
 	groups, err := r.groupsAt(ctx, working[0], names)
@@ -107,19 +110,19 @@ func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cl
 		return !cluster.HaveMajority(working, groups[name])
 	})
 	err = each(ctx, names, func(ctx context.Context, name string) error {
-		return r.checkMajority(ctx, x, working, groups[name])
+		return r.checkMajority(ctx, fault, working, groups[name])
 	})
-	x.noEffect = x.noEffect || len(names) == 0
-	x.detail += fmt.Sprintf("%d keyspaces were judged at the nodes %v in %.1f s",
+	fault.noEffect = fault.noEffect || len(names) == 0
+	fault.detail += fmt.Sprintf("%d keyspaces were judged at the nodes %v in %.1f s",
 		len(names), cluster.IDs(working), time.Since(began).Seconds())
 	return err
 }
 
-// checkMajority demands that a keyspace serves at each working node, that its voters among them ask
-// for traffic, and that a write which is made now gets into an export and into the bucket.
+// checkMajority demands that a keyspace serves at each working node, that its working voters report
+// ready, and that a new write reaches an export and the bucket.
 func (r *run) checkMajority(
 	ctx context.Context,
-	x *activeFault,
+	fault *activeFault,
 	working []*cluster.Node,
 	g protocol.GroupStatus,
 ) error {
@@ -128,7 +131,7 @@ func (r *run) checkMajority(
 		return r.eventually(
 			ctx,
 			judgeMajority,
-			fmt.Sprintf("during %s, %s with the voters %v %s", x.Name(), name, g.Voters, what),
+			fmt.Sprintf("during %s, %s with the voters %v %s", fault.Name(), name, g.Voters, what),
 			try,
 		)
 	}
@@ -152,7 +155,7 @@ func (r *run) checkMajority(
 	err := require("can be exported", func(ctx context.Context) error {
 		err := r.cluster.Export(ctx, working, name, last.value)
 		if errors.Is(err, cluster.ErrStaleExport) {
-			r.board.Reject(judgeMajority, "during %s: %v", x.Name(), err)
+			r.board.Reject(judgeMajority, "during %s: %v", fault.Name(), err)
 		}
 		return err
 	})
@@ -175,7 +178,8 @@ type written struct {
 // probe grants a lease, puts a new value, and gets that back from a linearizable read and from a
 // watch, all at one node.
 func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
-	w, key := written{value: rand.Text()}, fmt.Append(nil, "probe-", n.ID)
+	w := written{value: rand.Text()}
+	key := fmt.Append(nil, "probe-", n.ID)
 	err := callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		if _, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}); err != nil {
 			return fmt.Errorf("grant a lease: %w", err)
@@ -223,7 +227,7 @@ func (r *run) inBucket(ctx context.Context, name string, revision int64) error {
 		var span struct {
 			To int64 `json:"to_revision"`
 		}
-		if json.Unmarshal([]byte(line), &span) == nil { // other lines are notes
+		if json.Unmarshal([]byte(line), &span) == nil { // The other lines are notes.
 			shipped = max(shipped, span.To)
 		}
 	}

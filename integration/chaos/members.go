@@ -11,32 +11,33 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-func (r *run) join(ctx context.Context, x *activeFault) error {
+// join adds a new node to the cluster, and starts it.
+func (r *run) join(ctx context.Context, fault *activeFault) error {
 	n, err := r.cluster.Add(ctx)
 	if err != nil {
 		return err
 	}
-	x.nodes, x.detail = []*cluster.Node{n}, fmt.Sprint("node ", n.ID)
+	fault.nodes, fault.detail = []*cluster.Node{n}, fmt.Sprint("node ", n.ID)
 	return n.Start()
 }
 
 // drain moves all replicas off a node, and lets them come back.
-func (r *run) drain(ctx context.Context, x *activeFault) error {
-	id := strconv.Itoa(x.nodes[0].ID)
+func (r *run) drain(ctx context.Context, fault *activeFault) error {
+	id := strconv.Itoa(fault.nodes[0].ID)
 	if err := r.retryCommand(ctx, "member", "drain", id, "--wait"); err != nil {
 		return err
 	}
-	if err := r.holdFault(ctx, x); err != nil {
+	if err := r.holdFault(ctx, fault); err != nil {
 		return err
 	}
 	return r.retryCommand(ctx, "member", "drain", id, "--undo")
 }
 
-// leave removes a node, which must then end by itself.
-func (r *run) leave(ctx context.Context, x *activeFault) error {
-	n := x.nodes[0]
-	r.exits.expect(n, x, stayDown, exitRemoved)
-	x.afterStep = func(ctx context.Context) error {
+// leave removes a node from the cluster. Its process must then exit without being stopped.
+func (r *run) leave(ctx context.Context, fault *activeFault) error {
+	n := fault.nodes[0]
+	r.exits.expect(n, fault, stayDown, exitRemoved)
+	fault.afterStep = func(ctx context.Context) error {
 		err := r.eventually(
 			ctx,
 			judgeHealing,
@@ -56,14 +57,16 @@ func (r *run) leave(ctx context.Context, x *activeFault) error {
 	return r.retryCommand(ctx, "member", "remove", strconv.Itoa(n.ID), "--wait")
 }
 
-func (r *run) loseDisk(ctx context.Context, x *activeFault) error {
-	cluster.Kill(x.nodes...)
-	if err := r.wipe(x.nodes[0]); err != nil {
+// loseDisk kills a node, and restarts it later with an empty data directory.
+func (r *run) loseDisk(ctx context.Context, fault *activeFault) error {
+	cluster.Kill(fault.nodes...)
+	if err := r.wipe(fault.nodes[0]); err != nil {
 		return err
 	}
-	return r.restartLater(ctx, x)
+	return r.restartLater(ctx, fault)
 }
 
+// wipe empties n's data directory, and tells the judges to expect that loss.
 func (r *run) wipe(n *cluster.Node) error {
 	r.load.NewDisk(n.ID)
 	r.exits.recordDamage(n)
@@ -76,6 +79,7 @@ func (r *run) retryCommand(ctx context.Context, args ...string) error {
 	return r.retryCommandAt(ctx, r.cluster, args...)
 }
 
+// retryCommandAt is retryCommand at the given site.
 func (r *run) retryCommandAt(ctx context.Context, site *cluster.Cluster, args ...string) error {
 	unknown := false
 	return r.eventually(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// pollInterval is the pause between two rounds of asking the nodes what they lead. A node has
-	// as long to answer.
+	// pollInterval is the pause between two rounds of asking the nodes which groups they lead. It
+	// is also the timeout for a node's answer.
 	pollInterval = 400 * time.Millisecond
 	// usageInterval is the pause between two samples of the resource usage of the processes.
 	usageInterval = 10 * time.Second
@@ -41,7 +41,8 @@ type observer struct {
 	// the report.
 	leaders map[string]int
 	history []report.Leader
-	// written has for each group with a steady writer when its latest acknowledged write began.
+	// written has, for each group with a steady writer, the start time of its latest acknowledged
+	// write. A steady writer is a client of the load that writes to one group without a pause.
 	written map[string]time.Time
 	usage   map[processID][]usageSample
 	// busiest is the highest load average of the machine.
@@ -67,7 +68,7 @@ func (r *run) observe(ctx context.Context) {
 			asking.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, pollInterval)
 				defer cancel()
-				termsByNode[i], _ = n.Leads(ctx) // a node that does not answer leads nothing
+				termsByNode[i], _ = n.Leads(ctx) // A node that does not answer leads nothing.
 				r.sizes.observeFiles(n.Disk)
 				if !sample {
 					return
@@ -165,7 +166,7 @@ func (o *observer) targetGroups() []string {
 
 func (o *observer) targetGroupsLocked() []string {
 	names := slices.Sorted(maps.Keys(o.written))
-	if o.names == nil { // etcd
+	if o.names == nil { // The subject is etcd.
 		return []string{rig.Default}
 	}
 	return append(names, "group 0")
@@ -178,12 +179,14 @@ func (o *observer) leader(group string) int {
 	return o.leaders[group]
 }
 
+// votes reports whether node id was a voter of the group when the cluster last healed.
 func (o *observer) votes(id int, group string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Contains(o.voters[group], wire.NodeID(id))
 }
 
+// steadyGroups returns the groups that have a steady writer.
 func (o *observer) steadyGroups() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -202,7 +205,8 @@ func (o *observer) votesInSteadyGroup(id int) bool {
 	})
 }
 
-// recordWrite takes a write of a steady writer.
+// recordWrite notes a write of a steady writer. A group's first write is noted even if it failed,
+// so that the group becomes known.
 func (o *observer) recordWrite(s load.Sample) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -211,7 +215,7 @@ func (o *observer) recordWrite(s load.Sample) {
 	}
 }
 
-// forgetWrites is for the start and the end of a load.
+// forgetWrites clears the record of the steady writers. It is called when a load starts or ends.
 func (o *observer) forgetWrites() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -144,7 +144,8 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	return o, o.validate()
 }
 
-// defaultSize is above all thresholds of sizes.go, unless the run is short.
+// defaultSize returns the default for --size, in MiB. It is above all thresholds of sizes.go,
+// unless the run is short.
 func (o *options) defaultSize() int {
 	if o.Time < 10*time.Minute {
 		return minSizeMiB
@@ -233,8 +234,8 @@ func (o *options) leaveOut(why string, matches func(schedule.Kind) bool) {
 	}
 }
 
-// command returns the command that repeats the schedule, also on a machine that has to leave
-// out less.
+// command returns the command line that repeats this run's schedule. It names the faults that were
+// left out, so it gives the same schedule on a machine that supports more.
 func (o *options) command() string {
 	line := fmt.Sprintf("scripts/chaos.sh --time %v --nodes %d --faults %s --seed %d --replication %d",
 		o.Time, o.Nodes, strings.ReplaceAll(o.faults, " ", ""), o.Seed, o.Replication)

@@ -18,57 +18,57 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// takeCatalogDown takes the majority from group 0, and leaves a keyspace its own. Three nodes are
-// too few for that.
-func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
-	names, err := r.makeCanaries(ctx, x, canaries)
+// takeCatalogDown takes the majority away from group 0, while a canary keyspace keeps its own
+// majority and must go on serving. That is impossible with only three nodes.
+func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
+	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
 		return err
 	}
 
-	groups, err := r.groupsAt(ctx, x.others[0], names)
+	groups, err := r.groupsAt(ctx, fault.others[0], names)
 	if err != nil {
 		return err
 	}
 
-	for i := 0; i < len(names) && x.nodes == nil; i++ {
-		x.nodes = victims(x.others, r.killable(x.others), groups[cluster.Catalog], groups[names[i]])
+	for i := 0; i < len(names) && fault.nodes == nil; i++ {
+		fault.nodes = victims(fault.others, r.killable(fault.others), groups[cluster.Catalog], groups[names[i]])
 	}
-	x.noEffect = x.nodes == nil
-	if x.noEffect {
-		x.detail = "no keyspace would keep its majority"
+	fault.noEffect = fault.nodes == nil
+	if fault.noEffect {
+		fault.detail = "no keyspace would keep its majority"
 		return nil
 	}
 
-	working := r.cluster.Without(x.nodes...)
-	end := func() error { return cluster.Start(x.nodes...) }
+	working := r.cluster.Without(fault.nodes...)
+	end := func() error { return cluster.Start(fault.nodes...) }
 	switch {
-	case x.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
-		end, err = r.isolate(x.nodes)
-	case x.Variant == schedule.ColdStart:
-		cluster.Kill(r.killable(x.others)...)
+	case fault.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
+		end, err = r.isolate(fault.nodes)
+	case fault.Variant == schedule.ColdStart:
+		cluster.Kill(r.killable(fault.others)...)
 		err = cluster.Start(working...)
 	default:
-		cluster.Kill(x.nodes...)
+		cluster.Kill(fault.nodes...)
 	}
 	if err != nil {
 		return err
 	}
 
-	testbed.Sleep(ctx, x.For) // a node takes some time to conclude that group 0 is gone
-	if err := r.checkMajorities(ctx, x, working, names); err != nil {
+	testbed.Sleep(ctx, fault.For) // A node takes some time to conclude that group 0 is gone.
+	if err := r.checkMajorities(ctx, fault, working, names); err != nil {
 		return err
 	}
 
-	// its voters have changed at the last moment
+	// If group 0 still has a leader, its voters changed just before the fault.
 	if leader := r.observer.leader(cluster.Catalog); leader != 0 {
-		x.noEffect, x.detail = true, fmt.Sprintf("node %d leads group 0", leader)
+		fault.noEffect, fault.detail = true, fmt.Sprintf("node %d leads group 0", leader)
 	}
 	return end()
 }
 
-// victims chooses nodes among killable without which the members have a majority of keep, and none
-// of lose. It returns nil if there are no such nodes.
+// victims chooses nodes to take down, among killable, such that the group lose loses its majority
+// while the group keep keeps its own. It returns nil if it finds no such nodes.
 func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus) (chosen []*cluster.Node) {
 	for _, n := range cluster.Among(killable, lose.Voters) {
 		others := slices.DeleteFunc(slices.Clone(members), func(m *cluster.Node) bool {
@@ -99,16 +99,16 @@ func (r *run) isolate(nodes []*cluster.Node) (heal func() error, err error) {
 	)
 }
 
-// silenceNameServers makes the nodes dial each other again while name servers are dead. They are
-// dead for the commands too.
-func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
-	names, err := r.makeCanaries(ctx, x, canaries)
+// silenceNameServers makes the nodes dial each other again while some or all name servers do not
+// answer. Those servers do not answer the driver's commands either.
+func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error {
+	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
 		return err
 	}
 
 	dead := r.nameServers
-	if x.Variant == schedule.FirstServer {
+	if fault.Variant == schedule.FirstServer {
 		dead = dead[:1]
 	}
 
@@ -117,56 +117,59 @@ func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 		s.Silent.Store(true)
 		defer s.Silent.Store(false)
 	}
-	if x.Variant == schedule.FirstServer {
+	if fault.Variant == schedule.FirstServer {
 		var heal func() error
-		heal, err = r.isolate(x.nodes)
+		heal, err = r.isolate(fault.nodes)
 		if err == nil {
-			err = errors.Join(r.holdFault(ctx, x), heal())
+			err = errors.Join(r.holdFault(ctx, fault), heal())
 		}
 	} else {
-		err = r.kill(ctx, x)
+		err = r.kill(ctx, fault)
 	}
 	if err != nil {
 		return err
 	}
 
-	err = r.checkMajorities(ctx, x, r.cluster.Members(), names)
+	err = r.checkMajorities(ctx, fault, r.cluster.Members(), names)
 	dropped := dead[0].Dropped.Load()
-	x.noEffect = x.noEffect || dropped == 0
-	x.detail += fmt.Sprintf("; the first server dropped %d questions", dropped)
+	fault.noEffect = fault.noEffect || dropped == 0
+	fault.detail += fmt.Sprintf("; the first server dropped %d questions", dropped)
 	return err
 }
 
 const (
 	// loopUptime is how long a node in a crash loop lives after it first answers.
 	loopUptime = 4 * time.Second
-	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than a turn of
-	// the loop, so the lease never ends if each turn brings a new leader, which gives it its full
-	// time again.
+	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than one turn
+	// of the crash loop. A new leader gives a lease its full time again, so the lease would never
+	// expire if every turn brought a new leader.
 	orphanSeconds = 10
 )
 
-// crashInLoop kills the leader of a keyspace again and again, until the other nodes have
-// been judged.
-func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
-	names, err := r.makeCanaries(ctx, x, canaries)
+// crashInLoop kills and restarts the node that led a keyspace again and again, until the other
+// nodes have been judged.
+func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
+	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
 		return err
 	}
 
-	groups, err := r.groupsAt(ctx, x.others[0], names)
+	groups, err := r.groupsAt(ctx, fault.others[0], names)
 	if err != nil {
 		return err
 	}
 
-	x.nodes = x.others[:1] // in case the keyspace has no leader, or the one that --spare protects
+	// This node is the fallback, if the keyspace has no leader or --spare protects its leader.
+	fault.nodes = fault.others[:1]
 	for _, n := range r.killable(r.cluster.Members()) {
 		if n.ID == int(groups[names[0]].Leader) {
-			x.nodes = []*cluster.Node{n}
+			fault.nodes = []*cluster.Node{n}
 		}
 	}
 
-	n, working, kills := x.nodes[0], r.cluster.Without(x.nodes...), 0
+	n := fault.nodes[0]
+	working := r.cluster.Without(fault.nodes...)
+	kills := 0
 	tasks, ctx := errgroup.WithContext(ctx)
 	looping, stop := context.WithCancel(ctx)
 	defer stop()
@@ -177,7 +180,7 @@ func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 			if err := n.Start(); err != nil {
 				return err
 			}
-			// a node that does not get so far is killed all the same
+			// A node that does not become ready is killed all the same.
 			_ = retry(looping, probeTimeout, n.Ready)
 			testbed.Sleep(looping, loopUptime)
 		}
@@ -185,7 +188,7 @@ func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 	})
 	tasks.Go(func() error {
 		defer stop()
-		end := time.Now().Add(x.For)
+		end := time.Now().Add(fault.For)
 		err := each(ctx, names, func(ctx context.Context, name string) error {
 			return r.checkExpiry(ctx, working[0], name)
 		})
@@ -193,14 +196,14 @@ func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 			return err
 		}
 		testbed.Sleep(ctx, time.Until(end))
-		return r.checkMajorities(ctx, x, working, names)
+		return r.checkMajorities(ctx, fault, working, names)
 	})
 	err = tasks.Wait()
-	x.detail += fmt.Sprintf("; node %d was killed %d times", n.ID, kills)
+	fault.detail += fmt.Sprintf("; node %d was killed %d times", n.ID, kills)
 	return err
 }
 
-// checkExpiry demands that a lease ends which nobody renews.
+// checkExpiry grants a lease, never renews it, and demands that it expires.
 func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) error {
 	var lease *pb.LeaseGrantResponse
 	return r.eventually(ctx, judgeMajority, "a lease without a holder ends in "+name, func(ctx context.Context) error {

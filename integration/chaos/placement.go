@@ -16,24 +16,26 @@ const zones = 3
 
 // killZone kills the nodes of one zone. Unless the cluster itself says that they cannot stop, all
 // groups must take writes without them.
-func (r *run) killZone(ctx context.Context, x *activeFault) error {
-	zone := x.nodes[0].Zone
-	x.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
+func (r *run) killZone(ctx context.Context, fault *activeFault) error {
+	zone := fault.nodes[0].Zone
+	fault.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
 		return n.Zone != zone || r.Spare && n.ID == r.Nodes
 	})
-	x.detail = fmt.Sprintf("zone %s, nodes %v", zone, cluster.IDs(x.nodes))
-	// Three voters must survive in three zones, whatever the cluster says.
+	fault.detail = fmt.Sprintf("zone %s, nodes %v", zone, cluster.IDs(fault.nodes))
+	// Three voters in three zones must survive the loss of a zone, whatever the cluster says.
 	safe := r.Replication == zones ||
 		r.cluster.Command(ctx, r.cluster.Members(), "member", "can-stop", "--zone", zone) == nil
-	cluster.Kill(x.nodes...)
+	cluster.Kill(fault.nodes...)
 	if safe {
 		if err := r.awaitWrites(ctx, "without zone "+zone); err != nil {
 			return err
 		}
 	}
-	return r.restartLater(ctx, x)
+	return r.restartLater(ctx, fault)
 }
 
+// awaitWrites waits until every steady writer has had a new write acknowledged. when describes the
+// situation, for the message of a rejection.
 func (r *run) awaitWrites(ctx context.Context, when string) error {
 	since := time.Now()
 	return r.eventually(ctx, judgePlacement, "all groups take writes "+when, func(context.Context) error {
@@ -41,27 +43,27 @@ func (r *run) awaitWrites(ctx context.Context, when string) error {
 	})
 }
 
-// killForLong keeps a node down until all data groups have their voters again without it. No
-// command tells the cluster of its death.
-func (r *run) killForLong(ctx context.Context, x *activeFault) error {
-	dead := wire.NodeID(x.nodes[0].ID)
+// killForLong keeps a node down until all data groups have replaced it and have their full number
+// of voters again. No command tells the cluster that the node is dead.
+func (r *run) killForLong(ctx context.Context, fault *activeFault) error {
+	dead := wire.NodeID(fault.nodes[0].ID)
 	if err := r.retryCommand(ctx, "cluster", "set", "replace-after", schedule.ReplaceAfter.String()); err != nil {
 		return err
 	}
 
-	cluster.Kill(x.nodes...)
+	cluster.Kill(fault.nodes...)
 	err := r.eventually(
 		ctx,
 		judgePlacement,
 		fmt.Sprintf("the dead node %d is replaced", dead),
 		func(ctx context.Context) error {
-			status, err := r.survey(ctx, x.others)
+			status, err := r.survey(ctx, fault.others)
 			if err != nil {
 				return err
 			}
 			for _, g := range status.Groups {
-				if g.ID != wire.MetadataGroup &&
-					(g.Moving || slices.Contains(g.Voters, dead) || len(g.Voters) != r.Replication) {
+				replaced := !g.Moving && !slices.Contains(g.Voters, dead) && len(g.Voters) == r.Replication
+				if g.ID != wire.MetadataGroup && !replaced {
 					return fmt.Errorf("group %d has the voters %v, and wants %v", g.ID, g.Voters, g.WantedVoters)
 				}
 			}
@@ -75,8 +77,8 @@ func (r *run) killForLong(ctx context.Context, x *activeFault) error {
 	if err := r.awaitWrites(ctx, fmt.Sprint("without node ", dead)); err != nil {
 		return err
 	}
-	x.afterStep = func(ctx context.Context) error {
+	fault.afterStep = func(ctx context.Context) error {
 		return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m")
 	}
-	return r.restartLater(ctx, x)
+	return r.restartLater(ctx, fault)
 }

@@ -23,8 +23,10 @@ const (
 	divergingNode  = 1
 )
 
-// plants has what --plant takes: a row of internal/testutil/mutant, and the judges whose rejection
-// shows that fault. Any other rejection, such as slow healing on a busy machine, is no find.
+// plants lists the values of --plant. A plant is a deliberate bug that is compiled into flotilla,
+// to prove that the judges find it. Each has a row of internal/testutil/mutant, and the judges
+// whose rejection reveals that bug. Any other rejection, such as slow healing on a busy machine,
+// does not count as finding it.
 var plants = map[string]struct {
 	row     mutant.Name
 	finders []judge.Name
@@ -38,7 +40,8 @@ var plants = map[string]struct {
 	divergingApply:         {row: "keyspace-diverging-apply"},
 }
 
-// plantedEnv is cluster.Config.Env. It switches the planted fault on.
+// plantedEnv returns the environment that switches the planted fault on at a node. It serves as
+// cluster.Config.Env.
 func (r *run) plantedEnv(node int) []string {
 	if r.plant == "" || r.plant == divergingApply && node != divergingNode {
 		return nil
@@ -46,8 +49,9 @@ func (r *run) plantedEnv(node int) []string {
 	return []string{active.Variable + "=" + string(plants[r.plant].row)}
 }
 
-// plantResult replaces the exit code and the result of a run with a planted fault that has passed
-// or failed.
+// plantResult returns the exit code and the result line of a run with a planted fault. Such a run
+// succeeds if the fault was found. code is exitPassed or exitFailed, as an ordinary run would
+// have it.
 func (r *run) plantResult(code int, judges []report.Judge) (int, string) {
 	finds := func(j report.Judge) bool {
 		return !j.Passed && slices.Contains(plants[r.plant].finders, judge.Name(j.Name))
@@ -74,7 +78,7 @@ func (r *run) diverge(ctx context.Context) error {
 	}
 
 	r.printf("node %d stores a wrong value in keyspace %s", divergingNode, name)
-	// the planted fault acts at the 50th put of a key that exists
+	// The planted fault acts at the 50th put of a key that exists.
 	if err := r.fill(ctx, name); err != nil {
 		return err
 	}
@@ -84,9 +88,10 @@ func (r *run) diverge(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
+		reported := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
 			return f.Code == "replica_diverged" && f.Node == divergingNode
-		}) {
+		})
+		if !reported {
 			return errors.New(describe(status))
 		}
 		return errors.Join(r.settled(status), r.checkReplicaKeys(ctx, name))

@@ -17,16 +17,20 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// record is what the run has done so far.
+// record collects what the run has done so far, for the summary and the report's page.
 type record struct {
-	mu               sync.Mutex
-	planned          int
-	faults           []report.Fault
+	mu sync.Mutex
+	// planned is the number of steps in the schedule.
+	planned int
+	faults  []report.Fault
+	// injected counts the faults that took effect, and missed those that found nothing to act on.
 	injected, missed map[schedule.Kind]int
-	healings         []time.Duration
-	facts            []report.Fact
+	// healings has for each finished step how long the cluster took to heal.
+	healings []time.Duration
+	facts    []report.Fact
 }
 
+// colours maps each family of faults to the family whose colour it has in the report.
 var colours = map[string]report.Family{
 	"process":   report.Process,
 	"crash":     report.Process,
@@ -42,89 +46,89 @@ var colours = map[string]report.Family{
 
 // add records a fault that has ended. leads says that one of its nodes led a group whose gaps are
 // measured.
-func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
-	c.count(x.Kind, x.noEffect)
-	if x.noEffect {
+func (rec *record) add(fault *activeFault, leads bool, start, end time.Duration) {
+	rec.count(fault.Kind, fault.noEffect)
+	if fault.noEffect {
 		return
 	}
 
-	kind := string(x.Kind)
-	// What these cost depends on whether they meet a leader, so the table of gaps has two rows
-	// for each.
+	kind := string(fault.Kind)
+	// The cost of these faults depends on whether they hit a leader, so the table of gaps has two
+	// rows for each.
 	if leads && slices.Contains([]schedule.Kind{
 		schedule.Kill, schedule.Pause, schedule.Partition, schedule.OneWay, schedule.Bridge, schedule.Flap,
 		schedule.PowerCut, schedule.SlowDisk, schedule.HungDisk, schedule.FullDisk, schedule.EIO,
-	}, x.Kind) {
+	}, fault.Kind) {
 		kind += ", leader"
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.faults = append(c.faults, report.Fault{
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.faults = append(rec.faults, report.Fault{
 		Kind:   kind,
-		Family: colours[x.Kind.Family()],
-		Nodes:  cluster.IDs(x.nodes),
+		Family: colours[fault.Kind.Family()],
+		Nodes:  cluster.IDs(fault.nodes),
 		Start:  start,
 		End:    end,
-		Detail: strings.TrimSpace(x.Variant + " " + x.detail),
+		Detail: strings.TrimSpace(fault.Variant + " " + fault.detail),
 	})
 }
 
-func (c *record) count(k schedule.Kind, missed bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.injected == nil {
-		c.injected = map[schedule.Kind]int{}
-		c.missed = map[schedule.Kind]int{}
+func (rec *record) count(k schedule.Kind, missed bool) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if rec.injected == nil {
+		rec.injected = map[schedule.Kind]int{}
+		rec.missed = map[schedule.Kind]int{}
 	}
 	if missed {
-		c.missed[k]++
+		rec.missed[k]++
 	} else {
-		c.injected[k]++
+		rec.injected[k]++
 	}
 }
 
 // neverInjected returns those of kinds that the run has not injected.
-func (c *record) neverInjected(kinds []schedule.Kind) (names []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (rec *record) neverInjected(kinds []schedule.Kind) (names []string) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 	for _, k := range kinds {
-		if c.injected[k] == 0 {
+		if rec.injected[k] == 0 {
 			names = append(names, string(k))
 		}
 	}
 	return names
 }
 
-func (c *record) healed(after time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.healings = append(c.healings, after)
+func (rec *record) healed(after time.Duration) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.healings = append(rec.healings, after)
 }
 
-func (c *record) addFact(name, value string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.facts = append(c.facts, report.Fact{Name: name, Value: value})
+func (rec *record) addFact(name, value string) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.facts = append(rec.facts, report.Fact{Name: name, Value: value})
 }
 
-// summary returns the counts of steps and faults, and the other facts. Nothing may be recorded
-// any more.
-func (c *record) summary() (facts []report.Fact) {
-	steps := fmt.Sprintf("%d of %d", len(c.healings), c.planned)
-	if h := slices.Sorted(slices.Values(c.healings)); len(h) > 0 {
+// summary returns the counts of steps and faults, followed by the other facts. It takes no lock, so
+// all recording must have ended.
+func (rec *record) summary() (facts []report.Fact) {
+	steps := fmt.Sprintf("%d of %d", len(rec.healings), rec.planned)
+	if h := slices.Sorted(slices.Values(rec.healings)); len(h) > 0 {
 		steps += fmt.Sprintf("; healed after %.1f s in the median, %.1f s at worst",
 			h[len(h)/2].Seconds(), h[len(h)-1].Seconds())
 	}
 
 	facts = append(facts, report.Fact{Name: "steps", Value: steps})
 	for _, k := range schedule.Kinds() {
-		if c.injected[k]+c.missed[k] == 0 {
+		if rec.injected[k]+rec.missed[k] == 0 {
 			continue
 		}
-		count := fmt.Sprintf("%d %s", c.injected[k], k)
-		if c.missed[k] > 0 {
-			count += fmt.Sprintf(" (and %d that met nothing)", c.missed[k])
+		count := fmt.Sprintf("%d %s", rec.injected[k], k)
+		if rec.missed[k] > 0 {
+			count += fmt.Sprintf(" (and %d that met nothing)", rec.missed[k])
 		}
 		if last := &facts[len(facts)-1]; last.Name == k.Family() {
 			last.Value += ", " + count
@@ -132,7 +136,7 @@ func (c *record) summary() (facts []report.Fact) {
 			facts = append(facts, report.Fact{Name: k.Family(), Value: count})
 		}
 	}
-	return append(facts, c.facts...)
+	return append(facts, rec.facts...)
 }
 
 // printf prints what the run does, and logs it.
@@ -145,7 +149,7 @@ func (r *run) printf(format string, args ...any) {
 func (r *run) logf(format string, args ...any) {
 	log, err := os.OpenFile(filepath.Join(r.cluster.LogDir, "driver.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
-		return // the nodes' logs are in the same directory, so a start reports it
+		return // The nodes' logs are in the same directory, so starting a node reports the problem.
 	}
 	defer log.Close()
 	now := time.Now()
@@ -161,33 +165,33 @@ func (r *run) logf(format string, args ...any) {
 // judges joins the results of the driver and of all loads, by judge.
 func (r *run) judges() (judges []report.Judge) {
 	var joined []judge.Result
-	for _, v := range slices.Concat(r.results, r.board.Results()) {
-		i := slices.IndexFunc(joined, func(old judge.Result) bool { return old.Judge == v.Judge })
+	for _, result := range slices.Concat(r.results, r.board.Results()) {
+		i := slices.IndexFunc(joined, func(old judge.Result) bool { return old.Judge == result.Judge })
 		if i < 0 {
 			i = len(joined)
-			joined = append(joined, judge.Result{Judge: v.Judge})
+			joined = append(joined, judge.Result{Judge: result.Judge})
 		}
 		j := &joined[i]
-		j.Checked = j.Checked + v.Checked
-		j.Rejected = j.Rejected + v.Rejected
-		j.Violations = append(j.Violations, v.Violations...)
+		j.Checked += result.Checked
+		j.Rejected += result.Rejected
+		j.Violations = append(j.Violations, result.Violations...)
 	}
 
-	for _, v := range joined {
-		lines := []string{fmt.Sprintf("%d checked", v.Checked)}
-		if !v.OK() {
-			lines[0] = fmt.Sprintf("%d rejected", v.Rejected)
+	for _, result := range joined {
+		lines := []string{fmt.Sprintf("%d checked", result.Checked)}
+		if !result.OK() {
+			lines[0] = fmt.Sprintf("%d rejected", result.Rejected)
 		}
-		for _, f := range v.Violations {
+		for _, violation := range result.Violations {
 			lines = append(lines, fmt.Sprintf(
 				"at %.1f s: %s",
-				f.At.Sub(r.began).Seconds(),
-				strings.TrimPrefix(f.String(), string(f.Judge)+": "),
+				violation.At.Sub(r.began).Seconds(),
+				strings.TrimPrefix(violation.String(), string(violation.Judge)+": "),
 			))
 		}
 		judges = append(judges, report.Judge{
-			Name:   string(v.Judge),
-			Passed: v.OK(),
+			Name:   string(result.Judge),
+			Passed: result.OK(),
 			Detail: strings.Join(lines, "\n"),
 		})
 	}
@@ -207,7 +211,8 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	for _, line := range r.sizes.lines() {
 		r.record.addFact("largest", line)
 	}
-	for _, j := range r.judges() { // at once, because coverage and evidence take their time
+	// Print failures immediately, because coverage and evidence take a while.
+	for _, j := range r.judges() {
 		if !j.Passed {
 			r.printf("FAILED: %s: %s", j.Name, j.Detail)
 		}
@@ -330,7 +335,7 @@ func (r *run) keepEvidence() error {
 			"goroutines.txt": "/debug/pprof/goroutine?debug=2",
 		} {
 			asking.Go(func() {
-				// a node that is down has only its log
+				// A node that is down leaves only its log as evidence.
 				if body, err := n.Get(context.Background(), path); err == nil {
 					_ = os.WriteFile(strings.TrimSuffix(n.Log(), "log")+suffix, body, 0o644)
 				}

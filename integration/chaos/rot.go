@@ -15,29 +15,30 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// rot flips a bit below the page cache of a running node. After a whole pass of its scrub the node
-// is stopped and the cache emptied, and its files must be intact. That judges the disk and not a
-// counter, since the node may have replaced the bytes without seeing them.
-func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
-	n := x.nodes[0]
+// rot flips a bit on the disk of a running node, below its page cache. After a whole pass of its
+// scrub, the node is stopped and the cache is emptied, and its files must then be intact. The check
+// reads the disk and not a counter of repairs, since the node may have overwritten the damaged
+// bytes without ever seeing them.
+func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
+	n := fault.nodes[0]
 	var text []byte
-	switch x.Variant {
+	switch fault.Variant {
 	case schedule.KeyspaceFile:
-		text = bulkValue(x.rand.IntN(len(r.bulk.written))) // only the scrub reads those bytes
+		text = bulkValue(fault.rand.IntN(len(r.bulk.written))) // Only the scrub reads these bytes.
 	case schedule.CatalogFile:
-		r.exits.expect(n, x, wipeAndJoin, exitCorrupt)
+		r.exits.expect(n, fault, wipeAndJoin, exitCorrupt)
 	}
 
 	r.exits.recordDamage(n)
-	x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID))
-	x.detail, err = n.Disk.Rot(fileKinds[x.Variant], text)
-	x.noEffect = errors.Is(err, disk.ErrNoFile)
-	if x.noEffect {
+	fault.onHealed = append(fault.onHealed, r.load.DiskMayBeLost(n.ID))
+	fault.detail, err = n.Disk.Rot(fileKinds[fault.Variant], text)
+	fault.noEffect = errors.Is(err, disk.ErrNoFile)
+	if fault.noEffect {
 		return nil
 	}
 
-	x.afterStep = func(ctx context.Context) error {
-		if err := r.awaitRepair(ctx, x); err != nil {
+	fault.afterStep = func(ctx context.Context) error {
+		if err := r.awaitRepair(ctx, fault); err != nil {
 			return err
 		}
 		if err := errors.Join(r.stop(ctx, n), n.Disk.DropCache()); err != nil {
@@ -46,7 +47,8 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 		r.board.Count(judgeRot, 1)
 		_, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data)
 		if err != nil && ctx.Err() == nil {
-			r.board.Reject(judgeRot, "node %d is healthy after a whole scrub since %s, but: %v", n.ID, x.detail, err)
+			r.board.Reject(judgeRot, "node %d is healthy after a whole scrub since %s, but: %v",
+				n.ID, fault.detail, err)
 			return errRejected
 		}
 		return ctx.Err()
@@ -54,12 +56,12 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	return err
 }
 
-// awaitRepair waits until each node of x has made a whole pass of its scrub since the damage, and
-// the cluster has healed.
-func (r *run) awaitRepair(ctx context.Context, x *activeFault) error {
+// awaitRepair waits until each of the fault's nodes has made a whole pass of its scrub since the
+// damage, and the cluster has healed.
+func (r *run) awaitRepair(ctx context.Context, fault *activeFault) error {
 	wanted := map[*cluster.Node]float64{}
-	for _, n := range x.nodes {
-		if x.Variant == schedule.Down && !r.Spare {
+	for _, n := range fault.nodes {
+		if fault.Variant == schedule.Down && !r.Spare {
 			wanted[n] = 1
 			continue
 		}
@@ -88,35 +90,36 @@ func (r *run) awaitRepair(ctx context.Context, x *activeFault) error {
 // recordsPerReplica is how many records damageAll spoils in each file.
 const recordsPerReplica = 3
 
-// damageAll flips bits in every replica of the large keyspace, in other records at each. No file is
-// intact then, and every record is intact somewhere. The keyspace must come back by itself with all
-// values and the same hash.
-func (r *run) damageAll(ctx context.Context, x *activeFault) error {
-	x.nodes = r.bulkReplicas()
-	before, err := r.hashBulk(ctx, x.nodes[0])
+// damageAll flips bits in every replica of the large keyspace, in different records at each
+// replica. No file is intact then, but every record is intact somewhere. The keyspace must recover
+// automatically, with all its values and the same hash.
+func (r *run) damageAll(ctx context.Context, fault *activeFault) error {
+	fault.nodes = r.bulkReplicas()
+	before, err := r.hashBulk(ctx, fault.nodes[0])
 	if err != nil {
 		return err
 	}
-	if x.Variant == schedule.Down {
-		cluster.Kill(slices.DeleteFunc(slices.Clone(x.nodes), func(n *cluster.Node) bool {
+	if fault.Variant == schedule.Down {
+		cluster.Kill(slices.DeleteFunc(slices.Clone(fault.nodes), func(n *cluster.Node) bool {
 			return r.Spare && n.ID == r.Nodes
 		})...)
 	}
 
-	if err := r.corruptRecords(x); err != nil {
+	if err := r.corruptRecords(fault); err != nil {
 		return err
 	}
-	x.afterStep = func(ctx context.Context) error {
-		if x.Variant == schedule.Running { // here clients meet the damage before the scrub does
+	fault.afterStep = func(ctx context.Context) error {
+		// In this variant, clients meet the damage before the scrub does.
+		if fault.Variant == schedule.Running {
 			if err := r.checkBulkEverywhere(ctx, judgeRepair); err != nil {
 				return err
 			}
 		}
-		if err := r.awaitRepair(ctx, x); err != nil {
+		if err := r.awaitRepair(ctx, fault); err != nil {
 			return err
 		}
 
-		for _, n := range x.nodes {
+		for _, n := range fault.nodes {
 			if err := n.Disk.DropCache(); err != nil {
 				return err
 			}
@@ -130,16 +133,18 @@ func (r *run) damageAll(ctx context.Context, x *activeFault) error {
 		}
 		return r.checkBulkEverywhere(ctx, judgeRepair)
 	}
-	return r.restartLater(ctx, x)
+	return r.restartLater(ctx, fault)
 }
 
-// corruptRecords marks x as noEffect if some replica had none of its records in the file yet.
-func (r *run) corruptRecords(x *activeFault) error {
+// corruptRecords damages recordsPerReplica records at each of the fault's nodes. It marks the fault
+// noEffect if some replica had not yet written any of the chosen records to its file.
+func (r *run) corruptRecords(fault *activeFault) error {
 	var damages []string
-	records := x.rand.Perm(len(r.bulk.written))
-	for i, n := range x.nodes {
-		corrupt, earlier := n.Disk.FlipIn, len(damages)
-		if x.Variant == schedule.Cached {
+	records := fault.rand.Perm(len(r.bulk.written))
+	for i, n := range fault.nodes {
+		earlier := len(damages)
+		corrupt := n.Disk.FlipIn
+		if fault.Variant == schedule.Cached {
 			corrupt = n.Disk.Rot
 		}
 		for _, record := range records[i*recordsPerReplica:][:recordsPerReplica] {
@@ -149,9 +154,9 @@ func (r *run) corruptRecords(x *activeFault) error {
 				return err
 			}
 		}
-		x.noEffect = x.noEffect || len(damages) == earlier
+		fault.noEffect = fault.noEffect || len(damages) == earlier
 	}
-	x.detail = strings.Join(damages, ", ")
+	fault.detail = strings.Join(damages, ", ")
 	return nil
 }
 

@@ -23,7 +23,8 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// The driver's own judges. Those of the clients are in package judge.
+// The driver's own judges. A judge is a named property that the run checks. It counts its checks on
+// the board, and rejects when one fails. The judges of the clients are in package judge.
 const (
 	judgeExits     judge.Name = "no node ends without a cause"
 	judgePanics    judge.Name = "no work panics"
@@ -56,8 +57,8 @@ var errRejected = errors.New("rejected")
 // finishTimeout bounds the reading back, and the checks of the last histories.
 const finishTimeout = 3 * time.Minute
 
-// run is one run. One goroutine takes the steps, and starts one for each fault of a step. Fields
-// without a lock of their own change only between steps.
+// run is the state of one chaos run. One goroutine takes the steps of the schedule, and starts a
+// goroutine for each fault of a step. Fields without a lock of their own change only between steps.
 type run struct {
 	options
 	dir         string
@@ -72,8 +73,8 @@ type run struct {
 	samples report.Samples
 	// nameServers is empty unless the nodes know each other by name.
 	nameServers nameserver.Servers
-	// load is nil while none runs. results are those of the loads that have ended, and loads
-	// counts all.
+	// load is the running set of clients, or nil. results has the results of the loads that have
+	// ended, and loads counts the loads that were started.
 	load    *load.Load
 	results []judge.Result
 	loads   int
@@ -128,7 +129,7 @@ func (r *run) execute(outer context.Context, isolation network.Isolation) (int, 
 	return r.conclude(err, outer.Err() != nil)
 }
 
-// onClose calls f once closed is closed, unless ctx ends before.
+// onClose calls f when the channel closed is closed, unless ctx ends first.
 func (r *run) onClose(ctx context.Context, closed <-chan struct{}, f func()) {
 	r.background.Go(func() {
 		select {
@@ -139,7 +140,7 @@ func (r *run) onClose(ctx context.Context, closed <-chan struct{}, f func()) {
 	})
 }
 
-// setUp finds out what this machine can do, and prepares the cluster.
+// setUp leaves out the faults that this machine cannot inject, and prepares the cluster.
 func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error) {
 	r.network, err = network.New(isolation, r.Seed)
 	if err != nil {
@@ -221,7 +222,7 @@ func (r *run) drive(ctx context.Context) error {
 	if err := os.WriteFile(filepath.Join(r.dir, "command"), []byte(r.command()+"\n"), 0o644); err != nil {
 		return err
 	}
-	if err := r.awaitHealing(ctx); err != nil { // this starts the nodes
+	if err := r.awaitHealing(ctx); err != nil { // This starts the nodes.
 		return err
 	}
 	if r.plant == divergingApply {
@@ -242,7 +243,7 @@ func (r *run) drive(ctx context.Context) error {
 		if err := r.runStep(ctx, s); err != nil {
 			return err
 		}
-		// now the cluster takes every workload
+		// Once the last node is upgraded, restart the load with all its workloads.
 		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" {
 			if err := r.finishLoad(ctx); err != nil {
 				return err
@@ -260,7 +261,7 @@ func (r *run) drive(ctx context.Context) error {
 	return r.lastChecks(ctx)
 }
 
-// waitUntil reports false if the run is to end before t.
+// waitUntil sleeps until t. It reports false if the run was cancelled or interrupted.
 func (r *run) waitUntil(ctx context.Context, t time.Time) bool {
 	select {
 	case <-time.After(time.Until(t)):
@@ -289,7 +290,7 @@ func (r *run) oldVersion() string {
 	return ""
 }
 
-// startLoad starts the workloads that every member takes.
+// startLoad starts those workloads that the versions of all members support.
 func (r *run) startLoad(ctx context.Context) error {
 	r.loads++
 	cfg := load.Config{
@@ -326,8 +327,8 @@ func (r *run) startLoad(ctx context.Context) error {
 		}
 	}
 
-	// On a busy machine a request of the set-up can time out. With another seed, the next try meets
-	// nothing that is left over.
+	// On a busy machine, a request of the load's set-up can time out. Each try gets a new seed, so
+	// it meets nothing that an earlier try left behind.
 	err := retry(ctx, r.healTimeout, func(ctx context.Context) (err error) {
 		cfg.Seed++
 		r.observer.forgetWrites()
@@ -345,7 +346,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	if err := r.startStandby(ctx); err != nil {
 		return err
 	}
-	return r.awaitHealing(ctx) // this learns the new keyspaces
+	return r.awaitHealing(ctx) // This makes the observer learn the new keyspaces.
 }
 
 // loadNodes returns the function from which the load learns the members of a site.
@@ -363,9 +364,9 @@ func loadNodes(site *cluster.Cluster) func() []load.Node {
 	}
 }
 
-// sample takes a request of the load. Only the steady writers measure gaps, because the others
-// pause by themselves. That of the moving tenant measures none either, because its gaps depend on
-// when the driver moves it.
+// sample records a request of the load for the report. Only the steady writers measure gaps in
+// service, because the other clients make pauses of their own. The moving tenant's writer measures
+// none either, because its gaps depend on when the driver moves the tenant.
 func (r *run) sample(s load.Sample) {
 	op := report.Op{
 		Start:  s.Begin.Sub(r.began),
@@ -395,7 +396,8 @@ func (r *run) finishLoad(ctx context.Context) error {
 	r.load.Close()
 	r.load = nil
 	r.observer.forgetWrites()
-	// what it could not read back then is no fault of the cluster
+	// If the run was cancelled from outside the load, a failure to read back is not the
+	// cluster's fault.
 	if ctx.Err() != nil && !r.loadFailed.Load() {
 		return ctx.Err()
 	}
@@ -407,7 +409,7 @@ func (r *run) finishLoad(ctx context.Context) error {
 	return nil
 }
 
-// keepViolations keeps what a load has found that is abandoned before its end.
+// keepViolations adds to the results the violations of a load that is abandoned before its end.
 func (r *run) keepViolations(violations []judge.Violation) {
 	for _, f := range violations {
 		r.results = append(r.results, judge.Result{
@@ -418,12 +420,13 @@ func (r *run) keepViolations(violations []judge.Violation) {
 	}
 }
 
-// eventually calls try until it succeeds, and counts that for a judge. If the time for healing
-// passes first, the judge rejects.
+// eventually calls try until it succeeds, and counts one check for the named judge. If the time for
+// healing passes first, the judge rejects. what describes the awaited condition.
 func (r *run) eventually(ctx context.Context, name judge.Name, what string, try func(context.Context) error) error {
 	return r.eventuallyWithin(ctx, r.healTimeout, name, what, try)
 }
 
+// eventuallyWithin is eventually with a time limit of its own.
 func (r *run) eventuallyWithin(
 	ctx context.Context,
 	limit time.Duration,
@@ -443,8 +446,8 @@ func (r *run) eventuallyWithin(
 	return nil
 }
 
-// retry calls try until it succeeds or the limit has passed. A try that is under way then may end,
-// so that its error names a cause.
+// retry calls try until it succeeds or the limit has passed. A try that is under way at the limit
+// is allowed to finish, so that the error names a real cause and not just a timeout.
 func retry(ctx context.Context, limit time.Duration, try func(context.Context) error) error {
 	for end := time.Now().Add(limit); ; {
 		bounded, cancel := context.WithTimeout(ctx, max(limit, 15*time.Second))

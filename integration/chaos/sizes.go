@@ -9,7 +9,8 @@ import (
 	"flotilla/integration/chaos/disk"
 )
 
-// measure is a kind of size.
+// measure is a kind of size that a run tracks. The report shows the largest value of each, so that
+// a reader sees which of flotilla's code paths for large data the run has reached.
 type measure int
 
 const (
@@ -26,14 +27,15 @@ const (
 
 const nodeMemory = cluster.MemoryMiB << 20
 
-// threshold is a size above which flotilla takes another path, with the flags that the nodes
-// have here.
+// threshold is a size above which flotilla takes another code path, given the flags that the nodes
+// have here. path describes that code path.
 type threshold struct {
 	bytes int64
 	path  string
 }
 
-// thresholds follows the constants of the packages that the comments name.
+// thresholds has the name and the thresholds of each measure. The numbers mirror constants of the
+// packages that the comments name.
 var thresholds = [measures]struct {
 	name string
 	list []threshold
@@ -44,10 +46,14 @@ var thresholds = [measures]struct {
 	revisionSize: {"revision", []threshold{ // mvcc, server/keyspaces
 		{nodeMemory / 256, "a flush by size"}, {1 << 20, "watches in slices"}, {nodeMemory / 32, "a large batch"},
 	}},
-	manyKeysSize: {"set of keys read and deleted", []threshold{{4096 * longKeyBytes, "deletion in slices"}, {nodeMemory / 16, "the cache"}}},
+	manyKeysSize: {"set of keys read and deleted", []threshold{
+		{4096 * longKeyBytes, "deletion in slices"}, {nodeMemory / 16, "the cache"},
+	}},
 	// snapshotstream
-	snapshotSize: {"snapshot on a disk", []threshold{{4 << 20, "a transfer's window and syncs"}, {16 << 20, "its recheck"}}},
-	logSize:      {"file of the log", nil},
+	snapshotSize: {"snapshot on a disk", []threshold{
+		{4 << 20, "a transfer's window and syncs"}, {16 << 20, "its recheck"},
+	}},
+	logSize: {"file of the log", nil},
 	baseSize: {"base in the backup", []threshold{ // server/backup
 		{256 << 10, "an object of its own"}, {4 << 20, "streaming and renewal by size"}, {16 << 20, "a whole pack"},
 	}},
@@ -76,7 +82,7 @@ func (s *sizes) observeFiles(d *disk.Disk) {
 func (s *sizes) lines() (lines []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.largest[keyspaceSize] == 0 { // as with etcd
+	if s.largest[keyspaceSize] == 0 { // This is the case when the subject is etcd.
 		return nil
 	}
 
@@ -101,8 +107,9 @@ func mib(bytes int64) string {
 	return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
 }
 
-// judgeMemory judges one sample. Go's limit is soft, and a collector that gets no processor passes
-// it for a moment, so a node may hold half as much again.
+// judgeMemory judges one sample of a node's memory. Go's limit is soft, and a garbage collector
+// that gets no processor exceeds it for a moment, so a node may hold one and a half times
+// its limit.
 func (r *run) judgeMemory(n *cluster.Node, u cluster.Usage) {
 	if n.Version() != "" {
 		return

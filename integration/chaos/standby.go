@@ -28,9 +28,9 @@ import (
 // movingName is the keyspace that moves between the sites for the whole run.
 const movingName = "moving"
 
-// standby is the other site, and what the switches have done. That site is a cluster of one node
-// with a CA of its own. The faults of the schedule hit only the run's cluster, which is source and
-// standby in turn.
+// standby is the run's second site, with counts of the switches between the sites. That site is a
+// cluster of one node with a CA of its own. The faults of the schedule hit only the run's main
+// cluster, which is source and standby in turn.
 type standby struct {
 	// site and tenant are nil until the standby has started.
 	site   *cluster.Cluster
@@ -39,6 +39,8 @@ type standby struct {
 	// turns counts the calls, so that the nodes can take turns.
 	turns atomic.Int64
 
+	// These count the planned switches, the switches without the source, the failed tries, and the
+	// copies that a new copy has replaced.
 	planned, forced, failed, replaced atomic.Int64
 }
 
@@ -54,15 +56,17 @@ func (s *standby) close() error {
 	return s.site.Close()
 }
 
-// movingTenant is a keyspace that one site follows from the other. One goroutine uses it at a time.
+// movingTenant is a keyspace that is written at one site, the source, and followed by the other,
+// the standby. Each switch swaps the two roles. One goroutine uses a movingTenant at a time.
 type movingTenant struct {
 	name            string
 	source, standby *cluster.Cluster
-	// credentials has for each site the directory with which the other one reads from it.
+	// credentials has, for each site, the directory of credentials with which the other site reads
+	// from it.
 	credentials map[*cluster.Cluster]string
 	clients     *load.Tenant
-	// from and forward are the options that the link has. With forward, the clients are at the
-	// standby.
+	// from and forward are the link's current options. With forward, the clients connect to the
+	// standby, which forwards their writes.
 	from    string
 	forward bool
 }
@@ -78,11 +82,11 @@ func (r *run) allNodes() []*cluster.Node {
 // startStandby starts the other site and the moving tenant, if the run has faults for them and no
 // member runs a released version.
 func (r *run) startStandby(ctx context.Context) (err error) {
-	if r.oldVersion() != "" ||
-		!slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() == "standby" }) {
+	needed := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() == "standby" })
+	if r.oldVersion() != "" || !needed {
 		return nil
 	}
-	if r.cluster.InitialProgram != r.cluster.Program { // links need it
+	if r.cluster.InitialProgram != r.cluster.Program { // Links need a finalized upgrade.
 		if err := r.retryCommand(ctx, "cluster", "upgrade", "--finalize"); err != nil {
 			return err
 		}
@@ -132,50 +136,44 @@ func (r *run) newMovingTenant(
 	if err := r.retryCommandAt(ctx, source, "keyspace", "create", name); err != nil {
 		return nil, err
 	}
-	t := &movingTenant{
+	moving := &movingTenant{
 		name:        name,
 		source:      source,
 		standby:     standby,
 		credentials: map[*cluster.Cluster]string{},
 	}
 	for _, site := range []*cluster.Cluster{source, standby} {
-		t.credentials[site], err = site.Credentials(ctx, name)
+		moving.credentials[site], err = site.Credentials(ctx, name)
 		if err != nil {
 			return nil, err
 		}
 	}
-	t.clients = start(name, loadNodes(source))
-	return t, nil
+	moving.clients = start(name, loadNodes(source))
+	return moving, nil
 }
 
 // follow makes the standby follow the present members of the source, and takes the clients to the
 // side where they can write.
-func (r *run) follow(ctx context.Context, t *movingTenant, forward bool) error {
-	return r.eventually(ctx, judgeStandby, "a standby follows "+t.name, func(ctx context.Context) error {
-		return errors.Join(r.restartDue(), t.tryFollow(ctx, forward))
+func (r *run) follow(ctx context.Context, moving *movingTenant, forward bool) error {
+	return r.eventually(ctx, judgeStandby, "a standby follows "+moving.name, func(ctx context.Context) error {
+		return errors.Join(r.restartDue(), moving.tryFollow(ctx, forward))
 	})
 }
 
-// tryFollow runs no command if the link has the wanted options.
-func (t *movingTenant) tryFollow(ctx context.Context, forward bool) error {
-	from := strings.Join(testbed.Map(t.source.Members(), func(n *cluster.Node) string { return n.Addr }), ",")
-	if from == t.from && forward == t.forward {
+// tryFollow is one try of follow. It runs no command if the link already has the wanted options.
+func (moving *movingTenant) tryFollow(ctx context.Context, forward bool) error {
+	from := strings.Join(testbed.Map(moving.source.Members(), func(n *cluster.Node) string { return n.Addr }), ",")
+	if from == moving.from && forward == moving.forward {
 		return nil
 	}
 	if !forward {
-		t.clients.MoveTo(loadNodes(t.source))
+		moving.clients.MoveTo(loadNodes(moving.source))
 	}
 
-	err := t.standby.Command(
-		ctx,
-		t.standby.Members(),
-		"keyspace",
-		"follow",
-		t.name,
-		"--from",
-		from,
-		"--credentials",
-		t.credentials[t.source],
+	err := moving.standby.Command(ctx, moving.standby.Members(),
+		"keyspace", "follow", moving.name,
+		"--from", from,
+		"--credentials", moving.credentials[moving.source],
 		fmt.Sprint("--forward=", forward),
 		"--yes",
 	)
@@ -183,9 +181,9 @@ func (t *movingTenant) tryFollow(ctx context.Context, forward bool) error {
 		return err
 	}
 
-	t.from, t.forward = from, forward
+	moving.from, moving.forward = from, forward
 	if forward {
-		t.clients.MoveTo(loadNodes(t.standby))
+		moving.clients.MoveTo(loadNodes(moving.standby))
 	}
 	return nil
 }
@@ -204,8 +202,8 @@ func (r *run) callSite(
 		})
 }
 
-// tryWrite deletes a key that does not exist. That is a write like any other, but makes no revision
-// that the clients' judges would miss.
+// tryWrite tests whether a site takes writes, by deleting a key that does not exist. That is a
+// write like any other, but it makes no revision, which the clients' judges could not account for.
 func (r *run) tryWrite(ctx context.Context, site *cluster.Cluster, name string) error {
 	return r.callSite(ctx, site, name, func(ctx context.Context, kv pb.KVClient) error {
 		_, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("absent")})
@@ -245,61 +243,63 @@ func (r *run) checkRefusal(ctx context.Context, site *cluster.Cluster, name, rol
 	)
 }
 
-// checkStandby judges the standby of the moving tenant while no fault is in force. It must catch up
-// by itself, be equal to the source, and refuse writes unless it forwards them. Only a change of
-// the source's members takes a command.
+// checkStandby judges the standby of the moving tenant while no fault is in force. The standby must
+// catch up automatically, be equal to the source, and refuse writes unless it forwards them. The
+// driver runs a command only if the source's members have changed.
 func (r *run) checkStandby(ctx context.Context) error {
-	t := r.standby.tenant
-	if t == nil {
+	moving := r.standby.tenant
+	if moving == nil {
 		return nil
 	}
 
-	err := r.eventually(ctx, judgeStandby, "the standby of "+t.name+" is current", func(ctx context.Context) error {
-		for _, n := range r.allNodes() { // a node may have found its damage only now
+	what := "the standby of " + moving.name + " is current"
+	err := r.eventually(ctx, judgeStandby, what, func(ctx context.Context) error {
+		for _, n := range r.allNodes() { // A node may have only just found its damage.
 			if err := r.restartIfDown(n); err != nil {
 				return err
 			}
 		}
-		if err := t.tryFollow(ctx, t.forward); err != nil {
+		if err := moving.tryFollow(ctx, moving.forward); err != nil {
 			return err
 		}
 
-		if _, err := r.compareKeys(ctx, t); err != nil {
+		if _, err := r.compareKeys(ctx, moving); err != nil {
 			return err
 		}
-		err := t.standby.Command(ctx, t.standby.Members(), "keyspace", "compare", t.name)
+		err := moving.standby.Command(ctx, moving.standby.Members(), "keyspace", "compare", moving.name)
 		if testbed.ExitCode(err) == exitCorrupt {
 			r.board.Reject(judgeStandby, "%v", err)
 		}
 		if err != nil {
 			return err
 		}
-		return r.checkLinkStatus(ctx, t)
+		return r.checkLinkStatus(ctx, moving)
 	})
-	if err != nil || t.forward {
+	if err != nil || moving.forward {
 		return err
 	}
-	return r.checkRefusal(ctx, t.standby, t.name, "the standby")
+	return r.checkRefusal(ctx, moving.standby, moving.name, "the standby")
 }
 
-// compareKeys returns the standby's revision, if that has reached the one that the source had at
-// the call. It compares both sides there with etcd's API, so that the verdict does not depend on
-// the command compare.
-func (r *run) compareKeys(ctx context.Context, t *movingTenant) (revision int64, _ error) {
-	all := func(site *cluster.Cluster, request *pb.RangeRequest) (response *pb.RangeResponse, err error) {
+// compareKeys returns the standby's revision, or an error if the standby is behind the revision
+// that the source had at the call. It also compares the keys of both sides at the standby's
+// revision. It uses etcd's API for that, so that the verdict does not depend on the command
+// keyspace compare.
+func (r *run) compareKeys(ctx context.Context, moving *movingTenant) (revision int64, _ error) {
+	readAll := func(site *cluster.Cluster, request *pb.RangeRequest) (response *pb.RangeResponse, err error) {
 		request.Key, request.RangeEnd = []byte{0}, []byte{0}
-		err = r.callSite(ctx, site, t.name, func(ctx context.Context, kv pb.KVClient) (err error) {
+		err = r.callSite(ctx, site, moving.name, func(ctx context.Context, kv pb.KVClient) (err error) {
 			response, err = kv.Range(ctx, request)
 			return err
 		})
 		return response, err
 	}
-	source, err := all(t.source, &pb.RangeRequest{CountOnly: true})
+	source, err := readAll(moving.source, &pb.RangeRequest{CountOnly: true})
 	if err != nil {
 		return 0, fmt.Errorf("the source: %w", err)
 	}
 
-	copied, err := all(t.standby, &pb.RangeRequest{Serializable: true})
+	copied, err := readAll(moving.standby, &pb.RangeRequest{Serializable: true})
 	if err != nil {
 		return 0, fmt.Errorf("the standby: %w", err)
 	}
@@ -309,21 +309,21 @@ func (r *run) compareKeys(ctx context.Context, t *movingTenant) (revision int64,
 		return 0, fmt.Errorf("the standby has revision %d of %d", revision, source.Header.Revision)
 	}
 
-	source, err = all(t.source, &pb.RangeRequest{Revision: revision})
+	source, err = readAll(moving.source, &pb.RangeRequest{Revision: revision})
 	if err != nil {
 		return 0, fmt.Errorf("the source, at the standby's revision %d: %w", revision, err)
 	}
 	if !slices.EqualFunc(source.Kvs, copied.Kvs, func(a, b *mvccpb.KeyValue) bool { return proto.Equal(a, b) }) {
 		r.board.Reject(judgeStandby, "at revision %d, the %d keys of the standby of %s are not the %d of its source",
-			revision, len(copied.Kvs), t.name, len(source.Kvs))
+			revision, len(copied.Kvs), moving.name, len(source.Kvs))
 		return 0, errRejected
 	}
 	return revision, nil
 }
 
 // checkLinkStatus returns nil if the standby's status shows a link without a problem.
-func (r *run) checkLinkStatus(ctx context.Context, t *movingTenant) error {
-	link, err := r.linkOf(ctx, t)
+func (r *run) checkLinkStatus(ctx context.Context, moving *movingTenant) error {
+	link, err := r.linkOf(ctx, moving)
 	if err == nil && (link.State != "following" || !link.Measured || len(link.Problems) > 0) {
 		err = fmt.Errorf("status shows its link as %+v", *link)
 	}
@@ -331,23 +331,23 @@ func (r *run) checkLinkStatus(ctx context.Context, t *movingTenant) error {
 }
 
 // linkOf returns the link as the status of the standby's site shows it.
-func (r *run) linkOf(ctx context.Context, t *movingTenant) (*protocol.KeyspaceLink, error) {
-	status, err := r.survey(ctx, t.standby.Members())
+func (r *run) linkOf(ctx context.Context, moving *movingTenant) (*protocol.KeyspaceLink, error) {
+	status, err := r.survey(ctx, moving.standby.Members())
 	if err != nil {
 		return nil, err
 	}
 	for _, k := range status.Keyspaces {
-		if k.Name == t.name && k.Link != nil {
+		if k.Name == moving.name && k.Link != nil {
 			return k.Link, nil
 		}
 	}
-	return nil, fmt.Errorf("no link of %s is shown: %s", t.name, describe(status))
+	return nil, fmt.Errorf("no link of %s is shown: %s", moving.name, describe(status))
 }
 
 // discardCopies deletes at both sites the keyspaces whose names begin with prefix, and counts those
 // that a new copy has replaced.
-func (r *run) discardCopies(ctx context.Context, t *movingTenant, prefix string) error {
-	for _, site := range []*cluster.Cluster{t.standby, t.source} {
+func (r *run) discardCopies(ctx context.Context, moving *movingTenant, prefix string) error {
+	for _, site := range []*cluster.Cluster{moving.standby, moving.source} {
 		err := r.eventually(
 			ctx,
 			judgeHealing,
@@ -366,7 +366,7 @@ func (r *run) discardCopies(ctx context.Context, t *movingTenant, prefix string)
 					if err != nil {
 						return errors.Join(err, r.restartDue())
 					}
-					if k.Name != t.name {
+					if k.Name != moving.name {
 						r.standby.replaced.Add(1)
 					}
 				}

@@ -16,28 +16,32 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// activeFault is a fault in progress: the planned fault with the nodes that its ranks stand for.
+// activeFault is a fault in progress. The schedule names nodes only by rank, their position in an
+// order that is chosen anew for each step. An activeFault adds the nodes that those ranks
+// stand for.
 type activeFault struct {
 	schedule.Fault
+	// nodes are the members that the fault strikes, and others are the remaining members.
 	nodes, others []*cluster.Node
 	rand          *rand.Rand
-	awaitReport   bool
+	// awaitReport makes the fault last until status and health report it.
+	awaitReport bool
 	// detail says what the fault did, for the report. noEffect is set if it found nothing to act
 	// on, and then it is not counted.
 	detail   string
 	noEffect bool
 	// ended is set when the fault has ended.
 	ended atomic.Bool
-	// tenants are those that a switch moves.
+	// tenants are the keyspaces that a switch moves between the sites.
 	tenants []*movingTenant
 	// afterStep, if set, runs when all faults of the step have ended.
 	afterStep func(context.Context) error
-	// onHealed run when the cluster has healed from the step.
+	// The functions in onHealed run when the cluster has healed from the step.
 	onHealed []func()
 }
 
-// injectors has for each kind the method that injects it, holds it and ends it. One that returns an
-// error ends the run.
+// injectors has, for each kind of fault, the method that injects it, holds it and ends it. An error
+// from such a method ends the run.
 var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) error{
 	schedule.Kill:         (*run).kill,
 	schedule.KillMajority: (*run).kill,
@@ -125,20 +129,20 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	var active []*activeFault
 	faults, faultsCtx := errgroup.WithContext(ctx)
 	for _, f := range s.Faults {
-		x := &activeFault{
+		fault := &activeFault{
 			Fault:       f,
 			rand:        rand.New(rand.NewPCG(f.Seed, 0)),
 			awaitReport: s.AwaitReport,
 			tenants:     moving,
 		}
 		for _, rank := range f.Ranks {
-			x.nodes = append(x.nodes, ranked[rank])
+			fault.nodes = append(fault.nodes, ranked[rank])
 		}
-		x.others = slices.DeleteFunc(slices.Clone(ranked), func(n *cluster.Node) bool {
-			return slices.Contains(x.nodes, n)
+		fault.others = slices.DeleteFunc(slices.Clone(ranked), func(n *cluster.Node) bool {
+			return slices.Contains(fault.nodes, n)
 		})
-		active = append(active, x)
-		faults.Go(func() error { return r.inject(faultsCtx, x) })
+		active = append(active, fault)
+		faults.Go(func() error { return r.inject(faultsCtx, fault) })
 	}
 
 	err = faults.Wait()
@@ -148,9 +152,9 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	}
 
 	ended := time.Now()
-	for _, x := range active {
-		if x.afterStep != nil {
-			if err := x.afterStep(ctx); err != nil {
+	for _, fault := range active {
+		if fault.afterStep != nil {
+			if err := fault.afterStep(ctx); err != nil {
 				return err
 			}
 		}
@@ -159,8 +163,8 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	if err := r.awaitHealing(ctx); err != nil {
 		return err
 	}
-	for _, x := range active {
-		for _, f := range x.onHealed {
+	for _, fault := range active {
+		for _, f := range fault.onHealed {
 			f()
 		}
 	}
@@ -171,8 +175,8 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	return r.checkTenants(ctx, onlyChanged)
 }
 
-// rank orders the members. Rank 0 is the node that the step aims at, and the one that --spare
-// protects comes last.
+// rank orders the members for one step. Rank 0 is the node that the step aims at. The node that
+// --spare protects comes last.
 func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	nodes := r.cluster.Members()
 	rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -183,6 +187,7 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		nodes[i], nodes[killable] = nodes[killable], nodes[i]
 	}
 
+	// prefer gives rank 0 to a wanted node, if there is one in nodes[:among].
 	prefer := func(among int, wanted func(*cluster.Node) bool) {
 		if i := slices.IndexFunc(nodes[:among], wanted); i >= 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
@@ -207,7 +212,8 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		})
 	case s.AtLeader:
 		groups := r.observer.targetGroups()
-		if r.Alone && len(groups) > 1 { // the last is the catalog's, whose gaps are not measured
+		// The last group is the catalog's, whose gaps are not measured.
+		if r.Alone && len(groups) > 1 {
 			groups = groups[:len(groups)-1]
 		}
 		leader := r.observer.leader(groups[rng.IntN(len(groups))])
@@ -216,25 +222,25 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	return nodes
 }
 
-// inject carries out x at its time, and records it.
-func (r *run) inject(ctx context.Context, x *activeFault) error {
-	if !testbed.Sleep(ctx, x.After) {
+// inject waits for the fault's time within the step, carries the fault out, and records it.
+func (r *run) inject(ctx context.Context, fault *activeFault) error {
+	if !testbed.Sleep(ctx, fault.After) {
 		return ctx.Err()
 	}
-	ids := cluster.IDs(x.nodes)
+	ids := cluster.IDs(fault.nodes)
 	leads := slices.ContainsFunc(ids, r.observer.leadsSteadyGroup)
-	line := x.Name()
+	line := fault.Name()
 	if len(ids) > 0 {
 		line += " at " + strings.Trim(fmt.Sprint(ids), "[]")
 	}
 
 	r.printf("%s", line)
 	start := time.Since(r.began)
-	err := injectors[x.Kind](r, ctx, x)
-	x.ended.Store(true)
-	r.record.add(x, leads, start, time.Since(r.began))
-	if x.detail != "" {
-		r.logf("%s: %s", line, x.detail)
+	err := injectors[fault.Kind](r, ctx, fault)
+	fault.ended.Store(true)
+	r.record.add(fault, leads, start, time.Since(r.began))
+	if fault.detail != "" {
+		r.logf("%s: %s", line, fault.detail)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", line, err)
@@ -242,13 +248,14 @@ func (r *run) inject(ctx context.Context, x *activeFault) error {
 	return nil
 }
 
-// holdFault lets a fault act for its time, and with awaitReport, until status and health report it.
-func (r *run) holdFault(ctx context.Context, x *activeFault) error {
-	if !testbed.Sleep(ctx, x.For) {
+// holdFault waits for the duration of the fault. If the fault has awaitReport set, it also waits
+// until status and health report the fault.
+func (r *run) holdFault(ctx context.Context, fault *activeFault) error {
+	if !testbed.Sleep(ctx, fault.For) {
 		return ctx.Err()
 	}
-	if x.awaitReport && !r.cluster.IsEtcd() {
-		return r.awaitReport(ctx, x)
+	if fault.awaitReport && !r.cluster.IsEtcd() {
+		return r.awaitReport(ctx, fault)
 	}
 	return nil
 }
@@ -257,8 +264,8 @@ func (r *run) holdFault(ctx context.Context, x *activeFault) error {
 // request has ended.
 const sleepTimeout = 8 * time.Second
 
-// idleUntilAsleep stops the load and waits until the groups sleep. The load goes on after quiet, or
-// when wake is called.
+// idleUntilAsleep pauses the load and waits until the groups sleep. The load resumes after the
+// duration quiet, or when wake is called.
 func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake func()) {
 	r.load.Quiet()
 	r.churn.quiet.Store(true)

@@ -23,11 +23,11 @@ const (
 	// plannedMoves is the number of switches of each tenant in one step. It is odd, as the planner
 	// expects.
 	plannedMoves = 3
-	// quietPeriod is for how long the source must have had no writer of its own before a switch
-	// with forwarding.
+	// quietPeriod is how long the source must have had no direct writer before a switch with
+	// forwarding.
 	quietPeriod = "200ms"
-	// switchInterval is the time in which a run must have made one switch on average. Its plan has
-	// about ten times as many.
+	// A run must make at least one switch per switchInterval on average. Its schedule has about ten
+	// times as many.
 	switchInterval = 5 * time.Minute
 )
 
@@ -38,16 +38,20 @@ type switchResult struct {
 	Revision int64
 }
 
-// prepareSwitch returns the tenants that f moves, with current standbys and the clients in their
-// place. It runs before the faults of the step, so that those meet the switch. A planned switch
-// also moves a new keyspace, whose whole history is checked for linearizability.
+// prepareSwitch returns the tenants that the fault f moves between the sites, or nil if f is no
+// switch. It makes their standbys follow, and connects their clients to the right side. It runs
+// before the faults of the step begin, so that those faults meet the switch itself and not its
+// preparation.
+//
+// The first tenant is the steady one, which lasts for the whole run. A planned switch also moves a
+// new keyspace with one round of clients, whose whole history is checked for linearizability.
 func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Rand) ([]*movingTenant, error) {
 	if !f.Kind.Switches() {
 		return nil, nil
 	}
 	steady := r.standby.tenant
-	tenants, forward := []*movingTenant{steady}, f.Variant == schedule.Forwarded ||
-		f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
+	tenants := []*movingTenant{steady}
+	forward := f.Variant == schedule.Forwarded || f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
 	if f.Kind == schedule.Switch || f.Kind == schedule.CrashSwitch {
 		// The suffix keeps the name from being a prefix of another.
 		round, err := r.newMovingTenant(
@@ -62,16 +66,16 @@ func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Ran
 		}
 		tenants = append(tenants, round)
 	}
-	return tenants, each(ctx, tenants, func(ctx context.Context, t *movingTenant) error {
-		return r.follow(ctx, t, forward)
+	return tenants, each(ctx, tenants, func(ctx context.Context, tenant *movingTenant) error {
+		return r.follow(ctx, tenant, forward)
 	})
 }
 
-// switchPlanned moves the tenants there, back and there again. The clients' judges allow for
-// no loss.
-func (r *run) switchPlanned(ctx context.Context, x *activeFault) error {
-	steady, round := x.tenants[0], x.tenants[1]
-	x.afterStep = func(ctx context.Context) error {
+// switchPlanned moves the tenants to the other site, back, and there again. The clients' judges
+// allow no write to be lost.
+func (r *run) switchPlanned(ctx context.Context, fault *activeFault) error {
+	steady, round := fault.tenants[0], fault.tenants[1]
+	fault.afterStep = func(ctx context.Context) error {
 		judged := round.clients.EndRound()
 		err := r.eventuallyWithin(
 			ctx,
@@ -87,7 +91,7 @@ func (r *run) switchPlanned(ctx context.Context, x *activeFault) error {
 				}
 			},
 		)
-		// after a violation the keyspaces are evidence
+		// After a violation, the keyspaces are kept as evidence.
 		if err != nil || len(r.load.Violations()) > 0 {
 			return err
 		}
@@ -98,11 +102,11 @@ func (r *run) switchPlanned(ctx context.Context, x *activeFault) error {
 		)
 	}
 	moving, ctx := errgroup.WithContext(ctx)
-	for i, t := range x.tenants {
-		rng := rand.New(rand.NewPCG(x.Seed, uint64(i+1)))
+	for i, tenant := range fault.tenants {
+		rng := rand.New(rand.NewPCG(fault.Seed, uint64(i+1)))
 		moving.Go(func() error {
 			for range plannedMoves {
-				if err := r.movePlanned(ctx, t, rng); err != nil {
+				if err := r.movePlanned(ctx, tenant, rng); err != nil {
 					return err
 				}
 			}
@@ -113,17 +117,17 @@ func (r *run) switchPlanned(ctx context.Context, x *activeFault) error {
 }
 
 // movePlanned repeats a switch until it succeeds, and makes the old source the standby.
-func (r *run) movePlanned(ctx context.Context, t *movingTenant, rng *rand.Rand) error {
+func (r *run) movePlanned(ctx context.Context, tenant *movingTenant, rng *rand.Rand) error {
 	flags := []string{"--ignore-writers"}
-	if t.forward {
+	if tenant.forward {
 		flags = []string{"--quiet-period", quietPeriod}
 	}
 
 	var result switchResult
-	err := r.eventually(ctx, judgeSwitches, "a planned switch of "+t.name, func(ctx context.Context) (err error) {
-		result, err = r.trySwitch(ctx, t, flags...)
+	err := r.eventually(ctx, judgeSwitches, "a planned switch of "+tenant.name, func(ctx context.Context) (err error) {
+		result, err = r.trySwitch(ctx, tenant, flags...)
 		if err != nil {
-			return errors.Join(err, r.checkFailedSwitch(ctx, t))
+			return errors.Join(err, r.checkFailedSwitch(ctx, tenant))
 		}
 		return nil
 	})
@@ -131,27 +135,28 @@ func (r *run) movePlanned(ctx context.Context, t *movingTenant, rng *rand.Rand) 
 		return err
 	}
 
-	t.clients.MoveTo(loadNodes(t.standby))
-	if err := r.checkRefusal(ctx, t.source, t.name, "the fenced source"); err != nil {
+	tenant.clients.MoveTo(loadNodes(tenant.standby))
+	if err := r.checkRefusal(ctx, tenant.source, tenant.name, "the fenced source"); err != nil {
 		return err
 	}
 	r.standby.planned.Add(1)
-	return r.turnAround(ctx, t, result, rng)
+	return r.turnAround(ctx, tenant, result, rng)
 }
 
-func (r *run) trySwitch(ctx context.Context, t *movingTenant, flags ...string) (result switchResult, _ error) {
+// trySwitch runs the command keyspace switch once, at the standby.
+func (r *run) trySwitch(ctx context.Context, tenant *movingTenant, flags ...string) (result switchResult, _ error) {
 	if err := r.restartDue(); err != nil {
 		return result, err
 	}
-	out, err := t.standby.Output(
+	out, err := tenant.standby.Output(
 		ctx,
-		t.standby.Members(),
-		append([]string{"keyspace", "switch", t.name, "--yes"}, flags...)...,
+		tenant.standby.Members(),
+		append([]string{"keyspace", "switch", tenant.name, "--yes"}, flags...)...,
 	)
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &result)
 		if err == nil && !result.Switched {
-			r.board.Reject(judgeSwitches, "a switch of %s has the exit code 0, and says: %s", t.name, out)
+			r.board.Reject(judgeSwitches, "a switch of %s has the exit code 0, and says: %s", tenant.name, out)
 			err = errRejected
 		}
 	}
@@ -160,25 +165,26 @@ func (r *run) trySwitch(ctx context.Context, t *movingTenant, flags ...string) (
 		r.logf("%v", err)
 		return result, err
 	}
-	r.logf("%s has switched with %v at revision %d, and goes on at %d", t.name, flags, result.Final, result.Revision)
+	r.logf("%s has switched with %v at revision %d, and goes on at %d",
+		tenant.name, flags, result.Final, result.Revision)
 	return result, nil
 }
 
 // checkFailedSwitch demands that a switch whose command has failed ends without a further command:
 // either the source takes writes, or the switch turns out to be committed. It also brings the
 // link's URLs up to date for the next try.
-func (r *run) checkFailedSwitch(ctx context.Context, t *movingTenant) error {
+func (r *run) checkFailedSwitch(ctx context.Context, tenant *movingTenant) error {
 	var refusal error
 	err := r.eventually(
 		ctx,
 		judgeSwitches,
-		"after a failed switch, a side of "+t.name+" takes writes",
+		"after a failed switch, a side of "+tenant.name+" takes writes",
 		func(ctx context.Context) error {
-			refusal = r.tryWrite(ctx, t.source, t.name)
+			refusal = r.tryWrite(ctx, tenant.source, tenant.name)
 			if refusal == nil {
 				return nil
 			}
-			link, err := r.linkOf(ctx, t)
+			link, err := r.linkOf(ctx, tenant)
 			if err == nil && link.State != "switched" {
 				err = fmt.Errorf("the link is %+v, and the source says: %w", *link, refusal)
 			}
@@ -188,13 +194,13 @@ func (r *run) checkFailedSwitch(ctx context.Context, t *movingTenant) error {
 	if err != nil || refusal != nil {
 		return err
 	}
-	return t.tryFollow(ctx, t.forward)
+	return tenant.tryFollow(ctx, tenant.forward)
 }
 
 // crashInSwitch is switchPlanned, while the leader of the standby kills itself at a step of the
 // first switch.
-func (r *run) crashInSwitch(ctx context.Context, x *activeFault) error {
-	crash := &activeFault{Fault: x.Fault, nodes: x.nodes, rand: x.rand}
+func (r *run) crashInSwitch(ctx context.Context, fault *activeFault) error {
+	crash := &activeFault{Fault: fault.Fault, nodes: fault.nodes, rand: fault.rand}
 	if len(crash.nodes) == 0 {
 		crash.nodes = r.standby.site.Members()
 	}
@@ -205,27 +211,27 @@ func (r *run) crashInSwitch(ctx context.Context, x *activeFault) error {
 		return r.crash(ctx, crash)
 	})
 	both.Go(func() error {
-		testbed.Sleep(ctx, 100*time.Millisecond) // the node needs a moment to read its crash point
-		return r.switchPlanned(ctx, x)
+		testbed.Sleep(ctx, 100*time.Millisecond) // The node needs a moment to read its crash point.
+		return r.switchPlanned(ctx, fault)
 	})
 	err := both.Wait()
-	x.detail = strings.TrimSpace(fmt.Sprint(crash.nodes[0], " ", crash.detail))
-	x.noEffect = crash.noEffect
+	fault.detail = strings.TrimSpace(fmt.Sprint(crash.nodes[0], " ", crash.detail))
+	fault.noEffect = crash.noEffect
 	return err
 }
 
 // loseSource kills the source or cuts it off, promotes the standby, and lets the source return.
-// Clients that are at the source write there for as long as they can, and only those of their
-// writes may be missing that come after the announced revision.
-func (r *run) loseSource(ctx context.Context, x *activeFault) error {
-	t := x.tenants[0]
+// Clients at the source write there for as long as they can. The only writes that may be lost are
+// those after the final revision that the switch announces.
+func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
+	tenant := fault.tenants[0]
 	var copied int64
 	err := r.eventually(
 		ctx,
 		judgeStandby,
-		"the standby of "+t.name+" is current",
+		"the standby of "+tenant.name+" is current",
 		func(ctx context.Context) (err error) {
-			copied, err = r.compareKeys(ctx, t)
+			copied, err = r.compareKeys(ctx, tenant)
 			return errors.Join(err, r.restartDue())
 		},
 	)
@@ -233,13 +239,13 @@ func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 		return err
 	}
 
-	lost := x.nodes
+	lost := fault.nodes
 	if len(lost) == 0 {
-		lost = t.source.Members()
+		lost = tenant.source.Members()
 	}
 
 	end := func() error { return cluster.Start(lost...) }
-	if x.Kind == schedule.SourceKilled {
+	if fault.Kind == schedule.SourceKilled {
 		cluster.Kill(lost...)
 	} else {
 		end, err = r.network.Inject(network.Fault{Cut: true}, r.linksToOtherSite(r.cluster.Members()))
@@ -252,9 +258,9 @@ func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 	err = r.eventually(
 		ctx,
 		judgeSwitches,
-		"a switch of "+t.name+" without its source",
+		"a switch of "+tenant.name+" without its source",
 		func(ctx context.Context) (err error) {
-			result, err = r.trySwitch(ctx, t, "--source-lost")
+			result, err = r.trySwitch(ctx, tenant, "--source-lost")
 			return err
 		},
 	)
@@ -262,27 +268,28 @@ func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 		return err
 	}
 
-	x.detail = fmt.Sprintf("at revision %d", result.Final)
+	fault.detail = fmt.Sprintf("at revision %d", result.Final)
 	if result.Final < copied {
 		r.board.Reject(judge.NothingLost, "the standby of %s had revision %d, and gives up all after %d",
-			t.name, copied, result.Final)
+			tenant.name, copied, result.Final)
 		return errRejected
 	}
-	if !t.forward { // a forwarded write is acknowledged only once the standby has it
-		t.clients.Lose(result.Final, result.Revision)
+	// Forwarded writes cannot be lost: they are acknowledged only once the standby has them.
+	if !tenant.forward {
+		tenant.clients.Lose(result.Final, result.Revision)
 	}
 
-	t.clients.MoveTo(loadNodes(t.standby))
-	if err := errors.Join(r.holdFault(ctx, x), end()); err != nil {
+	tenant.clients.MoveTo(loadNodes(tenant.standby))
+	if err := errors.Join(r.holdFault(ctx, fault), end()); err != nil {
 		return err
 	}
 
 	err = r.eventually(
 		ctx,
 		judgeOneWriter,
-		"the source of "+t.name+" is fenced after its return",
+		"the source of "+tenant.name+" is fenced after its return",
 		func(ctx context.Context) error {
-			return errors.Join(r.tryRefusal(ctx, t.source, t.name), r.restartDue())
+			return errors.Join(r.tryRefusal(ctx, tenant.source, tenant.name), r.restartDue())
 		},
 	)
 	if err != nil {
@@ -290,64 +297,57 @@ func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 	}
 
 	r.standby.forced.Add(1)
-	x.afterStep = func(ctx context.Context) error {
-		return r.discardCopies(ctx, t, t.name+"-replaced-")
+	fault.afterStep = func(ctx context.Context) error {
+		return r.discardCopies(ctx, tenant, tenant.name+"-replaced-")
 	}
-	return r.turnAround(ctx, t, result, x.rand, "--force")
+	return r.turnAround(ctx, tenant, result, fault.rand, "--force")
 }
 
-// turnAround waits until the clients write at the side that has taken over, and makes the fenced
-// source its standby. Half the time that happens in place, and otherwise the link is finished and
-// the old keyspace deleted first.
+// turnAround swaps the roles of the sites after a switch. It waits until the clients write at the
+// new source, and makes the fenced old source its standby. Half the time the old keyspace becomes
+// the standby in place. Otherwise the link is finished and the old keyspace is deleted first.
 func (r *run) turnAround(
 	ctx context.Context,
-	t *movingTenant,
+	tenant *movingTenant,
 	result switchResult,
 	rng *rand.Rand,
 	finishFlags ...string,
 ) error {
-	t.source, t.standby, t.from, t.forward = t.standby, t.source, "", false
-	if err := r.awaitClientWrite(ctx, t, result.Revision); err != nil {
+	tenant.source, tenant.standby = tenant.standby, tenant.source
+	tenant.from, tenant.forward = "", false
+	if err := r.awaitClientWrite(ctx, tenant, result.Revision); err != nil {
 		return err
 	}
 	if rng.IntN(2) == 0 {
-		finish := append([]string{"keyspace", "finish", t.name, "--yes"}, finishFlags...)
-		err := r.eventually(ctx, judgeSwitches, "the link of "+t.name+" is finished", func(ctx context.Context) error {
-			return errors.Join(r.restartDue(), t.source.Command(ctx, t.source.Members(), finish...))
+		finish := append([]string{"keyspace", "finish", tenant.name, "--yes"}, finishFlags...)
+		what := "the link of " + tenant.name + " is finished"
+		err := r.eventually(ctx, judgeSwitches, what, func(ctx context.Context) error {
+			return errors.Join(r.restartDue(), tenant.source.Command(ctx, tenant.source.Members(), finish...))
 		})
 		if err != nil {
 			return err
 		}
-		if err := r.retryCommandAt(ctx, t.standby, "keyspace", "delete", t.name, "--yes"); err != nil {
+		if err := r.retryCommandAt(ctx, tenant.standby, "keyspace", "delete", tenant.name, "--yes"); err != nil {
 			return err
 		}
 	}
-	return r.follow(ctx, t, rng.IntN(2) == 0)
+	return r.follow(ctx, tenant, rng.IntN(2) == 0)
 }
 
-// awaitClientWrite waits until the source has a revision above the given one. So no switch passes
-// with clients that do nothing.
-func (r *run) awaitClientWrite(ctx context.Context, t *movingTenant, after int64) error {
-	return r.eventually(
-		ctx,
-		judgeSwitches,
-		"the clients of "+t.name+" write after a switch",
-		func(ctx context.Context) error {
-			return errors.Join(r.restartDue(), r.callSite(
-				ctx,
-				t.source,
-				t.name,
-				func(ctx context.Context, kv pb.KVClient) error {
-					response, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("absent")})
-					if err == nil && response.Header.Revision <= after {
-						err = fmt.Errorf("it is at revision %d, and has switched at %d",
-							response.Header.Revision, after)
-					}
-					return err
-				},
-			))
-		},
-	)
+// awaitClientWrite waits until the source has a revision above after. This keeps a switch from
+// passing with clients that write nothing.
+func (r *run) awaitClientWrite(ctx context.Context, tenant *movingTenant, after int64) error {
+	hasAdvanced := func(ctx context.Context, kv pb.KVClient) error {
+		response, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("absent")})
+		if err == nil && response.Header.Revision <= after {
+			err = fmt.Errorf("it is at revision %d, and has switched at %d", response.Header.Revision, after)
+		}
+		return err
+	}
+	what := "the clients of " + tenant.name + " write after a switch"
+	return r.eventually(ctx, judgeSwitches, what, func(ctx context.Context) error {
+		return errors.Join(r.restartDue(), r.callSite(ctx, tenant.source, tenant.name, hasAdvanced))
+	})
 }
 
 // checkSwitchCount judges that the run has made enough switches for its length.
@@ -356,7 +356,9 @@ func (r *run) checkSwitchCount() error {
 		return nil
 	}
 	took := time.Since(r.standby.began)
-	if made, due := r.standby.planned.Load()+r.standby.forced.Load(), int64(took/switchInterval); made < due {
+	made := r.standby.planned.Load() + r.standby.forced.Load()
+	due := int64(took / switchInterval)
+	if made < due {
 		r.board.Reject(judge.RealLoad, "%d switches were made in %v, and %d were due",
 			made, took.Round(time.Second), due)
 		return errRejected

@@ -30,13 +30,13 @@ func tenantPair(i int) (key, value []byte) {
 	return key, bytes.Repeat(key, 100)
 }
 
-// presence is what the commands' answers allow of a keyspace.
+// presence says whether a keyspace must exist, judging by the answers to the commands so far.
 type presence int
 
 const (
 	present presence = iota
 	absent
-	uncertain // it is there with all its keys, or not at all
+	uncertain // The keyspace may exist with all its keys, or not at all.
 )
 
 type tenant struct {
@@ -66,13 +66,13 @@ func (t *tenants) setPresence(name string, is presence) {
 	t.list = append(t.list, &tenant{name, is, true})
 }
 
-// present returns the names of those that exist, oldest first.
+// present returns the names of the tenants that exist, oldest first, without the origin.
 func (t *tenants) present() (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, x := range t.list {
-		if x.is == present && x.name != originName {
-			names = append(names, x.name)
+	for _, listed := range t.list {
+		if listed.is == present && listed.name != originName {
+			names = append(names, listed.name)
 		}
 	}
 	return names
@@ -80,7 +80,7 @@ func (t *tenants) present() (names []string) {
 
 func (r *run) exportPath() string { return filepath.Join(r.dir, workDir, "origin.db") }
 
-// prepareTenants makes the file that imports read.
+// prepareTenants creates the keyspace originName, and exports it to the file that imports read.
 func (r *run) prepareTenants(ctx context.Context) error {
 	if err := r.makeTenant(ctx, originName); err != nil {
 		return err
@@ -88,9 +88,9 @@ func (r *run) prepareTenants(ctx context.Context) error {
 	return r.retryCommand(ctx, "keyspace", "export", originName, r.exportPath(), "--force")
 }
 
-func (r *run) createTenant(ctx context.Context, x *activeFault) error {
-	x.detail = r.tenants.newName()
-	return r.makeTenant(ctx, x.detail)
+func (r *run) createTenant(ctx context.Context, fault *activeFault) error {
+	fault.detail = r.tenants.newName()
+	return r.makeTenant(ctx, fault.detail)
 }
 
 func (r *run) makeTenant(ctx context.Context, name string) error {
@@ -141,10 +141,11 @@ func (r *run) callAt(
 	call func(context.Context, *grpc.ClientConn) error,
 ) error {
 	members := r.cluster.Members()
-	// the node may be paused
+	// The timeout is short, because the node may be paused.
 	return callNode(ctx, members[turn%len(members)], name, 3*time.Second, call)
 }
 
+// callNode connects to the named keyspace at node n, and runs call with a time limit.
 func callNode(
 	ctx context.Context,
 	n *cluster.Node,
@@ -162,17 +163,17 @@ func callNode(
 	return call(ctx, conn)
 }
 
-// deleteTenant deletes the oldest keyspace, and any that are too many. If there is none, it makes
-// one first.
-func (r *run) deleteTenant(ctx context.Context, x *activeFault) error {
+// deleteTenant deletes the oldest tenant, and more if over maxTenants would remain. If there is no
+// tenant, it creates one first.
+func (r *run) deleteTenant(ctx context.Context, fault *activeFault) error {
 	if len(r.tenants.present()) == 0 {
-		if err := r.createTenant(ctx, x); err != nil {
+		if err := r.createTenant(ctx, fault); err != nil {
 			return err
 		}
 	}
 	names := r.tenants.present()
 	names = names[:max(1, len(names)-maxTenants)]
-	x.detail = fmt.Sprint(names)
+	fault.detail = fmt.Sprint(names)
 	for _, name := range names {
 		if err := r.retryCommand(ctx, "keyspace", "delete", name, "--yes"); err != nil {
 			return err
@@ -182,12 +183,13 @@ func (r *run) deleteTenant(ctx context.Context, x *activeFault) error {
 	return nil
 }
 
-func (r *run) importTenant(ctx context.Context, x *activeFault) error {
-	x.detail = r.importAt(ctx, x.others)
+func (r *run) importTenant(ctx context.Context, fault *activeFault) error {
+	fault.detail = r.importAt(ctx, fault.others)
 	return nil
 }
 
-// importAt tries one import, records what its exit code promises, and says how it went.
+// importAt tries one import through the nodes. It records whether the keyspace must exist, given
+// the exit code, and returns a description for the report.
 func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, r.healTimeout)
 	defer cancel()
@@ -245,6 +247,7 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 	return nil
 }
 
+// checkKeys rejects unless the named keyspace has exactly the keys and values of a tenant.
 func (r *run) checkKeys(ctx context.Context, name string) error {
 	var response *pb.RangeResponse
 	err := r.callKeyspace(ctx, name, func(ctx context.Context, kv pb.KVClient) (err error) {

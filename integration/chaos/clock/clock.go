@@ -27,24 +27,29 @@ import (
 )
 
 const (
-	// variable names the shared file to a patched runtime. Without it, that has the machine's
-	// clocks. It lacks the prefix FLOTILLA_, because a node warns of such variables if they are no
-	// settings.
+	// variable is the environment variable that names the shared file to a patched runtime. Without
+	// it, the runtime uses the machine's clocks. It lacks the prefix FLOTILLA_, because a node
+	// warns of variables with that prefix that are not settings.
 	variable = "CHAOS_CLOCK"
-	// million is the unit of a rate: the runtime reads the time in places where it must not use
-	// floating point.
+	// million is the denominator of a rate. Rates are integers because the runtime reads the time
+	// in places where it must not use floating point.
 	million = 1_000_000
 
 	minRate, maxRate = 0.01, 100
 )
 
-// shared is the content of the file, in the machine's byte order. runtime.go.txt declares the same.
+// shared is the content of the file, in the machine's byte order. runtime.go.txt declares the
+// same struct.
 //
-// When the machine's monotonic clock shows t nanoseconds, the process's is ahead by lead +
-// (t-since) * excess / million. Its wall clock is ahead by that plus jump. A change of rate moves
-// since to the present, so the monotonic clock neither jumps nor goes back. For that, a reader must
-// not pair the old rate with a later t. So version is odd during a change, both sides read the
-// machine's clock between two accesses to it, and a reader that saw it odd or changed tries again.
+// When the machine's monotonic clock shows t nanoseconds, the process's clocks are ahead by:
+//
+//	monotonic: lead + (t-since)*excess/million
+//	wall:      the same, plus jump
+//
+// A change of rate moves since to the present, so the monotonic clock neither jumps nor goes back.
+// That holds only if no reader pairs the old rate with a later t. So version works as a seqlock: it
+// is odd during a change, both sides read the machine's clock between two accesses to version, and
+// a reader that saw it odd or changed tries again.
 type shared struct {
 	version, since, lead, excess, jump atomic.Int64
 
@@ -127,7 +132,7 @@ func (c *Clock) Heal() {
 	})
 }
 
-// change brings lead up to the present and applies edit, while readers wait.
+// change brings lead up to the present and applies edit. Readers retry until it is done.
 func (c *Clock) change(edit func(*shared)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,7 +141,9 @@ func (c *Clock) change(edit func(*shared)) {
 	defer s.version.Add(1)
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // fails only for an unknown clock
-	passed, excess := now.Nano()-s.since.Swap(now.Nano()), s.excess.Load()
+	passed := now.Nano() - s.since.Swap(now.Nano())
+	excess := s.excess.Load()
+	// This adds passed*excess/million, in two parts so that the product cannot overflow.
 	s.lead.Add(passed/million*excess + passed%million*excess/million)
 	edit(s)
 }

@@ -32,7 +32,7 @@ const MemoryMiB = 128
 
 // Config describes a cluster.
 type Config struct {
-	// Dir takes certificates, clocks and the disks. LogDir takes what the nodes print.
+	// Dir holds the certificates, clocks and disks. LogDir holds the nodes' output.
 	Dir, LogDir string
 	// Program is the executable under test. Commands use it, and so do nodes, unless the initial
 	// nodes begin with an older one.
@@ -56,8 +56,8 @@ type Config struct {
 	// Disk makes a node's disk: disk.Mount or disk.Plain.
 	Disk func(dir string, seed uint64) (*disk.Disk, error)
 	Seed uint64
-	// Exited is called when a process ends that neither Kill nor Stop has ended, before
-	// Node.Running says so.
+	// Exited is called when a node's process ends other than through Kill or Stop. The call comes
+	// before Node.Running turns false.
 	Exited func(*Node, testbed.Exit)
 }
 
@@ -76,7 +76,8 @@ const Etcd = "etcd"
 type Cluster struct {
 	Config
 	bed *testbed.Cluster
-	// NativeTLS, EtcdTLS and HTTP let a client do everything. For etcd the first two are nil.
+	// NativeTLS, EtcdTLS and HTTP give a client all rights. If the nodes are etcd's, the first two
+	// are nil.
 	NativeTLS, EtcdTLS *tls.Config
 	HTTP               *http.Client
 
@@ -135,7 +136,8 @@ func (c *Cluster) Add(ctx context.Context) (*Node, error) {
 }
 
 func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Program) (*Node, error) {
-	n, id := &Node{cluster: c}, c.bed.NextID()
+	id := c.bed.NextID()
+	n := &Node{cluster: c}
 	n.program.Store(program)
 	place, err := c.Network.Add(c.host(id))
 	if err != nil {
@@ -170,7 +172,8 @@ func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Progr
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n.Zone, c.mu.members = c.smallestZone(), append(c.mu.members, n)
+	n.Zone = c.smallestZone()
+	c.mu.members = append(c.mu.members, n)
 	return n, nil
 }
 
@@ -229,11 +232,11 @@ func Among(nodes []*Node, ids []wire.NodeID) []*Node {
 	})
 }
 
-// HaveMajority reports whether nodes are a majority of the voters of g. While g moves, they must be
-// one of its wanted voters too.
+// HaveMajority reports whether nodes are a majority of the voters of g. While g moves, they must
+// also be a majority of its wanted voters.
 func HaveMajority(nodes []*Node, g protocol.GroupStatus) bool {
-	of := func(voters []wire.NodeID) bool { return 2*len(Among(nodes, voters)) > len(voters) }
-	return of(g.Voters) && (!g.Moving || of(g.WantedVoters))
+	majorityOf := func(voters []wire.NodeID) bool { return 2*len(Among(nodes, voters)) > len(voters) }
+	return majorityOf(g.Voters) && (!g.Moving || majorityOf(g.WantedVoters))
 }
 
 // Hosts returns the numbers that nodes have in the network. At site 0 these are their ids.

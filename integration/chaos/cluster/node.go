@@ -15,7 +15,7 @@ import (
 // open its Data; see package disk.
 type Node struct {
 	*testbed.Node
-	Zone  string // a node of a released version does not get it
+	Zone  string // Not passed to a node of a released version.
 	Disk  *disk.Disk
 	Clock *clock.Clock
 
@@ -34,13 +34,13 @@ func (n *Node) String() string {
 	return fmt.Sprint("node ", n.ID)
 }
 
-// Version returns that of the node's Program.
+// Version returns the Version of the node's Program.
 func (n *Node) Version() string { return n.program.Load().Version }
 
 // Upgrade makes the next start use the program under test.
 func (n *Node) Upgrade() { n.program.Store(&n.cluster.Program) }
 
-// Start runs the node unless it runs, and returns at once.
+// Start starts the node unless it is running. It does not wait for the node to be ready.
 func (n *Node) Start() error {
 	c, program := n.cluster, n.program.Load()
 	launch := testbed.Launch{
@@ -48,7 +48,8 @@ func (n *Node) Start() error {
 		Flags: n.flags(program.Version),
 		Env:   []string{n.Clock.Env()},
 	}
-	// the released versions have no flag for the interval of checks, and ignore the variable
+	// The interval is passed as a variable, because the released versions have no such flag and
+	// ignore the variable.
 	if !c.Defaults {
 		launch.Env = append(launch.Env, "FLOTILLA_CHECK_INTERVAL=5s")
 	}
@@ -58,8 +59,9 @@ func (n *Node) Start() error {
 	return n.StartWith(launch)
 }
 
-// flags make thresholds and intervals small, so that snapshots, new log files and scrubs come
-// within seconds. They leave etcd its default timers, which are flotilla's too.
+// flags returns the node's flags for a version of the program. They make thresholds and intervals
+// small, so that snapshots, new log files and scrubs come within seconds. Etcd keeps its default
+// timers, which are flotilla's too.
 func (n *Node) flags(version string) []string {
 	c, args := n.cluster, []string{"--debug"}
 	if version == Etcd {

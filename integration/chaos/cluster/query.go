@@ -133,8 +133,8 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 	return nil
 }
 
-// Asleep returns nil if all the node's replicas sleep, but that of group 0, which never does, and
-// that of the keyspace linked, which its link keeps awake.
+// Asleep returns nil if all the node's replicas sleep, with two exceptions: group 0 never sleeps,
+// and the keyspace named by linked is kept awake by its link.
 func (n *Node) Asleep(ctx context.Context, linked string) error {
 	status, err := n.status(ctx, "/v1/status?local")
 	if err != nil {
@@ -153,7 +153,8 @@ func (n *Node) Asleep(ctx context.Context, linked string) error {
 	return err
 }
 
-// number returns the first word after prefix, on the first line that begins with it.
+// number finds the first line of text that begins with prefix, and parses the next word as
+// a number.
 func number(text, prefix string) (float64, error) {
 	for line := range strings.Lines(text) {
 		if rest, ok := strings.CutPrefix(line, prefix); ok {
@@ -230,7 +231,8 @@ func (c *Cluster) Export(ctx context.Context, at []*Node, keyspace, value string
 		return err
 	}
 	content, err := os.ReadFile(path)
-	if err == nil && !bytes.Contains(content, []byte(value)) { // etcd's file has values as they are
+	// Etcd's file format stores values verbatim.
+	if err == nil && !bytes.Contains(content, []byte(value)) {
 		err = fmt.Errorf("%w: that of %s lacks the value %s", ErrStaleExport, keyspace, value)
 	}
 	return err

@@ -42,7 +42,9 @@ func Read(ctx context.Context, dir string) (map[string]bool, error) {
 	return parse(string(functions), string(blocks)), nil
 }
 
-// parse needs the blocks for the functions without statements, which always have 0 %.
+// parse reads the output of "covdata func" and "covdata textfmt", and reports for each function
+// whether it was entered. The blocks are needed for functions without statements, which always show
+// 0 %.
 func parse(functions, blocks string) map[string]bool {
 	ran := map[string]bool{}                  // by "FILE:LINE:"
 	for line := range strings.Lines(blocks) { // FILE:LINE.COLUMN,LINE.COLUMN STATEMENTS COUNT

@@ -40,11 +40,12 @@ type content struct {
 	size  int64
 	pages map[int64]*page // by number; a missing page is a hole
 
+	// syncedSize is the size of the durable version.
 	syncedSize int64
 	synced     map[int64]*page // the durable version of each page that has changed; nil for a hole
 	minSize    int64           // the smallest size since the last sync
 
-	// cached has what the kernel's cache may still show of pages that a failed sync has lost.
+	// cached has the pages that a failed sync has lost, but that the kernel's cache may still show.
 	cached map[int64]*page
 }
 
@@ -66,15 +67,15 @@ func (c *content) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, err
 }
 
-// evicted records that the kernel has asked for these bytes, and so no longer has lost pages among
-// them in its cache.
+// evicted records that the kernel has read these bytes from the disk. That proves that its cache
+// has dropped any lost pages in the range.
 func (c *content) evicted(at int64, length int) {
 	for number := at / pageSize; len(c.cached) > 0 && number*pageSize < at+int64(length); number++ {
 		delete(c.cached, number)
 	}
 }
 
-// growth returns the space that a write would take.
+// growth returns the additional space that a write would take.
 func (c *content) growth(at int64, length int) (space int64) {
 	for number := at / pageSize; number*pageSize < at+int64(length); number++ {
 		if c.pages[number] == nil {
@@ -94,7 +95,8 @@ func (c *content) write(b []byte, at int64) {
 	}
 }
 
-// change returns a page that may be written to, and saves its durable version first.
+// change returns the page with the given number, ready to be modified. It saves the page's durable
+// version first.
 func (c *content) change(number int64) *page {
 	if c.pages == nil {
 		c.pages = map[int64]*page{}
@@ -103,7 +105,7 @@ func (c *content) change(number int64) *page {
 	if c.saveDurable(number) || p == nil {
 		p = copyOf(p)
 	}
-	if lost := c.cached[number]; lost != nil { // Linux writes back the whole page from its cache
+	if lost := c.cached[number]; lost != nil { // Linux writes back the whole page from its cache.
 		p = lost
 		delete(c.cached, number)
 	}
@@ -111,8 +113,8 @@ func (c *content) change(number int64) *page {
 	return p
 }
 
-// saveDurable keeps a page as the durable version, unless there is one already. It reports whether
-// it did.
+// saveDurable keeps the current page as its durable version, unless one is saved already. It
+// reports whether it saved the page.
 func (c *content) saveDurable(number int64) bool {
 	if _, changed := c.synced[number]; changed {
 		return false
@@ -149,6 +151,7 @@ func clip(pages map[int64]*page, size int64) {
 	}
 }
 
+// sync makes the current version durable.
 func (c *content) sync() {
 	for _, p := range c.synced {
 		if p != nil {
@@ -158,8 +161,8 @@ func (c *content) sync() {
 	c.synced, c.syncedSize, c.minSize = nil, c.size, c.size
 }
 
-// failSync rolls each changed page back with a chance of one half. The others, and the size, stay
-// to be synced.
+// failSync models a failed sync. Each changed page is rolled back with a chance of one half, while
+// the kernel's cache keeps its new bytes. The other pages and the size remain unsynced.
 func (c *content) failSync(rng *rand.Rand) {
 	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
 		if c.pages[number] == nil || c.cached[number] != nil || rng.IntN(2) == 0 {
@@ -174,13 +177,15 @@ func (c *content) failSync(rng *rand.Rand) {
 	}
 }
 
-// below returns how many bytes of a page lie below an offset in the file.
+// below returns how many bytes of the page with the given number lie before offset in the file.
 func below(offset, number int64) int64 { return min(max(offset-number*pageSize, 0), pageSize) }
 
-// powerCut keeps each change that was not synced with the given chance, and counts what it forgets.
+// powerCut keeps each unsynced change with the given chance and forgets the others, which it counts
+// in lost. What survives is durable afterwards.
 func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
-	// Where the file was shortened, its old bytes and those written there since never mix: a file
-	// system gives the new ones new blocks.
+	// First choose the size. A truncation is undone whole or not at all. The bytes that it removed
+	// never mix with those written there since, because a file system gives the new ones
+	// new blocks.
 	undone := c.minSize < c.syncedSize && rng.Float64() >= chance
 	size := c.size
 	switch {
@@ -195,25 +200,29 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 
 	lost.sizes.count(c.size != c.syncedSize, size != c.size)
 
+	// Then build each changed page: begin with its durable version, and add the sectors that
+	// survive.
+
 	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
-		now := copyOf(c.pages[number])
-		left := copyOf(c.synced[number])
-		end := int64(pageSize) // of the bytes that may be new
+		current := copyOf(c.pages[number])
+		result := copyOf(c.synced[number])
+		end := int64(pageSize) // Only the bytes before end may be new.
 		if undone {
 			end = below(c.minSize, number)
 		} else {
-			clear(left[below(c.minSize, number):])
+			clear(result[below(c.minSize, number):])
 		}
 
 		for from := int64(0); from < pageSize; from += sectorSize {
 			to := from + sectorSize
-			changed := !bytes.Equal(left[from:to], now[from:to])
+			changed := !bytes.Equal(result[from:to], current[from:to])
 			if from < end && rng.Float64() < chance {
-				copy(left[from:min(to, end)], now[from:])
+				copy(result[from:min(to, end)], current[from:])
 			}
-			lost.sectors.count(changed, !bytes.Equal(left[from:to], now[from:to]) || number*pageSize+from >= size)
+			forgotten := !bytes.Equal(result[from:to], current[from:to]) || number*pageSize+from >= size
+			lost.sectors.count(changed, forgotten)
 		}
-		c.pages[number] = left
+		c.pages[number] = result
 	}
 	clip(c.pages, size)
 	c.size, c.cached = size, nil

@@ -25,10 +25,10 @@ const (
 // Kinds returns all kinds of files.
 func Kinds() []Kind { return []Kind{Log, Journal, Catalog, Keyspace, Snapshot, Small} }
 
-// kinds says how to know a file of each kind, and how to find its bytes in use.
+// kinds says how to recognize a file of each kind, and how to find its bytes that are in use.
 var kinds = map[Kind]struct {
 	path  *regexp.Regexp
-	inUse func(f io.ReaderAt, size int64) []span // nil if all bytes are
+	inUse func(f io.ReaderAt, size int64) []span // nil if all bytes are in use
 }{
 	Log:      {regexp.MustCompile(`(^|/)log/g-\d+\.db$`), inUseOfBolt},
 	Journal:  {regexp.MustCompile(`(^|/)log/g-\d+\.journal$`), inUseOfJournal},
@@ -38,10 +38,11 @@ var kinds = map[Kind]struct {
 	Small:    {regexp.MustCompile(`(^|/)(starts|restores|addresses|etcd-peers|resolved)$`), nil},
 }
 
-// damageFunc damages the byte at an offset of f, and says how.
+// damageFunc damages f at an offset, and returns a description of the damage.
 type damageFunc func(f rawFile, at, size int64, rng *rand.Rand) (string, error)
 
-// damage harms one file of the kind in s. Unless text is nil, the damage hits that text.
+// damage applies do to one random file of the kind in s. Unless text is nil, the damage hits an
+// occurrence of that text.
 func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, error) {
 	rules, ok := kinds[kind]
 	if !ok {
@@ -76,7 +77,7 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 			return err
 		})
 		switch {
-		case gone(err): // the running process has removed it
+		case gone(err): // The running process has removed the file.
 		case err != nil:
 			return "", fmt.Errorf("damage %s: %w", path, err)
 		case description != "":
@@ -100,8 +101,8 @@ func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text
 	return matches
 }
 
-// pickOffset chooses evenly among the bytes in use, or among all if it finds none, and says which
-// of the two it did.
+// pickOffset chooses uniformly among the bytes in use, or among all bytes if it finds none in use.
+// aim says which of the two it did.
 func pickOffset(
 	f io.ReaderAt,
 	size int64,

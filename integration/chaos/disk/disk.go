@@ -49,7 +49,7 @@ type Disk struct {
 	store store
 	mount *mount // nil for a plain disk
 
-	mu  sync.Mutex // makes the calls that use rng or change files take turns
+	mu  sync.Mutex // serializes the calls that use rng or change files
 	rng *rand.Rand
 }
 
@@ -100,8 +100,8 @@ func (d *Disk) Dir() string { return d.dir }
 func (d *Disk) Mounted() bool { return d.mount != nil }
 
 // PowerCut forgets a part of what was not synced, and describes how much. Kill the process first
-// and wait for its end: files that are still open are dead afterwards. The comment of the type
-// volume has the model.
+// and wait for its end: files that are still open are unusable afterwards. The comment on the type
+// volume describes the model.
 func (d *Disk) PowerCut() (string, error) {
 	if d.mount == nil {
 		return "", ErrNoFUSE
@@ -122,10 +122,11 @@ func (d *Disk) SetSyncTime(t time.Duration) error {
 }
 
 // Hang blocks writes, syncs and the reads that miss the kernel's cache. A process that is killed
-// meanwhile still dies, and its blocked calls have no effect. To tell that, the disk reads /proc,
-// which must be that of this process's PID namespace.
+// meanwhile still dies, and its blocked calls have no effect. To detect the kill, the disk reads
+// /proc, which must belong to this process's PID namespace.
 func (d *Disk) Hang() error {
-	d.mu.Lock() // a call that is emptying the kernel's cache must not meet a hung one
+	// Wait for any call that is emptying the kernel's cache: it would block on a hung call.
+	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.set(func(f *faults) { f.hung = true })
 }
@@ -177,7 +178,7 @@ func (d *Disk) FlipIn(kind Kind, text []byte) (string, error) {
 // running process that has mapped the file gets SIGBUS or zeros when it touches the lost part.
 func (d *Disk) Cut(kind Kind) (string, error) { return d.damage(d.store, kind, nil, cut) }
 
-// Wipe empties the disk for good. The process must have ended.
+// Wipe empties the disk permanently. The process must have ended.
 func (d *Disk) Wipe() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

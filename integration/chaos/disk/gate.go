@@ -34,8 +34,8 @@ func (f faults) delayOf(call Calls) time.Duration {
 	return f.delay
 }
 
-// gate is passed by each call before it reaches the volume. A call waits here without any lock, so
-// the others go on.
+// gate applies the faults to calls: each call passes it before it reaches the volume. A call waits
+// at the gate without holding any lock, so other calls go on.
 type gate struct {
 	mu      sync.Mutex
 	faults  faults
@@ -53,6 +53,7 @@ func (g *gate) set(change func(*faults)) {
 	g.changed = make(chan struct{})
 }
 
+// now returns the current faults, and a channel that is closed when they change.
 func (g *gate) now() (faults, <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -105,9 +106,9 @@ func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscal
 
 // wait returns true when the call may go on, and false if its thread was killed.
 //
-// A killed thread cannot end before its call is answered. The kernel reports only the first signal
-// and not which it was, and Go sends its threads harmless ones all the time. A real disk ignores
-// those. So after the first signal, the call keeps looking for SIGKILL.
+// A killed thread cannot end before its call is answered. The kernel reports only the first signal,
+// and does not say which signal it was. Go sends its threads harmless signals all the time, which a
+// real disk ignores. So after the first signal, wait polls for a pending SIGKILL.
 func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 	began := time.Now()
 	timer := time.NewTimer(time.Hour)

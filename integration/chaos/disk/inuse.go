@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// Most bytes of flotilla's large files are free pages, padding or superseded, and damage there
-// shows nothing. The functions here find the others. They do not use flotilla's readers, since a
-// file may be damaged already or be changing: they take what makes sense.
+// Most bytes of flotilla's large files are free pages, padding or superseded data, and damage there
+// tests nothing. The functions here find the bytes that are in use. They do not use flotilla's own
+// readers, since a file may be damaged already or be changing. They parse what they can, and skip
+// the rest.
 
 // span is a run of bytes in a file.
 type span struct{ offset, length int64 }
@@ -17,7 +18,7 @@ type span struct{ offset, length int64 }
 // maxVisits bounds the walk through a tree, which in a damaged file may have cycles.
 const maxVisits = 1 << 14
 
-// bytesAt returns nil unless the whole span is in the file.
+// bytesAt reads the span from f. It returns nil unless the whole span is in the file.
 func bytesAt(f io.ReaderAt, size int64, s span) []byte {
 	if s.offset < 0 || s.length <= 0 || s.offset > size || s.length > size-s.offset {
 		return nil
@@ -33,20 +34,22 @@ func bytesAt(f io.ReaderAt, size int64, s span) []byte {
 // machine's order.
 const (
 	boltHeader = 16 // id:8 flags:2 count:2 overflow:4
-	// of a branch: position:4 key-length:4 page:8; of a leaf: flags:4 position:4 key-length:4
-	// value-length:4
+	// boltElement is the size of an element:
+	//
+	//	branch: position:4 key-length:4 page:8
+	//	leaf:   flags:4 position:4 key-length:4 value-length:4
 	boltElement = 16
 	boltBranch  = 1 // flags of a page
 	boltLeaf    = 2
-	// flag of a leaf's element, whose value begins with the bucket's root page, or 0 if it
-	// is inline
+	// boltBucket is the flag of a leaf's element that is a bucket. Its value begins with the number
+	// of the bucket's root page, or with 0 if the bucket is inline.
 	boltBucket = 1
 	// Offsets in a meta page.
 	boltPageSize, boltRoot, boltTransaction, boltMetaEnd = 24, 32, 64, 80
 )
 
-// inUseOfBolt returns the keys and values that the later meta page leads to. Those of an inline
-// bucket count with its page.
+// inUseOfBolt returns the keys and values of a bbolt file that are reachable from the newer of its
+// two meta pages. For an inline bucket, it returns the body of the inline page.
 func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 	order := binary.NativeEndian
 	meta := bytesAt(f, size, span{0, boltMetaEnd})
@@ -54,43 +57,44 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 		return nil
 	}
 
-	unit := int64(order.Uint32(meta[boltPageSize:]))
-	other := bytesAt(f, size, span{unit, boltMetaEnd})
-	if other != nil &&
-		order.Uint64(other[boltTransaction:]) > order.Uint64(meta[boltTransaction:]) {
+	bytesPerPage := int64(order.Uint32(meta[boltPageSize:]))
+	other := bytesAt(f, size, span{bytesPerPage, boltMetaEnd})
+	if other != nil && order.Uint64(other[boltTransaction:]) > order.Uint64(meta[boltTransaction:]) {
 		meta = other
 	}
 
 	queue := []uint64{order.Uint64(meta[boltRoot:])}
 	seen := map[int64]bool{}
 	for i := 0; i < min(len(queue), maxVisits); i++ {
-		start := int64(queue[i]) * unit
+		start := int64(queue[i]) * bytesPerPage
 		header := bytesAt(f, size, span{start, boltHeader})
 		if header == nil || seen[start] {
 			continue
 		}
 
 		seen[start] = true
-		flags, at := order.Uint16(header[8:]), start+boltHeader
-		for e := range slices.Chunk(
-			bytesAt(f, size, span{at, int64(order.Uint16(header[10:])) * boltElement}), boltElement,
-		) {
-			key, keyLength, valueLength := at+int64(order.Uint32(
-				e[4:],
-			)), int64(order.Uint32(e[8:])), int64(order.Uint32(e[12:]))
+		flags := order.Uint16(header[8:])
+		count := int64(order.Uint16(header[10:]))
+		at := start + boltHeader
+		elements := bytesAt(f, size, span{at, count * boltElement})
+		for element := range slices.Chunk(elements, boltElement) {
+			// These three have a meaning only in a leaf. key is an offset in the file.
+			key := at + int64(order.Uint32(element[4:]))
+			keyLength := int64(order.Uint32(element[8:]))
+			valueLength := int64(order.Uint32(element[12:]))
 			at += boltElement
 			if flags == boltBranch {
-				queue = append(queue, order.Uint64(e[8:]))
+				queue = append(queue, order.Uint64(element[8:]))
 			}
 			if flags != boltLeaf || key+keyLength+valueLength > size {
 				continue
 			}
-			if order.Uint32(e)&boltBucket == 0 {
+			if order.Uint32(element)&boltBucket == 0 {
 				spans = append(spans, span{key, keyLength + valueLength})
 			} else if root := bytesAt(f, size, span{key + keyLength, 8}); root != nil && order.Uint64(root) != 0 {
 				queue = append(queue, order.Uint64(root))
 			} else if skip := int64(16 + boltHeader); valueLength > skip {
-				// the bucket's header and its page's
+				// An inline bucket: skip the bucket's header and the header of its page.
 				spans = append(spans, span{key + keyLength + skip, valueLength - skip})
 			}
 		}
@@ -99,8 +103,8 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 }
 
 const (
-	// journalData is the bytes of a blob in a sector of the journal. Then come sequence:8
-	// blob-length:4 check:4.
+	// journalData is how many bytes of a record's blob one sector of the journal holds. They are
+	// followed by the trailer sequence:8 blob-length:4 check:4.
 	journalData = 496
 	// journalRecords is how many of the latest records count as in use. Earlier ones are more
 	// likely to be in the log's file too.
@@ -138,7 +142,8 @@ const (
 	treeOffsets          = 3     // where a node's offsets begin, after level:1 count:2
 )
 
-// inUseOfTree returns the nodes that the later header leads to.
+// inUseOfTree returns the nodes of a keyspace's file that are reachable from the newer of its two
+// headers.
 func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
 	order := binary.BigEndian
 	headers := bytesAt(f, size, span{0, 2 * treeHeader})

@@ -17,10 +17,11 @@ const cacheTime = time.Hour
 // ungated marks a call that no fault holds up or fails.
 const ungated Calls = 0
 
-// kernel answers FUSE's requests from a volume. The kernel caches pages for reading, but hands each
-// write on at once. So the volume knows all that was written, also by a process that was killed.
+// kernel answers FUSE's requests from a volume. Linux caches pages for reading, but passes each
+// write on immediately. So the volume knows all that was written, even by a process that
+// was killed.
 type kernel struct {
-	fuse.RawFileSystem // refuses all that is not below
+	fuse.RawFileSystem // refuses the requests that have no method here
 	volume             *volume
 	gate               *gate
 
@@ -30,7 +31,8 @@ type kernel struct {
 	lastHandle uint64
 }
 
-// on passes the gate, and runs do on the request's node with the volume locked.
+// on serves one request. It passes the gate, and then runs do on the request's node with the
+// volume locked.
 func (k *kernel) on(cancel <-chan struct{}, h *fuse.InHeader, call Calls, do func(*node) syscall.Errno) fuse.Status {
 	if call != ungated {
 		if errno := k.gate.pass(call, h.Pid, cancel); errno != 0 {
@@ -40,7 +42,7 @@ func (k *kernel) on(cancel <-chan struct{}, h *fuse.InHeader, call Calls, do fun
 	k.volume.mu.Lock()
 	defer k.volume.mu.Unlock()
 	n := k.volume.nodes[h.NodeId]
-	if n == nil { // from before a power cut
+	if n == nil { // The id is from before a power cut.
 		return fuse.Status(syscall.ESTALE)
 	}
 	return fuse.Status(do(n))
@@ -174,7 +176,7 @@ func (k *kernel) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fu
 }
 
 func (k *kernel) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName string) fuse.Status {
-	if in.Flags&^unix.RENAME_NOREPLACE != 0 { // the kernel enforces that one itself
+	if in.Flags&^unix.RENAME_NOREPLACE != 0 { // Linux enforces RENAME_NOREPLACE itself.
 		return fuse.EINVAL
 	}
 	return k.on(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
@@ -191,13 +193,13 @@ func (k *kernel) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut
 	return k.on(cancel, &in.InHeader, ungated, func(*node) syscall.Errno { return 0 })
 }
 
-// Flush is asked at each close, until it answers ENOSYS once.
+// Flush is called at each close, until it has answered ENOSYS once.
 func (k *kernel) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }
 
 func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	length := 0
 	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
-		// a short answer marks the end of the file
+		// A short answer marks the end of the file.
 		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset))
 		if in.Flags&unix.O_DIRECT == 0 {
 			n.evicted(int64(in.Offset), length)
@@ -205,8 +207,8 @@ func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse
 		return 0
 	})
 	if !status.Ok() {
-		// with a result, go-fuse would drop the error, and the kernel would take it for the
-		// file's end
+		// Return no result. Otherwise go-fuse would drop the error, and Linux would take the empty
+		// answer for the end of the file.
 		return nil, status
 	}
 	return fuse.ReadResultData(buf[:length]), status

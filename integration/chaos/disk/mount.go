@@ -57,11 +57,11 @@ func newMount(dir string, seed uint64) (*mount, error) {
 	}
 	m.server, err = fuse.NewServer(k, fmt.Sprintf("/dev/fd/%d", fd), &fuse.MountOptions{
 		MaxWrite: maxRequest, DisableXAttrs: true, DisableReadDirPlus: true, DisableSplice: true,
-		// else each write makes the kernel drop the file's pages
+		// Otherwise each write makes the kernel drop the file's pages.
 		ExplicitDataCacheControl: true,
-		// a read in the background would stay hung after its process has died
+		// A read in the background would stay hung after its process has died.
 		SyncRead: true,
-		// so that O_TRUNC arrives as a change of size
+		// This makes O_TRUNC arrive as a change of size.
 		DisabledCapabilities: fuse.CAP_ATOMIC_O_TRUNC,
 	})
 	if err != nil {

@@ -6,21 +6,23 @@ import (
 	"time"
 )
 
-// A change of names becomes durable by itself once it is this old, or once this many later ones
-// wait. A real file system commits sooner. Without a limit, a directory that nobody syncs would
-// hold all its deleted files in memory.
+// A change of names becomes durable automatically once it is maxChangeAge old, or once maxChanges
+// later ones are pending. A real file system commits sooner. Without a limit, a directory that
+// nobody syncs would hold all its deleted files in memory.
 const (
 	maxChangeAge = time.Minute
 	maxChanges   = 256
 )
 
-// binding gives one name in a directory to another node. A nil node stands for no such name.
+// binding changes which node one name in a directory refers to, from before to after. A nil node
+// means that the name does not exist.
 type binding struct {
 	dir           *node
 	name          string
 	before, after *node
 }
 
+// set makes the binding's name refer to n, or removes the name if n is nil.
 func (b binding) set(n *node) {
 	if n == nil {
 		delete(b.dir.entries, b.name)
@@ -35,7 +37,8 @@ func (b binding) overlaps(other binding) bool {
 	return b.dir == other.dir && b.name == other.name || shared(b.before) || shared(b.after)
 }
 
-// change is one call that changed names. It survives a power cut whole or not at all.
+// change is one call that changed names, such as a create, rename or unlink. It survives a power
+// cut whole or not at all.
 type change struct {
 	bindings []binding
 	// ordered is set for a call that could cut files off the tree if it survived alone: it removes
@@ -63,12 +66,12 @@ func (cs *changes) add(c change) {
 	}
 }
 
-// sync makes the changes in dir durable, and those that they need.
+// sync makes the changes in dir durable, together with the earlier changes that they need.
 func (cs *changes) sync(dir *node) {
 	var durable, left changes
 	for _, c := range slices.Backward(*cs) {
-		if slices.ContainsFunc(c.bindings, func(b binding) bool { return b.dir == dir }) ||
-			slices.ContainsFunc(durable, func(later change) bool { return later.needs(c) }) {
+		inDir := slices.ContainsFunc(c.bindings, func(b binding) bool { return b.dir == dir })
+		if inDir || slices.ContainsFunc(durable, func(later change) bool { return later.needs(c) }) {
 			durable = append(durable, c)
 		} else {
 			left = append(left, c)
@@ -78,8 +81,8 @@ func (cs *changes) sync(dir *node) {
 	*cs = left
 }
 
-// powerCut keeps each change with the given chance, if all that it needs was kept. It undoes
-// the others.
+// powerCut keeps each change with the given chance, provided that all the changes it needs were
+// kept. It undoes the others, newest first.
 func (cs *changes) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	var undone changes
 	for _, c := range *cs {

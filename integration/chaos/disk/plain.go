@@ -12,7 +12,8 @@ type plain string
 
 func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
-// each visits all that is below the directory, but for what a running process removes meanwhile.
+// each visits all files and directories below p. It skips any that a running process removes
+// meanwhile.
 func (p plain) each(visit func(path string, info fs.FileInfo) error) error {
 	return fs.WalkDir(os.DirFS(string(p)), ".", func(path string, entry fs.DirEntry, err error) error {
 		var info fs.FileInfo

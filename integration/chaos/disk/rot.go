@@ -35,7 +35,7 @@ type belowCache struct {
 func (b belowCache) edit(path string, change func(rawFile, int64) error) error {
 	readErr := exec.Command("cat", filepath.Join(b.dir, path)).Run()
 	if _, err := b.volume.edit(path, change); err != nil {
-		return err // this also reports a file that was removed before it was read
+		return err // This also reports a file that was removed before it was read.
 	}
 	return readErr
 }

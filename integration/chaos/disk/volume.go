@@ -21,11 +21,11 @@ const rootID = 1
 
 // node is a file or a directory.
 type node struct {
-	id       uint64 // for the kernel, and its inode number; never used again
+	id       uint64 // the kernel's id and the inode number; never reused
 	mode     uint32 // type and permissions
 	uid, gid uint32
 	modified time.Time
-	links    uint32 // names
+	links    uint32 // the number of names that refer to the node
 	lookups  uint64 // references that the kernel holds
 
 	entries map[string]*node // nil for a file
@@ -64,10 +64,11 @@ type volume struct {
 	// those here that a Disk calls.
 	mu      sync.Mutex
 	root    *node
-	nodes   map[uint64]*node // those that the kernel knows
+	nodes   map[uint64]*node // the nodes that the kernel knows, by id
 	lastID  uint64
 	pending changes
-	// for failed syncs, whose number depends on timing and must not shift the Disk's choices
+	// rng decides what failed syncs lose. It is separate from the Disk's generator, because the
+	// number of failed syncs depends on timing and must not shift the Disk's choices.
 	rng *rand.Rand
 
 	used, limit int64 // bytes
@@ -157,6 +158,7 @@ func (v *volume) rename(dir *node, name string, newDir *node, newName string) sy
 	return 0
 }
 
+// apply carries out a change of names, and records it as not yet durable.
 func (v *volume) apply(c change) {
 	c.at = time.Now()
 	for _, b := range c.bindings {
@@ -241,8 +243,9 @@ func (l losses) String() string {
 		l.sectors, l.sizes, l.names)
 }
 
-// powerCut forgets as the model allows. Each cut draws how much survives, because some faults need
-// nearly all and some nothing.
+// powerCut forgets unsynced changes, as far as the model allows. Each cut draws its own chance of
+// survival, because some bugs show only if nearly everything survives, and others only if
+// nothing does.
 func (v *volume) powerCut(rng *rand.Rand) (lost losses) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -322,7 +325,7 @@ func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64
 			return 0, fs.ErrNotExist
 		}
 	}
-	n.cached = nil // the caller empties the kernel's cache, at once or after a Rot
+	n.cached = nil // The caller empties the kernel's cache, immediately or, after a Rot, later.
 	v.resizing(n, func() { err = change(rawContent{&n.content}, n.size) })
 	return n.id, err
 }

@@ -39,11 +39,11 @@ type Violation struct {
 }
 
 // String returns the violation as one line.
-func (f Violation) String() string {
-	if len(f.Files) == 0 {
-		return fmt.Sprintf("%s: %s", f.Judge, f.Text)
+func (v Violation) String() string {
+	if len(v.Files) == 0 {
+		return fmt.Sprintf("%s: %s", v.Judge, v.Text)
 	}
-	return fmt.Sprintf("%s: %s (see %s)", f.Judge, f.Text, strings.Join(f.Files, ", "))
+	return fmt.Sprintf("%s: %s (see %s)", v.Judge, v.Text, strings.Join(v.Files, ", "))
 }
 
 // Result is what one judge has found in a run.
@@ -51,12 +51,12 @@ type Result struct {
 	Judge      Name
 	Checked    int // operations, events, keys or leases, as fits the judge
 	Rejected   int
-	Violations []Violation // the first few of the rejected
+	Violations []Violation // the first few of the rejections
 }
 
 // OK reports whether the judge rejected nothing. RealLoad rejects a run in which another judge had
 // nothing to check.
-func (v Result) OK() bool { return v.Rejected == 0 }
+func (r Result) OK() bool { return r.Rejected == 0 }
 
 // keptViolations bounds the violations, and so the files, of one judge. One bug tends to be found
 // many times.
@@ -91,8 +91,8 @@ func (b *Board) Violations() []Violation {
 func (b *Board) Results() (list []Result) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, v := range b.mu.results {
-		list = append(list, *v)
+	for _, result := range b.mu.results {
+		list = append(list, *result)
 	}
 	slices.SortFunc(list, func(a, b Result) int {
 		return strings.Compare(string(a.Judge), string(b.Judge))
@@ -128,49 +128,49 @@ func asJSON(v any) evidenceFile {
 	}}
 }
 
-// reject writes the evidence before it announces the violation, because the run may end at once.
+// reject records a violation. It writes the evidence before it announces the violation, because the
+// run may end immediately afterwards.
 func (b *Board) reject(judge Name, text string, evidence ...evidenceFile) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	v := b.resultOf(judge)
-	v.Rejected++
-	if v.Rejected > keptViolations {
+	result := b.resultOf(judge)
+	result.Rejected++
+	if result.Rejected > keptViolations {
 		return
 	}
 
-	f := Violation{Judge: judge, At: time.Now(), Text: text}
+	violation := Violation{Judge: judge, At: time.Now(), Text: text}
 	for _, e := range evidence {
-		path := filepath.Join(b.dir, fmt.Sprintf(
-			"%s-%d%s", strings.ReplaceAll(string(judge), " ", "-"), v.Rejected, e.suffix,
-		))
+		name := fmt.Sprintf("%s-%d%s", strings.ReplaceAll(string(judge), " ", "-"), result.Rejected, e.suffix)
+		path := filepath.Join(b.dir, name)
 		err := os.MkdirAll(b.dir, 0o755)
 		if err == nil {
 			err = catchPanic(func() error { return e.write(path) })
 		}
 		if err != nil {
-			f.Text += fmt.Sprintf("; %s is not written: %v", path, err)
+			violation.Text += fmt.Sprintf("; %s is not written: %v", path, err)
 			continue
 		}
-		f.Files = append(f.Files, path)
+		violation.Files = append(violation.Files, path)
 	}
 
-	v.Violations = append(v.Violations, f)
-	b.mu.violations = append(b.mu.violations, f)
+	result.Violations = append(result.Violations, violation)
+	b.mu.violations = append(b.mu.violations, violation)
 	if len(b.mu.violations) == 1 {
 		close(b.failed)
 	}
 }
 
-// resultOf needs b.mu.
+// resultOf returns the judge's result, which it adds if there is none. The caller holds b.mu.
 func (b *Board) resultOf(judge Name) *Result {
-	for _, v := range b.mu.results {
-		if v.Judge == judge {
-			return v
+	for _, result := range b.mu.results {
+		if result.Judge == judge {
+			return result
 		}
 	}
-	v := &Result{Judge: judge}
-	b.mu.results = append(b.mu.results, v)
-	return v
+	result := &Result{Judge: judge}
+	b.mu.results = append(b.mu.results, result)
+	return result
 }
 
 // catchPanic turns a panic into an error. The imported judges panic on some histories that no

@@ -28,8 +28,9 @@
 //
 // # Our own
 //
-//	round.go     acknowledged and refused writes of a Round; needless cancels and falling progress of its watches
-//	writes.go    the keys of kv and the long-lived keys, by the checks of internal/testutil/history
+//	round.go     acknowledged and refused writes of a Round; needless cancels
+//	             and falling progress of its watches
+//	writes.go    the keys of kv and the long-lived keys, by internal/testutil/history
 //	monotonic.go a revision or an epoch that must not fall
 //	rules.go     leases, locks, hashes, and whether the load was real
 package judge

@@ -38,7 +38,8 @@ type Round struct {
 	Refused []string
 	Watches []check.Watch
 	// Final is a read of all keys that began after all clients and watches had ended. Log holds
-	// every event up to its revision.
+	// every event up to Final's revision. It comes from one watch of all keys, and is the reference
+	// for the other checks.
 	Final *pb.RangeResponse
 	Log   check.Log
 }
@@ -47,7 +48,8 @@ type Round struct {
 // package variable.
 var validating sync.Mutex
 
-// Round judges r.
+// Round judges the history r: its reference log, its refused and acknowledged writes, its
+// linearizability and its watches.
 func (b *Board) Round(r Round) { b.round(r, timeout) }
 
 func (b *Board) round(r Round, limit time.Duration) {
@@ -56,7 +58,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 	}
 	if err := r.Log.CheckComplete(r.Final); err != nil {
 		reject(Watches, fmt.Errorf("the watch of all keys is not the history of the store: %w", err))
-		return // the other judges would trust it
+		return // The other judges would trust the faulty log.
 	}
 
 	written := r.written()
@@ -162,13 +164,13 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	return n, nil
 }
 
-// reports returns the round as etcd's judges want it, without the unanswered transactions that
-// wrote nothing.
+// reports converts the round into the form that etcd's judges take. It leaves out the unanswered
+// transactions that wrote nothing.
 func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 	wrote := func(o model.EtcdOperation) bool {
 		return o.Type == model.PutOperation && written[o.Put.Value.Value] != 0
 	}
-	void := func(op porcupine.Operation) bool {
+	hadNoEffect := func(op porcupine.Operation) bool {
 		txn := op.Input.(model.EtcdRequest).Txn
 		return txn != nil &&
 			op.Output.(model.MaybeEtcdResponse).Error != "" &&
@@ -185,7 +187,7 @@ func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 	for _, ops := range r.Clients {
 		list = append(list, report.ClientReport{
 			ClientID: len(list),
-			KeyValue: slices.DeleteFunc(slices.Clone(ops), void),
+			KeyValue: slices.DeleteFunc(slices.Clone(ops), hadNoEffect),
 		})
 	}
 	return list
@@ -209,7 +211,8 @@ func watchOperation(w check.Watch) model.WatchOperation {
 	return op
 }
 
-// persisted returns one transaction for each revision of the log, which has the same events.
+// persisted derives from Log the requests that etcd's judges expect from a WAL: for each revision,
+// one transaction that causes the same events.
 func (r Round) persisted() (requests []model.EtcdRequest) {
 	var txn *model.TxnRequest
 	for i, e := range r.Log {

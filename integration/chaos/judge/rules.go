@@ -31,27 +31,28 @@ func (b *Board) Lease(l Lease) {
 }
 
 // LockedWrite is one transaction by a client that had acquired a lock, and whose key in the lock's
-// queue still existed. A holder's token is the revision that created that key.
+// queue still existed. That key is the holder's claim, and the revision that created it is the
+// holder's token.
 type LockedWrite struct {
 	Revision int64
 	Token    int64
 	Queue    []int64 // the tokens of all queued keys that the transaction saw
-	Fence    int64   // the token of the holder that made the last such transaction before, or 0
+	Fence    int64   // the token of the holder that made the previous such transaction, or 0
 }
 
-// LockedWrite judges that the holder was alone. It uses no clock: a client may believe in a lock
-// that it has lost, but then its key is gone.
-func (b *Board) LockedWrite(h LockedWrite) {
+// LockedWrite judges that no other client held the lock at the time of the write. It uses no clock:
+// a client may believe that it holds a lock that it has lost, but then its key is gone.
+func (b *Board) LockedWrite(w LockedWrite) {
 	b.Count(Locks, 1)
 	switch {
-	case !slices.Contains(h.Queue, h.Token):
+	case !slices.Contains(w.Queue, w.Token):
 		b.Reject(Locks, "at revision %d, holder %d wrote without its claim; the claims were %v",
-			h.Revision, h.Token, h.Queue)
-	case slices.Min(h.Queue) < h.Token:
+			w.Revision, w.Token, w.Queue)
+	case slices.Min(w.Queue) < w.Token:
 		b.Reject(Locks, "at revision %d, holder %d wrote while the earlier claim %d stood",
-			h.Revision, h.Token, slices.Min(h.Queue))
-	case h.Fence > h.Token:
-		b.Reject(Locks, "at revision %d, holder %d wrote after the later holder %d", h.Revision, h.Token, h.Fence)
+			w.Revision, w.Token, slices.Min(w.Queue))
+	case w.Fence > w.Token:
+		b.Reject(Locks, "at revision %d, holder %d wrote after the later holder %d", w.Revision, w.Token, w.Fence)
 	}
 }
 
@@ -76,22 +77,22 @@ type LoadStats struct {
 	// Due is the number of requests that each workload would have made if nothing had failed,
 	// roughly.
 	Due map[string]int
-	// Judges are those that the workloads were to feed.
+	// Judges lists the judges that must have had something to check.
 	Judges []Name
 }
 
-// LoadStats judges that the other results mean something. A fifth of all requests must have
-// succeeded, and in each workload more than a tenth of those that were due. Each judge must have
-// had something to check.
-func (b *Board) LoadStats(e LoadStats) {
+// LoadStats judges that the load did enough for the other results to mean something. A fifth of all
+// requests must have succeeded, and in each workload more than a tenth of those that were due. Each
+// judge must have had something to check.
+func (b *Board) LoadStats(stats LoadStats) {
 	ok, all := 0, 0
-	for _, workload := range slices.Sorted(maps.Keys(e.Outcomes)) {
-		n := e.Outcomes[workload]
-		ok = ok + n[history.OK]
-		all = all + n[history.OK] + n[history.Refused] + n[history.Unknown]
-		if 10*n[history.OK] <= e.Due[workload] {
+	for _, workload := range slices.Sorted(maps.Keys(stats.Outcomes)) {
+		n := stats.Outcomes[workload]
+		ok += n[history.OK]
+		all += n[history.OK] + n[history.Refused] + n[history.Unknown]
+		if 10*n[history.OK] <= stats.Due[workload] {
 			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due",
-				n[history.OK], workload, e.Due[workload])
+				n[history.OK], workload, stats.Due[workload])
 		}
 	}
 
@@ -101,7 +102,7 @@ func (b *Board) LoadStats(e LoadStats) {
 	}
 
 	results := b.Results()
-	for _, judge := range e.Judges {
+	for _, judge := range stats.Judges {
 		if !slices.ContainsFunc(results, func(v Result) bool { return v.Judge == judge && v.Checked+v.Rejected > 0 }) {
 			b.Reject(RealLoad, "the judge %q had nothing to check", judge)
 		}

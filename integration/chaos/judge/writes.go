@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// Register judges all operations on one key of kv that did not exist before them.
+// Register judges the complete history of one key of kv as that of a linearizable register. The key
+// must not have existed before the operations.
 func (b *Board) Register(ops []history.Op) { b.register(ops, timeout) }
 
 func (b *Board) register(ops []history.Op, limit time.Duration) {

@@ -35,7 +35,8 @@ const (
 	// Sleepers is a write every few seconds to some keyspaces that sleep in between, each followed
 	// by a read at every node.
 	Sleepers Workload = "sleepers"
-	// Rounds is transactions, lists, watches and compactions in a fresh keyspace for each round.
+	// Rounds is transactions, lists, watches and compactions in a fresh keyspace for each round. A
+	// round is a short stretch of the run whose history is judged as a whole.
 	Rounds Workload = "rounds"
 	// KV is reads, puts and conditional puts on fresh keys of kv for each round.
 	KV     Workload = "kv"
@@ -54,9 +55,10 @@ type Sample struct {
 	Begin    time.Time
 	Latency  time.Duration
 	Workload Workload
-	// the name of a keyspace, "group 3" for a group of kv, "kv" for any of them, or "group 0"
+	// Group is the name of a keyspace, "group 3" for a group of kv, "kv" for any group of kv, or
+	// "group 0".
 	Group   string
-	Node    int // that was asked; 0 if the client chose
+	Node    int // the node that was asked; 0 if the client chose
 	Write   bool
 	Outcome history.Outcome
 }
@@ -94,7 +96,7 @@ type Config struct {
 	// not block.
 	Sample func(Sample)
 
-	// Tests plant faults between the clients and the nodes with these.
+	// Tests use these interceptors to plant faults between the clients and the nodes.
 	tamperCalls   []grpc.UnaryClientInterceptor
 	tamperStreams []grpc.StreamClientInterceptor
 }

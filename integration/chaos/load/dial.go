@@ -55,7 +55,7 @@ func newPool[C io.Closer](nodes func() []Node, dial func(context.Context, Node) 
 	return &pool[C]{nodes: nodes, dial: dial, conns: map[Node]C{}}
 }
 
-// to returns the connection to n. An error is errNotSent.
+// to returns the connection to n, and dials if there is none. Every error wraps errNotSent.
 func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 	p.mu.Lock()
 	conn, ok := p.conns[n]
@@ -64,9 +64,9 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 		return conn, nil
 	}
 
-	left := fmt.Errorf("%w: node %d has left", errNotSent, n.ID)
+	errLeft := fmt.Errorf("%w: node %d has left", errNotSent, n.ID)
 	if !slices.Contains(p.nodes(), n) {
-		return conn, left
+		return conn, errLeft
 	}
 
 	dialed, err := p.dial(ctx, n)
@@ -82,10 +82,10 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 
 	p.mu.Unlock()
 	if ok {
-		_ = dialed.Close() // another caller was faster
+		_ = dialed.Close() // Another caller was faster.
 	}
 	if !slices.Contains(p.prune(), n) {
-		return conn, left
+		return conn, errLeft
 	}
 	return conn, nil
 }
@@ -97,7 +97,7 @@ func (p *pool[C]) prune() []Node {
 	nodes := p.nodes()
 	for n, conn := range p.conns {
 		if !slices.Contains(nodes, n) {
-			_ = conn.Close() // nothing depends on it
+			_ = conn.Close() // Nothing depends on this error.
 			delete(p.conns, n)
 		}
 	}
@@ -154,8 +154,8 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn) error {
 	}
 }
 
-// dialPinned returns a native client that reaches only node n. Left to itself, the client would go
-// to the leader.
+// dialPinned returns a native client that reaches only node n. An ordinary client would go to
+// the leader.
 func (l *Load) dialPinned(ctx context.Context, n Node) (*client.Client, error) {
 	addr, err := net.ResolveUDPAddr("udp", n.Native)
 	if err != nil {
@@ -178,8 +178,8 @@ type pinnedSocket struct {
 	only *net.UDPAddr
 }
 
-// bufferedSocket is as much of a UDP socket as QUIC may see. With all its methods, QUIC would send
-// past WriteTo.
+// bufferedSocket is the part of a UDP socket that QUIC may see. Given all the socket's methods,
+// QUIC would bypass WriteTo.
 type bufferedSocket interface {
 	net.PacketConn
 	SetReadBuffer(bytes int) error

@@ -17,7 +17,9 @@
 //	steady.go    the steady writer of a group, the reads that follow it, and reading back
 //	stores.go    a keyspace and a group of kv as that writer sees them
 //	keyspace.go  creating, deleting, compacting and hashing keyspaces
-//	round.go     a round's keyspace, from creation to deletion; its clients are in traffic.go and its watches in watch.go
+//	round.go     a round's keyspace, from creation to deletion
+//	traffic.go   a round's readers and writers
+//	watch.go     a round's watches
 //	tenant.go    a steady writer or a round whose clients move between two clusters
 //	sleeper.go, kv.go, lease.go, lock.go, login.go, epoch.go  one workload each
 package load

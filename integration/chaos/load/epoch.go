@@ -48,7 +48,7 @@ func (l *Load) DiskMayBeLost(node int) (end func()) { return l.epochChecker(node
 func (l *Load) startEpochs(context.Context) error {
 	web := l.cfg.HTTP
 	if web == nil {
-		// the default would obey a proxy
+		// The default transport would obey a proxy.
 		web = &http.Client{Transport: &http.Transport{IdleConnTimeout: refusalTimeout}}
 	}
 
@@ -56,13 +56,10 @@ func (l *Load) startEpochs(context.Context) error {
 		for testbed.Sleep(l.running, epochInterval) {
 			for _, n := range l.cfg.Nodes() {
 				l.tasks.Go(func() {
-					_, _ = l.request(
-						Sample{Workload: Epochs, Group: "group 0", Node: n.ID},
-						time.Second,
-						func(ctx context.Context) error {
-							return l.observeEpoch(ctx, web, n)
-						},
-					)
+					sample := Sample{Workload: Epochs, Group: "group 0", Node: n.ID}
+					_, _ = l.request(sample, time.Second, func(ctx context.Context) error {
+						return l.observeEpoch(ctx, web, n)
+					})
 				})
 			}
 		}
@@ -70,6 +67,7 @@ func (l *Load) startEpochs(context.Context) error {
 	return nil
 }
 
+// observeEpoch reads n's epoch from its status, and has it checked.
 func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error {
 	onResponse := l.epochChecker(n.ID).BeginRequest(n.ID)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.HTTP+"/v1/status?local", nil)

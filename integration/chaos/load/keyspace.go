@@ -20,8 +20,8 @@ import (
 const (
 	// adminTimeout bounds one try to create or delete a keyspace.
 	adminTimeout = 5 * time.Second
-	// compactInterval is the time between the compactions of a long-lived keyspace. Each leaves the
-	// history since the one before.
+	// compactInterval is the time between the compactions of a long-lived keyspace. Each one keeps
+	// the history since the previous one.
 	compactInterval = 20 * time.Second
 )
 
@@ -29,7 +29,7 @@ const (
 type keyspace struct {
 	load *Load
 	name string
-	// nodes returns those that its clients may ask.
+	// nodes returns the nodes that the keyspace's clients may ask.
 	nodes func() []Node
 	conns *pool[*grpc.ClientConn]
 	// asRoot adds to a context what a request needs if Auth is on.
@@ -79,8 +79,8 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 	return k, nil
 }
 
-// deleteKeyspace tries until the keyspace is gone or the run is given up. Keyspaces that stay would
-// in the end stop the rounds.
+// deleteKeyspace retries until the keyspace is gone or the run is abandoned. Leftover keyspaces
+// would pile up and eventually stop the rounds.
 func (l *Load) deleteKeyspace(name string) {
 	var err error
 	for l.pace(l.ctx, retryDelay) {
@@ -109,7 +109,8 @@ func (k *keyspace) connTo(ctx context.Context, n Node) (*grpc.ClientConn, error)
 	return conn, awaitReady(ctx, conn)
 }
 
-// rootConnTo is connTo for a request that needs all rights, and has to use the returned context.
+// rootConnTo is connTo for a request that needs all rights. The request must use the returned
+// context.
 func (k *keyspace) rootConnTo(ctx context.Context, n Node) (context.Context, *grpc.ClientConn, error) {
 	conn, err := k.connTo(ctx, n)
 	if err == nil {
@@ -118,7 +119,7 @@ func (k *keyspace) rootConnTo(ctx context.Context, n Node) (context.Context, *gr
 	return ctx, conn, err
 }
 
-// sender is one request on a connection.
+// sender sends one request on a connection.
 type sender func(context.Context, *grpc.ClientConn) error
 
 // request is Load.request at one node.
@@ -173,7 +174,8 @@ func (l *Load) compactedKeyspace(ctx context.Context, name string) (*keyspace, e
 	return k, err
 }
 
-// keepCompacting keeps the history short. It is no workload, so it makes no samples.
+// keepCompacting compacts the keyspace now and then, to keep its history short. It is not a
+// workload, so it reports no samples.
 func (k *keyspace) keepCompacting() {
 	r := k.load.random("compact", k.name)
 	var earlier int64
@@ -181,7 +183,7 @@ func (k *keyspace) keepCompacting() {
 		n := pick(r, k.nodes())
 		ctx, cancel := context.WithTimeout(k.load.ctx, requestTimeout)
 		if ctx, conn, err := k.rootConnTo(ctx, n); err == nil && earlier > 0 {
-			_, _ = kvOf(conn).Compact(ctx, earlier) // the next one makes up for a failure
+			_, _ = kvOf(conn).Compact(ctx, earlier) // The next compaction makes up for a failure.
 		}
 		earlier, _ = k.revision(ctx, n)
 		cancel()
@@ -204,7 +206,7 @@ func (k *keyspace) compareHashes() {
 			if err != nil {
 				return fmt.Errorf("node %d: %w", n.ID, err)
 			}
-			// a last compaction may have landed in between
+			// A late compaction may have been applied between the two requests.
 			if hashes[n.ID].Compacted != hashes[nodes[0].ID].Compacted {
 				return fmt.Errorf("the nodes have compacted at different revisions: %+v", hashes)
 			}

@@ -15,7 +15,8 @@ import (
 // kvKeys is the number of keys in a round of kv.
 const kvKeys = 4
 
-// kvRound is some fresh keys of kv, and all calls on them.
+// kvRound is one round of the workload KV: a few fresh keys, and the history of all calls on them.
+// Clients use the keys for roundLength, and then each key's history is checked for linearizability.
 type kvRound struct {
 	load  *Load
 	began time.Time
@@ -30,7 +31,9 @@ func (l *Load) startKV(context.Context) error {
 	l.tasks.Go(func() {
 		slots := make(chan struct{}, openRounds)
 		for i := 1; l.pace(l.running, 0); i++ {
-			slots <- struct{}{} // a round that waits for its last reads gives up with the run
+			// This cannot block for ever: a round that waits for its last reads gives up when the
+			// run does.
+			slots <- struct{}{}
 			r := &kvRound{
 				load:  l,
 				began: time.Now(),
@@ -50,7 +53,8 @@ func (l *Load) startKV(context.Context) error {
 	return nil
 }
 
-// play runs a client that is pinned to each node, and two that find the leader by themselves.
+// play runs the round's clients until the round ends: one pinned to each node, and two that find
+// the leader automatically. The zero Node stands for such a client.
 func (r *kvRound) play() {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
@@ -72,40 +76,41 @@ func (r *kvRound) play() {
 }
 
 // call makes and records the call that c describes, at n or, if n is zero, at any node.
-func (r *kvRound) call(n Node, c history.Op) (err error) {
-	l, key, write := r.load, c.Key, c.Kind != history.Get
+func (r *kvRound) call(n Node, op history.Op) (err error) {
+	l, key := r.load, op.Key
+	write := op.Kind != history.Get
 	if write {
-		c.Value = l.value()
+		op.Value = l.value()
 	}
 
 	r.mu.Lock()
-	c.IfRevision = r.known[key]
+	op.IfRevision = r.known[key]
 	r.mu.Unlock()
-	c.Begin = time.Since(r.began)
+	op.Begin = time.Since(r.began)
 	// The timeout is long enough for the client to repeat a write in its session, under a
 	// new leader.
 	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
-	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error {
-		return r.send(ctx, n, &c)
+	op.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error {
+		return r.send(ctx, n, &op)
 	})
-	c.End = time.Since(r.began)
-	if c.Conflict {
-		c.Outcome = history.Refused
+	op.End = time.Since(r.began)
+	if op.Conflict {
+		op.Outcome = history.Refused
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if write || err == nil {
-		r.calls[key] = append(r.calls[key], c)
+		r.calls[key] = append(r.calls[key], op)
 	}
-	if c.Outcome == history.OK {
-		r.known[key] = c.Revision
+	if op.Outcome == history.OK {
+		r.known[key] = op.Revision
 	}
 	return err
 }
 
 // send fills in the answer to c. A conflict is an answer, not an error.
-func (r *kvRound) send(ctx context.Context, n Node, c *history.Op) (err error) {
+func (r *kvRound) send(ctx context.Context, n Node, op *history.Op) (err error) {
 	via := r.load.native
 	if n != (Node{}) {
 		via, err = r.load.pinned.to(ctx, n)
@@ -115,22 +120,22 @@ func (r *kvRound) send(ctx context.Context, n Node, c *history.Op) (err error) {
 	}
 
 	var result client.Result
-	switch key := c.Key; c.Kind {
+	switch key := op.Key; op.Kind {
 	case history.Get:
 		item, err := getItem(ctx, via, key)
-		c.Found, c.Revision = item.Value, item.Revision
+		op.Found, op.Revision = item.Value, item.Revision
 		return err
 	case history.PutIfRevision:
-		result, err = via.PutIf(ctx, []byte(key), []byte(c.Value), client.Revision(c.IfRevision))
+		result, err = via.PutIf(ctx, []byte(key), []byte(op.Value), client.Revision(op.IfRevision))
 	default:
-		result, err = via.Put(ctx, []byte(key), []byte(c.Value))
+		result, err = via.Put(ctx, []byte(key), []byte(op.Value))
 	}
 
 	if conflict, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrPrecondition) {
-		c.Conflict, c.Revision = true, int64(conflict.Revision)
+		op.Conflict, op.Revision = true, int64(conflict.Revision)
 		return nil
 	}
-	c.Revision = int64(result.Revision)
+	op.Revision = int64(result.Revision)
 	return err
 }
 
@@ -151,7 +156,7 @@ func (r *kvRound) verify() {
 		}
 		l.board.Register(r.calls[key])
 		ctx, cancel := context.WithTimeout(l.ctx, refusalTimeout)
-		_, _ = l.native.Delete(ctx, []byte(key)) // a key that stays does no harm
+		_, _ = l.native.Delete(ctx, []byte(key)) // A leftover key does no harm.
 		cancel()
 	}
 }

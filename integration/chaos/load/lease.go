@@ -19,7 +19,7 @@ import (
 const (
 	leaseClients = 2
 	// leasePoll is the mean time between two polls of a lease's key. A lease that ends early by
-	// less may go unnoticed.
+	// less than this may go unnoticed.
 	leasePoll = 200 * time.Millisecond
 )
 
@@ -81,8 +81,8 @@ func (l *Load) startLeases(ctx context.Context) error {
 	return nil
 }
 
-// outliveLease grants a lease with a key, renews it a few times and waits for the key to go. Each
-// request goes to any node.
+// outliveLease grants a lease with a key, renews it a few times, and waits for the key to
+// disappear. It then has the lease's lifetime judged. Each request goes to a random node.
 func (k *keyspace) outliveLease(r *rand.Rand) {
 	l := k.load
 	lease := judge.Lease{Renewed: time.Now()}

@@ -20,7 +20,7 @@ import (
 
 const (
 	defaultRate = 100
-	// roundLength is how long a history grows before it is judged.
+	// roundLength is the length of a round: how long a history grows before it is judged.
 	roundLength = 15 * time.Second
 	// requestTimeout bounds most requests.
 	requestTimeout = 2 * time.Second
@@ -39,8 +39,8 @@ type Load struct {
 	clocks clocks
 	epochs epochs
 
-	// running ends when the clients are to stop, and ctx when even reading back is given up. tasks
-	// are all goroutines.
+	// running ends when the clients are to stop. ctx ends later, when even the final reading back
+	// is abandoned. tasks has all goroutines of the load.
 	running, ctx context.Context
 	stop, cancel context.CancelFunc
 	tasks        sync.WaitGroup
@@ -48,20 +48,20 @@ type Load struct {
 	// The following are set during Start.
 	native    *client.Client // asks any node
 	pinned    *pool[*client.Client]
-	keyspaces []*keyspace // the long-lived ones
+	keyspaces []*keyspace // the long-lived keyspaces
 	readBacks []func()    // what Finish runs once the clients have ended
 
 	mu struct {
 		sync.Mutex
 		resumed  chan struct{} // nil unless the load is quiet
-		since    time.Time     // of the last start or Resume
-		active   time.Duration // before since
+		since    time.Time     // the time of the last Resume
+		active   time.Duration // how long the clients ran before the last Quiet
 		outcomes map[string][3]int
 	}
 }
 
-// workloads says how each workload starts, and which judges it must feed. Refusals need faults, so
-// no workload must produce any.
+// workloads says how each workload starts, and which judges it must give something to check.
+// NothingRefused is not among them, because refusals happen only under faults.
 var workloads = map[Workload]struct {
 	start  func(*Load, context.Context) error
 	judges []judge.Name
@@ -97,7 +97,7 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 		l.mu.outcomes[string(w)] = [3]int{}
 	}
 
-	l.mu.resumed = make(chan struct{}) // no client begins before all are ready
+	l.mu.resumed = make(chan struct{}) // No client begins before all are ready.
 	if err := l.start(ctx); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("start the load: %w", err)
@@ -146,8 +146,8 @@ func (l *Load) Resume() {
 	}
 }
 
-// Failed is closed at the first violation. A stale answer or a lost write is found at once, a wrong
-// history when its round ends.
+// Failed is closed at the first violation. A stale answer or a lost write is found immediately, and
+// a wrong history when its round ends.
 func (l *Load) Failed() <-chan struct{} { return l.board.Failed() }
 
 // Violations returns the violations found so far, up to five of each judge.
@@ -185,7 +185,7 @@ func (l *Load) Close() {
 	}
 	l.pinned.close()
 	if l.native != nil {
-		_ = l.native.Close() // of a socket that nothing uses any more
+		_ = l.native.Close() // Nothing uses the socket any more.
 	}
 }
 
@@ -202,8 +202,8 @@ func (l *Load) rateOf(w Workload) float64 {
 	return 0
 }
 
-// pace waits for d, and then while the load is quiet. It reports whether ctx is still live. Quiet
-// ends when the clients are to stop.
+// pace sleeps for d, and then waits while the load is quiet. The second wait also ends when the
+// clients are to stop. It reports whether ctx is still live.
 func (l *Load) pace(ctx context.Context, d time.Duration) bool {
 	testbed.Sleep(ctx, d)
 	l.mu.Lock()
@@ -219,8 +219,8 @@ func (l *Load) pace(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// awaitRound waits for the length of a round, or until the clients are to stop. Quiet time hardly
-// counts, so a round spans it.
+// awaitRound waits for the length of a round, or until the clients are to stop. Time in which the
+// load is quiet hardly counts, so a round lasts across a quiet period.
 func (l *Load) awaitRound() {
 	for left := roundLength; left > 0 && l.pace(l.running, time.Second); left -= time.Second {
 	}
@@ -258,7 +258,7 @@ func (l *Load) request(s Sample, timeout time.Duration, send func(context.Contex
 	return s.Outcome, err
 }
 
-// value returns a value that no other write of the run has. Among few values, a stale read would
+// value returns a value that no other write of the run has. If values repeated, a stale read would
 // often look right.
 func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
 
@@ -271,7 +271,7 @@ func (l *Load) uniqueName(name string) string {
 // random returns the generator of the client with the given name.
 func (l *Load) random(name ...any) *rand.Rand {
 	h := fnv.New64a()
-	_, _ = fmt.Fprintln(h, name...) // a hash takes everything
+	_, _ = fmt.Fprintln(h, name...) // Writing to a hash never fails.
 	return rand.New(rand.NewPCG(l.cfg.Seed, h.Sum64()))
 }
 
@@ -290,7 +290,7 @@ func jitter(r *rand.Rand, d time.Duration) time.Duration {
 	return d/2 + time.Duration(r.Int64N(int64(d)+1))
 }
 
-// pauseFor returns the mean pause of each of some clients that share a rate.
+// pauseFor returns the mean pause between one client's requests, if that many clients share a rate.
 func pauseFor(clients int, rate float64) time.Duration {
 	return time.Duration(float64(clients) / rate * float64(time.Second))
 }

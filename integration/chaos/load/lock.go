@@ -16,8 +16,8 @@ import (
 
 const (
 	lockClients = 3
-	// lockPause is the mean time between the steps of a client. It holds the lock for two of them,
-	// so the others mostly wait.
+	// lockPause is the mean time between the steps of a client. A client holds the lock for two
+	// steps, so the others mostly wait.
 	lockPause   = 300 * time.Millisecond
 	lockSeconds = 4 // the TTL of the lease of a lock key, which is never renewed
 
@@ -40,8 +40,8 @@ func (l *Load) startLocks(ctx context.Context) error {
 	return nil
 }
 
-// holdLock takes the lock at one node and writes under it at others. Now and then it leaves the
-// lock to the end of its lease.
+// holdLock takes the lock at one node, and writes under it at random nodes. It usually releases the
+// lock by revoking its lease, but now and then lets the lease expire.
 func (k *keyspace) holdLock(r *rand.Rand) {
 	l := k.load
 	n := l.anyNode(r)
@@ -54,7 +54,7 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	}
 
 	var lockKey string
-	// This counts as a read, because the time that it waits for other holders is no latency of
+	// This counts as a read, because the time spent waiting for other holders is not the latency of
 	// a write.
 	_, err = k.request(
 		Sample{Workload: Locks},
@@ -89,8 +89,8 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	}
 }
 
-// writeFenced writes the holder's token if its lock key still exists, and has the
-// transaction judged.
+// writeFenced writes the holder's token to fenceKey if its lock key still exists, and has the
+// transaction judged. The token is the revision that created the lock key.
 func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(lockKey), "=", token)).Then(
@@ -104,14 +104,14 @@ func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 		for _, kv := range got.Responses[0].GetResponseRange().GetKvs() {
 			write.Queue = append(write.Queue, kv.CreateRevision)
 		}
-		// 0 for the first
+		// The first holder finds no previous value, which gives 0.
 		write.Fence, _ = strconv.ParseInt(string(got.Responses[1].GetResponsePut().GetPrevKv().GetValue()), 10, 64)
 		k.load.board.LockedWrite(write)
 		return nil
 	})
 }
 
-// revoke tries once to end a lease, which otherwise ends by itself.
+// revoke tries once to end a lease. If that fails, the lease expires.
 func (k *keyspace) revoke(n Node, lease int64) {
 	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease})

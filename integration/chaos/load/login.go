@@ -23,13 +23,14 @@ const (
 	user, userPrefix, foreignKey = "app", "app/", "other/key"
 	password                     = "for tests only"
 
-	// A token is used for some steps, because a login costs a node tens of milliseconds of a
-	// processor.
+	// A token is used for several steps, because a login costs a node tens of milliseconds of
+	// processor time.
 	loginPause, stepsPerLogin = 500 * time.Millisecond, 8
 	userKeys                  = 64
 )
 
-// logins is the client of the keyspace with Auth on.
+// logins is the client of the workload Logins. It works in a keyspace with Auth on, and checks that
+// a user's token gives exactly that user's rights at every node.
 type logins struct {
 	*keyspace
 	random   *rand.Rand
@@ -57,18 +58,18 @@ func (l *Load) startLogins(ctx context.Context) error {
 	}
 
 	k.asRoot = rootLogin()
-	g := &logins{keyspace: k, random: l.random("logins"), writeLog: l.board.NewWriteLog(k.name)}
+	client := &logins{keyspace: k, random: l.random("logins"), writeLog: l.board.NewWriteLog(k.name)}
 	l.tasks.Go(func() {
 		for l.pace(l.running, loginPause) {
-			g.session()
+			client.session()
 		}
 	})
-	l.readBacks = append(l.readBacks, g.readBack)
+	l.readBacks = append(l.readBacks, client.readBack)
 	return nil
 }
 
-// rootLogin returns a keyspace's asRoot. It keeps a token for a few seconds, which is enough for
-// one task at all nodes.
+// rootLogin returns a function for keyspace.asRoot that logs in as root. The function caches its
+// token for a few seconds, which is enough for one task at all nodes.
 func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error) {
 	type fresh struct {
 		token string
@@ -98,10 +99,10 @@ func withToken(ctx context.Context, token string) context.Context {
 
 // session logs in at one node and uses the token at the others, within the user's rights and
 // beyond them.
-func (g *logins) session() {
-	l := g.load
+func (client *logins) session() {
+	l := client.load
 	var token string
-	err := g.read(Logins, l.anyNode(g.random), func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+	err := client.read(Logins, l.anyNode(client.random), func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		token, err = login(ctx, conn, user, password)
 		return err
 	})
@@ -109,9 +110,9 @@ func (g *logins) session() {
 		return
 	}
 
-	for i := 0; i < stepsPerLogin && l.pace(l.running, jitter(g.random, loginPause)); i++ {
-		g.putAndGet(token)
-		g.mustFail(
+	for i := 0; i < stepsPerLogin && l.pace(l.running, jitter(client.random, loginPause)); i++ {
+		client.putAndGet(token)
+		client.mustFail(
 			"a put outside the user's prefix",
 			rpctypes.ErrPermissionDenied,
 			func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -120,8 +121,8 @@ func (g *logins) session() {
 			},
 		)
 	}
-	if g.random.IntN(4) == 0 && l.pace(l.running, 0) {
-		g.mustFail(
+	if client.random.IntN(4) == 0 && l.pace(l.running, 0) {
+		client.mustFail(
 			"a login with a wrong password",
 			rpctypes.ErrAuthFailed,
 			func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -132,15 +133,16 @@ func (g *logins) session() {
 	}
 }
 
-func (g *logins) putAndGet(token string) {
-	l := g.load
-	key, value := userPrefix+strconv.Itoa(g.random.IntN(userKeys)), l.value()
-	ended := g.writeLog.Put(key, value)
+// putAndGet puts one of the user's keys and reads it back, each at a random node.
+func (client *logins) putAndGet(token string) {
+	l := client.load
+	key, value := userPrefix+strconv.Itoa(client.random.IntN(userKeys)), l.value()
+	ended := client.writeLog.Put(key, value)
 	var revision int64
 	sample := Sample{Workload: Logins, Write: true}
-	outcome, _ := g.request(
+	outcome, _ := client.request(
 		sample,
-		l.anyNode(g.random),
+		l.anyNode(client.random),
 		requestTimeout,
 		func(ctx context.Context, conn *grpc.ClientConn) error {
 			put, err := kvOf(conn).Put(withToken(ctx, token), key, value)
@@ -151,21 +153,21 @@ func (g *logins) putAndGet(token string) {
 		},
 	)
 	ended(outcome, revision)
-	n, began := l.anyNode(g.random), time.Now()
-	_ = g.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+	n, began := l.anyNode(client.random), time.Now()
+	_ = client.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		found, err := itemsOn(withToken(ctx, token), conn, key)
 		if err == nil {
-			g.writeLog.Read(n.ID, began, key, found[key])
+			client.writeLog.Read(n.ID, began, key, found[key])
 		}
 		return err
 	})
 }
 
-// mustFail makes a request that no node may grant. The denial counts as its answer. Any other error
-// may come from a fault.
-func (g *logins) mustFail(what string, denial error, send sender) {
-	n, board := g.load.anyNode(g.random), g.load.board
-	_ = g.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+// mustFail makes a request that no node may grant. The expected denial counts as a success. Any
+// other error may come from a fault, and is not judged.
+func (client *logins) mustFail(what string, denial error, send sender) {
+	n, board := client.load.anyNode(client.random), client.load.board
+	_ = client.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		switch err := send(ctx, conn); {
 		case err == nil:
 			board.Reject(judge.Rights, "node %d granted %s", n.ID, what)
@@ -178,16 +180,16 @@ func (g *logins) mustFail(what string, denial error, send sender) {
 }
 
 // readBack reads the whole keyspace, so the write log also finds a forbidden put that was applied.
-func (g *logins) readBack() {
+func (client *logins) readBack() {
 	began := time.Now()
-	err := retry(g.load.ctx, refusalTimeout, func(ctx context.Context) error {
-		found, err := g.items(ctx, g.load.anyNode(g.random), "", clientv3.WithPrefix())
+	err := retry(client.load.ctx, refusalTimeout, func(ctx context.Context) error {
+		found, err := client.items(ctx, client.load.anyNode(client.random), "", clientv3.WithPrefix())
 		if err == nil {
-			g.writeLog.ReadAll(began, found)
+			client.writeLog.ReadAll(began, found)
 		}
 		return err
 	})
 	if err != nil {
-		g.load.board.Reject(judge.NothingLost, "undecided: read %s back: %v", g.name, err)
+		client.load.board.Reject(judge.NothingLost, "undecided: read %s back: %v", client.name, err)
 	}
 }

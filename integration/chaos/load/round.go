@@ -20,25 +20,26 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// openRounds bounds the rounds that are played, read back, judged or deleted at one time, and so
-// the memory of their histories.
+// openRounds bounds how many rounds are being played, read back, judged or deleted at one time.
+// That bounds the memory of their histories.
 const openRounds = 4
 
-// round is one keyspace from its creation to the check of its history. etcd's model starts from an
-// empty store, so each round needs a new one.
+// round is the life of one keyspace, from its creation to the check of its history. Clients play in
+// it for a while and record all that they see, and etcd's model then judges that history. The model
+// starts from an empty store, so each round needs a new keyspace.
 type round struct {
 	*keyspace
 	began     time.Time // the zero of the history's times
 	streams   identity.Provider
 	revisions *judge.Monotonic
 	logged    atomic.Int64 // the revision up to which seen.Log is complete
-	// seats is the number of writers, of readers and of watchers. rate is the requests per second
-	// of all writers and readers.
+	// seats is the number of writers, and also of readers and of watchers: each seat has one of
+	// each. rate is the requests per second of all writers and readers together.
 	seats int
 	rate  float64
-	// moves keeps compactions out of the history. A standby learns of one only at its next poll,
-	// and until then it answers reads of the compacted revisions, which etcd's model forbids. Those
-	// answers are still checked.
+	// moves is set if the keyspace moves between sites. Compactions are then left out of the
+	// history. A standby learns of a compaction only at its next poll, and until then it answers
+	// reads of compacted revisions, which etcd's model forbids. Those answers are still checked.
 	moves bool
 
 	mu   sync.Mutex
@@ -56,6 +57,8 @@ func (l *Load) startRounds(context.Context) error {
 	return nil
 }
 
+// keepPlayingRounds plays one round after the other. The next round begins as soon as the clients
+// of the last have stopped, while that one is still being judged.
 func (l *Load) keepPlayingRounds() {
 	slots := make(chan struct{}, openRounds)
 	for i := 1; l.pace(l.running, retryDelay); i++ {
@@ -93,7 +96,7 @@ func (l *Load) createKeyspace(name string) bool {
 			adminTimeout,
 			func(ctx context.Context) error {
 				_, err := l.native.CreateKeyspace(ctx, name)
-				if errors.Is(err, client.ErrPrecondition) { // an earlier try may have made it
+				if errors.Is(err, client.ErrPrecondition) { // An earlier try may have created it.
 					list, _ := l.native.Keyspaces(ctx)
 					if slices.ContainsFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == name }) {
 						return nil
@@ -127,7 +130,7 @@ func (r *round) run(await, played func()) {
 	l := r.load
 	defer r.conns.close()
 	r.logged.Store(1)
-	// the model wants to see that the store is empty
+	// The model needs a first read that shows the store empty.
 	if _, err := r.readAll(l.running); err != nil {
 		played()
 		return

@@ -9,14 +9,14 @@ import (
 const (
 	// sleepers is the number of keyspaces that mostly sleep. With several, most nodes lead one.
 	sleepers = 4
-	// sleeperInterval is the mean time between the writes to one. A group falls asleep after two
-	// election timeouts, of a second by default.
+	// sleeperInterval is the mean time between the writes to one such keyspace. A group falls
+	// asleep after two election timeouts, which are a second each by default.
 	sleeperInterval = 6 * time.Second
 )
 
-// startSleepers lets every fault meet some groups that sleep, also while the load is not quiet. The
-// write that wakes one may reach a leader that has been replaced in its sleep, and so may the probe
-// that follows it.
+// startSleepers starts writers that write so rarely that their groups sleep in between. So every
+// fault meets some sleeping groups, even while the load is not quiet. The write that wakes a group
+// may reach a leader that was replaced in its sleep, and so may the reads that follow the write.
 func (l *Load) startSleepers(ctx context.Context) error {
 	for i := range sleepers {
 		k, err := l.longLivedKeyspace(ctx, fmt.Sprintf("sleeper-%d", i+1))
@@ -28,14 +28,14 @@ func (l *Load) startSleepers(ctx context.Context) error {
 	return nil
 }
 
-// writeRarely asks one node after the other until a write is acknowledged, and then leaves the
-// group alone.
+// writeRarely repeats this until the clients are to stop: it asks one node after the other until a
+// write is acknowledged, and then leaves the group alone for about sleeperInterval.
 func (s *steady) writeRarely() {
 	l := s.load
 	r := l.random("sleeper", s.group)
 	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = jitter(r, sleeperInterval) {
-		woken, done := context.WithCancel(l.running)
-		for node := l.anyNode(r); l.pace(woken, 0); node = nodeAfter(s.nodes(), node) {
+		waking, done := context.WithCancel(l.running)
+		for node := l.anyNode(r); l.pace(waking, 0); node = nodeAfter(s.nodes(), node) {
 			i++
 			n, i := node, i
 			l.tasks.Go(func() {
@@ -44,7 +44,7 @@ func (s *steady) writeRarely() {
 					s.probeIfDue(key)
 				}
 			})
-			l.pace(woken, 2*nextNodeAfter)
+			l.pace(waking, 2*nextNodeAfter)
 		}
 		done()
 	}

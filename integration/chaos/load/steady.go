@@ -18,8 +18,8 @@ const (
 	// nextNodeAfter is how long the writer waits for a node before it asks the next. The earlier
 	// write stays under way, so a cluster that is only slow shows no gap.
 	nextNodeAfter = 50 * time.Millisecond
-	// steadyTimeout bounds most of its writes. Every refusalInterval-th one requires a leader, and
-	// waits to be refused.
+	// steadyTimeout bounds most writes of a steady writer. Every refusalInterval-th write instead
+	// requires a leader, and waits long enough to be refused if there is none.
 	steadyTimeout   = time.Second
 	refusalInterval = 8
 
@@ -50,11 +50,11 @@ type store interface {
 // steady writes to one group at a fixed rate, so that the times between its acknowledgements are
 // the gaps in service.
 //
-// It also looks for stale reads. A leader that is cut off or paused acts as leader only for a
-// moment after its successor has begun, and reads at random would mostly miss that. So a probe
-// follows each late acknowledgement, and the first few after a gap: a read of the key just written,
-// at every node at once. No probe waits for another, so a paused node finds some in its queue when
-// it goes on.
+// It also looks for stale reads, with probes. A probe reads the key that was just written, at all
+// nodes concurrently. A leader that is cut off or paused acts as leader only for a moment after its
+// successor has begun, and reads at random times would mostly miss that moment. So a probe follows
+// each late acknowledgement, and the first few after a gap. No probe waits for another, so a paused
+// node finds some in its queue when it resumes.
 type steady struct {
 	load      *Load
 	workload  Workload
@@ -91,6 +91,8 @@ func (s *steady) start() {
 	s.load.tasks.Go(s.keepAuditing)
 }
 
+// keepWriting writes at one node for as long as that answers quickly, and otherwise moves to
+// the next.
 func (s *steady) keepWriting() {
 	l := s.load
 	node := pick(l.random("steady", s.group), s.nodes())
@@ -143,7 +145,8 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	return key, outcome == history.OK
 }
 
-// probeIfDue is called with the key of each acknowledged write.
+// probeIfDue is called with the key of each acknowledged write. If a probe is due, it reads that
+// key at every node.
 func (s *steady) probeIfDue(key string) {
 	now := time.Now()
 	s.mu.Lock()
@@ -152,7 +155,8 @@ func (s *steady) probeIfDue(key string) {
 		s.mu.probesDue = afterGap
 	}
 
-	late := waited > steadyInterval+nextNodeAfter/2 // a hand-over makes no gap, but delays a write
+	// A transfer of leadership makes no gap, but delays a write.
+	late := waited > steadyInterval+nextNodeAfter/2
 	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeInterval
 	s.mu.acknowledged = now
 	if due {
@@ -180,6 +184,7 @@ func (s *steady) probeIfDue(key string) {
 	}
 }
 
+// keepAuditing reads all the writer's keys now and then, and has the result judged.
 func (s *steady) keepAuditing() {
 	l := s.load
 	r := l.random("audit", s.group)

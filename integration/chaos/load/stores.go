@@ -20,9 +20,10 @@ const (
 	secondKeyspace = "steady-2"
 )
 
-// steadyPrefix begins the keys of the steady writers.
+// steadyPrefix returns the prefix of all keys of the steady writers.
 func (l *Load) steadyPrefix() string { return l.uniqueName("steady") + "/" }
 
+// startSteady starts a steady writer in each of the two keyspaces, or in etcd's only one.
 func (l *Load) startSteady(ctx context.Context) error {
 	names := []string{firstKeyspace, secondKeyspace}
 	if l.cfg.Etcd {
@@ -38,7 +39,7 @@ func (l *Load) startSteady(ctx context.Context) error {
 	return nil
 }
 
-// keyspaceStore is a keyspace as a store.
+// keyspaceStore implements store, a steady writer's view of a group, for a keyspace.
 type keyspaceStore struct{ *keyspace }
 
 func (k keyspaceStore) key(i int) string { return k.load.steadyPrefix() + strconv.Itoa(i) }
@@ -99,6 +100,8 @@ func itemsOn(
 // enough for a dozen groups.
 const discoveryKeys = 96
 
+// startSteadyKV starts a steady writer for each group of kv. It finds the groups by putting some
+// keys and noting which group answers.
 func (l *Load) startSteadyKV(ctx context.Context) error {
 	groups := map[wire.GroupID]*groupStore{}
 	for i := range discoveryKeys {
@@ -118,11 +121,11 @@ func (l *Load) startSteadyKV(ctx context.Context) error {
 	return nil
 }
 
-// groupStore is one group of kv as a store.
+// groupStore implements store for one group of kv.
 type groupStore struct {
 	load   *Load
 	prefix string
-	shards [wire.Shards]bool // those known to be the group's
+	shards [wire.Shards]bool // the shards that are known to belong to the group
 }
 
 // key tries suffixes until the key falls into the group.

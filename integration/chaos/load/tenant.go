@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// A round that moves lasts only for a few switches, so it has few clients with many requests each.
-// Some of those then meet the pause.
+// A round that moves between sites lasts only for a few switches. It has few clients with many
+// requests each, so that some requests meet the pause of a switch.
 const (
 	tenantSeats = 2
 	tenantRate  = 40
@@ -19,7 +19,7 @@ type Tenant struct {
 	keyspace *keyspace
 	site     atomic.Pointer[func() []Node]
 
-	// A steady tenant has a writer, and a round has the rest.
+	// A steady tenant has only writer. A round has only end and judged.
 	writer *steady
 	end    context.CancelFunc
 	judged chan struct{}
@@ -44,8 +44,8 @@ func (l *Load) StartSteadyTenant(name string, site func() []Node) *Tenant {
 	return t
 }
 
-// StartRoundTenant starts a round in an empty keyspace, which lasts until EndRound. Its model knows
-// no loss, so all its switches must be planned.
+// StartRoundTenant starts a round in an empty keyspace. The round lasts until EndRound. Etcd's
+// model allows no lost writes, so all switches of the keyspace must be planned ones.
 func (l *Load) StartRoundTenant(name string, site func() []Node) *Tenant {
 	t := l.newTenant(name, site)
 	r := l.newRound(t.keyspace)

@@ -23,7 +23,8 @@ var (
 	roundPrefixes = []string{roundPrefix, roundPrefix, "/r/pods/", "/r/nodes/", "/r/pods/a"}
 )
 
-// deletedKey is put beside each delete, so that the log tells which request made it.
+// deletedKey is put in the same transaction as a delete, with a unique value. The round's log then
+// shows which request made the delete.
 const deletedKey = "/r/deleted"
 
 // actor is one client of a round, pinned to a node. It makes one request at a time and records it
@@ -46,10 +47,12 @@ func (r *round) newActor(role string, seat int, n Node) *actor {
 	}
 }
 
+// repeat calls act with random pauses until ctx ends, and then submits the actor's history.
 func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
 	defer a.submitHistory()
 	for a.round.load.pace(ctx, jitter(a.random, pause)) {
-		// it has left, or the clients have moved
+		// Choose another node if the actor's has left, or if the clients have moved to the
+		// other site.
 		if nodes := a.round.nodes(); !slices.Contains(nodes, a.node) {
 			a.node = pick(a.random, nodes)
 		}
@@ -91,7 +94,9 @@ func (a *actor) read() {
 // over two keys.
 func (a *actor) write() {
 	i := a.random.IntN(len(roundKeys))
-	key, other := roundKeys[i], roundKeys[(i+1+a.random.IntN(len(roundKeys)-1))%len(roundKeys)]
+	distance := 1 + a.random.IntN(len(roundKeys)-1)
+	key := roundKeys[i]
+	other := roundKeys[(i+distance)%len(roundKeys)]
 	unchanged := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", a.known[key])}
 	get := []clientv3.Op{clientv3.OpGet(key)}
 	put := func(key string) clientv3.Op { return clientv3.OpPut(key, a.round.load.value()) }
@@ -195,10 +200,11 @@ func (a *actor) learn() {
 	}
 }
 
-// send makes a request that may put values, and records them if it is refused. Some writes wait
-// long enough for that.
+// send makes a request that may put the given values, and records the values as refused if it is
+// refused. One write in four requires a leader, and waits long enough to be refused.
 func (a *actor) send(values []string, send sender) (history.Outcome, error) {
-	timeout, needsLeader := steadyTimeout, len(values) > 0 && a.random.IntN(4) == 0
+	needsLeader := len(values) > 0 && a.random.IntN(4) == 0
+	timeout := steadyTimeout
 	if needsLeader {
 		timeout = refusalTimeout
 	}
@@ -218,9 +224,9 @@ func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	return outcome, err
 }
 
-// compact compacts, at any node, some of what the round's log already has. Each try names a higher
-// revision than the one before, so no answer depends on whether an unanswered compaction was
-// applied.
+// compact compacts, at a random node, up to a revision that the round's log already has. Each try
+// names a higher revision than the one before, so no answer depends on whether an unanswered
+// compaction was applied.
 func (a *actor) compact() {
 	revision := a.round.logged.Load() - a.random.Int64N(40)
 	if revision <= a.compacted {

@@ -11,20 +11,21 @@ import (
 )
 
 const (
-	// watchSteps is the most requests for progress on one watch. Quiet delays them, so a watch
-	// outlasts its group's sleep.
+	// watchSteps bounds the number of progress requests on one watch, after which the watch ends.
+	// Load.Quiet delays those requests, so a watch lasts across its group's sleep.
 	watchSteps = 20
-	// progressInterval is the mean time between requests for progress. The answer shows an event
-	// that was dropped with none after it.
+	// progressInterval is the mean time between progress requests. Their answers reveal a dropped
+	// event even if no later event follows it.
 	progressInterval = 400 * time.Millisecond
 	// logSilence is how long the watch of all keys waits for an event before it goes on at
 	// another node.
 	logSilence = time.Second
 )
 
-// listAndWatch does as Kubernetes: it lists a prefix, and watches from the revision after the list.
-// Some watches begin earlier, so that they read from the history or meet a compaction. So does one
-// whose list has failed, at a node that may have no leader.
+// listAndWatch lists a prefix and watches it from the revision after the list, as Kubernetes does.
+// It records the watch for the round's judges. Some watches begin earlier, so that they read from
+// the history or meet a compaction. A watch also begins earlier if the list has failed, at a node
+// that may have no leader.
 func (a *actor) listAndWatch(ctx context.Context) {
 	r := a.round
 	w := check.Watch{Prefix: pick(a.random, roundPrefixes), Start: max(1, r.logged.Load()-a.random.Int64N(100))}
@@ -70,8 +71,8 @@ func (a *actor) listAndWatch(ctx context.Context) {
 	r.seen.Watches = append(r.seen.Watches, w)
 }
 
-// watch begins w at n. It uses a bare stream, because etcd's client would hide where one ends and
-// the next begins.
+// watch begins w at n. It uses a bare gRPC stream, because etcd's client would hide where one
+// stream ends and the next begins.
 func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_WatchClient, error) {
 	conn, err := r.connTo(ctx, n)
 	if err != nil {
@@ -93,13 +94,15 @@ func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_Watc
 // keepLog collects every event of the round. It resumes at the next node whenever a stream ends
 // or stalls.
 func (r *round) keepLog(ctx context.Context) {
-	for n := pick(
-		r.load.random(r.name, "log"), r.nodes(),
-	); r.load.pace(ctx, nextNodeAfter); n = nodeAfter(r.nodes(), n) {
+	n := pick(r.load.random(r.name, "log"), r.nodes())
+	for r.load.pace(ctx, nextNodeAfter) {
 		r.logAt(ctx, n)
+		n = nodeAfter(r.nodes(), n)
 	}
 }
 
+// logAt watches all keys at n, and appends the events to the round's log until the stream ends
+// or stalls.
 func (r *round) logAt(ctx context.Context, n Node) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

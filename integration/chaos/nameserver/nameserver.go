@@ -59,7 +59,8 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("start a name server: %w", err), servers.Close())
 		}
-		servers, settings = append(servers, s), settings+fmt.Sprintln("nameserver", place.Addr())
+		servers = append(servers, s)
+		settings += fmt.Sprintln("nameserver", place.Addr())
 	}
 
 	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the
@@ -112,11 +113,12 @@ func (s *Server) serve() {
 		if s.Silent.Load() {
 			s.Dropped.Add(1)
 		} else if reply, err := answer(packet[:size]); err == nil {
-			_, _ = s.conn.WriteTo(reply, from) // the resolver asks again
+			_, _ = s.conn.WriteTo(reply, from) // If this fails, the resolver asks again.
 		}
 	}
 }
 
+// answer returns the reply to one DNS query. The address is read from the name itself: see Name.
 func answer(packet []byte) ([]byte, error) {
 	var parser dnsmessage.Parser
 	header, err := parser.Start(packet)

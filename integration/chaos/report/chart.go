@@ -26,7 +26,8 @@ func (t *timeline) charts(samples *Samples) {
 		columns = append(columns, column)
 		succeeded = append(succeeded, float64(sum.succeeded)/length)
 		failed = append(failed, float64(sum.failed)/length)
-		median, p99 = append(median, sum.quantile(0.5).Seconds()), append(p99, sum.quantile(0.99).Seconds())
+		median = append(median, sum.quantile(0.5).Seconds())
+		p99 = append(p99, sum.quantile(0.99).Seconds())
 	}
 
 	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))
@@ -88,11 +89,13 @@ func (t *timeline) latencyChart(values []float64) scale {
 	return y
 }
 
+// level draws a horizontal grid line with its label.
 func (t *timeline) level(name string, y float64) {
 	t.rule(y)
 	t.write("level", name, plotLeft-8, y+3.5)
 }
 
+// area draws the values as a filled step chart.
 func (t *timeline) area(class string, columns []span, values []float64, y scale) {
 	var path strings.Builder
 	fmt.Fprintf(&path, "M%g %g", plotLeft, y(0))

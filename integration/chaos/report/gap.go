@@ -23,7 +23,8 @@ const (
 type Gap struct {
 	Group      string
 	Start, End time.Duration
-	// the load stopped before a write was acknowledged, so the group may have been out for longer
+	// Open is set if the load stopped before a write was acknowledged, so the group may have been
+	// unavailable for longer.
 	Open bool
 
 	// Causes are indexes into Run.Faults: the faults that were active when the gap started or began
@@ -61,6 +62,8 @@ func (r Run) faultsDuring(s span) (indexes []int) {
 
 func (f Fault) end() time.Duration { return max(f.Start, f.End) }
 
+// gaps returns the gaps of all groups, without their causes. A gap is a part of a silence, a
+// stretch without an acknowledgement, in which some client was trying to write.
 func (s *Samples) gaps() (gaps []Gap) {
 	if s == nil {
 		return nil

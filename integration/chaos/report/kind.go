@@ -15,11 +15,11 @@ type Kind struct {
 	Family Family
 
 	Count  int // faults injected
-	Loaded int // those that met writes; only they count below
-	Gaps   int // those that caused a gap
-	Shared int // those whose gap had another cause too
+	Loaded int // faults that met writes; the other fields count only these
+	Gaps   int // faults that caused a gap
+	Shared int // faults whose gap had another cause too
 
-	Median, Worst time.Duration // of an even number, the median is the higher of the middle two
+	Median, Worst time.Duration // for an even count, the median is the higher of the middle two
 }
 
 // Kinds returns a row for each kind of fault, by family and name.

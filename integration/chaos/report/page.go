@@ -19,8 +19,8 @@ const (
 	closeUps      = 3
 
 	longestShown = 8    // outages that are listed without a click
-	maxOutages   = 1500 // on a busy machine there is a short one every second
-	namesShown   = 4    // of the groups or causes of one outage
+	maxOutages   = 1500 // a busy machine has a short outage every second
+	namesShown   = 4    // groups or causes that are named for one outage
 )
 
 //go:embed page.html
@@ -58,7 +58,7 @@ type kindRow struct {
 // An outage is a row of the list of gaps. One fault often stops many groups, so gaps that overlap
 // and have the same causes are one.
 type outage struct {
-	Gap    // the longest
+	Gap    // the longest of the gaps
 	during span
 	groups []string
 
@@ -109,6 +109,7 @@ func (r Run) page() page {
 		p.Legend[len(p.Legend)-1].Count += k.Count
 	}
 
+	// List the outages. If there are too many, keep the longest.
 	longest := slices.Clone(p.Outages)
 	slices.SortStableFunc(longest, func(a, b outage) int {
 		return cmp.Compare(b.Length(), a.Length())
@@ -125,6 +126,7 @@ func (r Run) page() page {
 		})
 	}
 
+	// Draw the whole run, and for a long run close-ups of its longest outages.
 	p.Timelines = []*timeline{r.timeline(whole, p.Outages)}
 	for _, o := range longest {
 		if whole.to <= closeUpAbove || len(p.Timelines) > closeUps {
@@ -152,9 +154,9 @@ func (r Run) length() time.Duration {
 
 func (s span) overlaps(other span) bool { return s.from <= other.to && other.from <= s.to }
 
-// outages joins gaps, which are sorted by start.
+// outages joins the gaps into outages. The gaps must be sorted by start.
 func (r Run) outages(gaps []Gap) (outages []outage) {
-	latest := map[string]int{} // by causes
+	latest := map[string]int{} // the index of the latest outage for each set of causes
 	for _, g := range gaps {
 		causes := fmt.Sprint(g.Causes)
 		i, ok := latest[causes]
@@ -177,18 +179,18 @@ func (r Run) outages(gaps []Gap) (outages []outage) {
 			o.Lasted = "≥ " + o.Lasted
 		}
 		slices.Sort(o.groups)
-		o.Groups = some(slices.Compact(o.groups), ", ")
+		o.Groups = joinFew(slices.Compact(o.groups), ", ")
 		var causes []string
 		for _, c := range o.Causes {
 			causes = append(causes, r.Faults[c].name())
 		}
-		o.Cause = cmp.Or(some(causes, " + "), "no fault")
+		o.Cause = cmp.Or(joinFew(causes, " + "), "no fault")
 	}
 	return outages
 }
 
-// some joins the first few names.
-func some(names []string, separator string) string {
+// joinFew joins the first few names, and counts the rest.
+func joinFew(names []string, separator string) string {
 	if len(names) <= namesShown {
 		return strings.Join(names, separator)
 	}

@@ -60,7 +60,8 @@ const (
 type Fault struct {
 	Kind   string // such as "kill leader"; each kind is a row of the table
 	Family Family
-	// the lanes that show it; without any, it is in the lane of the cluster
+	// Nodes are the nodes in whose lanes the fault is drawn. Without any, it is in the lane of the
+	// cluster.
 	Nodes      []int
 	Start, End time.Duration // End is when it was healed; a fault of one moment may leave it 0
 	Detail     string        // for the tooltip
@@ -80,6 +81,7 @@ type Op struct {
 	Group      string // operations without a group count for the charts, but not for gaps
 	Start, End time.Duration
 	Write      bool
-	// refused, or the outcome is unknown; a transaction whose comparison was false has not failed
+	// Failed is set if the operation was refused or its outcome is unknown. A transaction whose
+	// comparison was false has not failed.
 	Failed bool
 }

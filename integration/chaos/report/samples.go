@@ -31,10 +31,11 @@ type Samples struct {
 	groups map[string]*writes
 }
 
+// bin sums up the operations that ended within one binWidth.
 type bin struct {
 	succeeded, failed int
 	writing           bool            // a write to a group was under way
-	latencies         [classes]uint32 // of those that succeeded
+	latencies         [classes]uint32 // counts of the successes, by class of latency
 }
 
 // writes holds what is needed to find the gaps of one group.
@@ -48,7 +49,7 @@ type span struct{ from, to time.Duration }
 // Add counts an operation.
 func (s *Samples) Add(op Op) {
 	op.Start = max(op.Start, 0)
-	op.End = max(op.End, op.Start, 1) // an acknowledgement at 0 would look like none
+	op.End = max(op.End, op.Start, 1) // An acknowledgement at 0 would look like none.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -99,7 +100,7 @@ func (w *writes) add(op Op) {
 	w.waits = append(w.waits, span{op.Start, op.End})
 }
 
-// grown returns s with at least the index i.
+// grown returns s, extended with zero values if needed so that i is a valid index.
 func grown[T any](s []T, i int) []T {
 	if i < len(s) {
 		return s
@@ -107,6 +108,7 @@ func grown[T any](s []T, i int) []T {
 	return append(s, make([]T, i+1-len(s))...)
 }
 
+// class returns the index of a latency in bin.latencies.
 func class(latency time.Duration) int {
 	return min(int(math.Log2(float64(max(latency, minLatency))/float64(minLatency))*classesPerDoubling), classes-1)
 }
@@ -131,8 +133,8 @@ func (s *Samples) sum(during span) (sum bin) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := int((during.from + binWidth - 1) / binWidth); time.Duration(i)*binWidth < during.to &&
-		i < len(s.bins); i++ {
+	first := int((during.from + binWidth - 1) / binWidth)
+	for i := first; i < len(s.bins) && time.Duration(i)*binWidth < during.to; i++ {
 		b := &s.bins[i]
 		sum.succeeded += b.succeeded
 		sum.failed += b.failed

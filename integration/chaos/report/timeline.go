@@ -43,6 +43,7 @@ type text struct {
 	X, Y        float64
 }
 
+// timeline draws the part of the run that lies in window.
 func (r Run) timeline(window span, outages []outage) *timeline {
 	t := &timeline{window: window, Height: 16}
 	t.faults(r.Faults)
@@ -50,9 +51,9 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 	t.gaps(outages)
 	t.charts(r.Samples)
 	t.axis()
-	// a busy machine has so many shorter gaps that their stripes hide the rest
+	// A busy machine has so many shorter gaps that shading them would hide the rest.
 	const minShaded = 500 * time.Millisecond
-	// one path, so that it is no darker where outages overlap
+	// All shading is one path, so that it is no darker where outages overlap.
 	shade := shape{Class: "shade"}
 	for _, o := range outages {
 		if !t.dense() && o.Length() >= minShaded && window.overlaps(o.during) {
@@ -67,6 +68,7 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 // dense reports whether a fault of a few seconds is too narrow for a label.
 func (t *timeline) dense() bool { return t.window.to-t.window.from > closeUpAbove }
 
+// x returns the horizontal position of a time, clamped to the plot.
 func (t *timeline) x(at time.Duration) float64 {
 	share := float64(at-t.window.from) / float64(t.window.to-t.window.from)
 	return tenths(plotLeft + min(max(share, 0), 1)*(plotRight-plotLeft))
@@ -112,6 +114,7 @@ func shorten(s string, letters int) string {
 	return s
 }
 
+// rule draws a horizontal grid line.
 func (t *timeline) rule(y float64) {
 	t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g %gH%g", plotLeft, tenths(y), plotRight)})
 }
@@ -130,6 +133,7 @@ func (t *timeline) lane(name string, height float64) (top float64) {
 	return top
 }
 
+// axis draws the time axis, with the smallest round step that gives at most maxTicks intervals.
 func (t *timeline) axis() {
 	var step time.Duration
 	for _, s := range []time.Duration{1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 86400} {
@@ -145,12 +149,12 @@ func (t *timeline) axis() {
 	}
 }
 
+// faults draws a lane of faults for each node, and one for the faults without a node.
 func (t *timeline) faults(faults []Fault) {
 	const cluster = math.MaxInt // the last lane
 	byNode := map[int][]Fault{}
-	for _, f := range slices.SortedStableFunc(slices.Values(faults), func(a, b Fault) int {
-		return cmp.Compare(a.Start, b.Start)
-	}) {
+	byStart := func(a, b Fault) int { return cmp.Compare(a.Start, b.Start) }
+	for _, f := range slices.SortedStableFunc(slices.Values(faults), byStart) {
 		if !t.window.overlaps(span{f.Start, f.end()}) {
 			continue
 		}
@@ -205,7 +209,7 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 // rows gives each fault of a lane the first row that is free. In a dense picture each family has a
 // row, or the colours would mix.
 func (t *timeline) rows(faults []Fault) (rows []int) {
-	var taken []float64 // for each row, up to which x
+	var taken []float64 // for each row, the x up to which it is taken
 	for _, f := range faults {
 		if t.dense() {
 			rows = append(rows, f.Family.rank())
@@ -222,6 +226,7 @@ func (t *timeline) rows(faults []Fault) (rows []int) {
 	return rows
 }
 
+// leaders draws a lane for each group, with a bar for each of its leaders.
 func (t *timeline) leaders(leaders []Leader) {
 	var groups []string
 	byGroup := map[string][]Leader{}
@@ -258,7 +263,8 @@ func (t *timeline) leaders(leaders []Leader) {
 	}
 }
 
-// gaps draws each outage as high as it is long, since in a dense picture all are equally narrow.
+// gaps draws a bar for each outage. Its height shows the outage's length, since in a dense picture
+// all bars are equally narrow.
 func (t *timeline) gaps(outages []outage) {
 	outages = slices.DeleteFunc(slices.Clone(outages), func(o outage) bool {
 		return !t.window.overlaps(span{o.Start, o.End})

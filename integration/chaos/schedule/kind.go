@@ -24,7 +24,7 @@ const (
 	OneWay    Kind = "one-way"
 	Bridge    Kind = "bridge"
 	Flap      Kind = "flap"
-	// a leader is paused and cut off, and goes on while it is still cut off
+	// PauseCut pauses a leader and cuts it off. The leader resumes while it is still cut off.
 	PauseCut  Kind = "pause-cut"
 	Loss      Kind = "loss"
 	Delay     Kind = "delay"
@@ -39,8 +39,8 @@ const (
 	EIO         Kind = "eio"
 	FlipBit     Kind = "flip-bit"
 	CutFile     Kind = "cut-file"
-	// a replica must catch up under writes; a run that has it also slows the syncs of some
-	// other steps
+	// SlowSyncs makes a replica catch up under writes on slow disks. A run that has this kind also
+	// slows the syncs of some other steps.
 	SlowSyncs Kind = "slow-syncs"
 	Rot       Kind = "rot"        // a bit flips below the page cache
 	DamageAll Kind = "damage-all" // every replica of the large keyspace loses other records
@@ -62,9 +62,9 @@ const (
 	KillZone Kind = "kill-zone" // the nodes of rank 0's zone
 	DeadNode Kind = "dead-node" // a node stays down until the cluster has replaced it
 
-	// group 0 loses its majority, and some keyspace keeps its own
+	// CatalogDown takes the majority from group 0, while some keyspace keeps its own.
 	CatalogDown Kind = "catalog-down"
-	// in a run that has it, the nodes know each other by name
+	// In a run with DeadNameServer, the nodes know each other by name.
 	DeadNameServer Kind = "dead-name-server"
 	CrashLoop      Kind = "crash-loop"  // a node is killed a few seconds after each start
 	ColdLogins     Kind = "cold-logins" // all nodes restart under many clients with passwords
@@ -72,19 +72,20 @@ const (
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
-	// a run that has it keeps a continuous backup, and restores from it at the end
+	// A run with BucketDown or BucketLoses keeps a continuous backup, and restores from it at
+	// the end.
 	BucketDown  Kind = "bucket-down"
-	BucketLoses Kind = "bucket-loses" // the same holds for this one
+	BucketLoses Kind = "bucket-loses" // the bucket loses objects
 	LargeWrite  Kind = "large-write"
 
 	// In a run with one of these, a tenant lives at the cluster or at another site, and the other
 	// side follows it. Each but CutSites leaves the tenant at the side that was its standby.
 	Switch Kind = "switch" // the tenant moves there, back and there again
-	// the same, and the standby's leader dies at a named step of the first move
+	// CrashSwitch is like Switch, but the standby's leader dies at a named step of the first move.
 	CrashSwitch Kind = "crash-switch"
-	// the standby is promoted while all nodes of the source are down
+	// SourceKilled promotes the standby while all nodes of the source are down.
 	SourceKilled Kind = "source-killed"
-	// the standby is promoted while the source serves on behind a partition
+	// SourceCutOff promotes the standby while the source keeps serving behind a partition.
 	SourceCutOff Kind = "source-cut-off"
 	CutSites     Kind = "cut-sites"
 
@@ -138,7 +139,8 @@ const (
 const (
 	LargeBatch = "batch" // one short command whose changes do not fit in memory
 	ManyKeys   = "keys"  // thousands of keys are put, read and deleted at once
-	// all values are put again, which leads to a rewrite of the file and a new base
+	// Overwrite puts all values again, which leads to a rewrite of the file and a new base in
+	// the backup.
 	Overwrite = "overwrite"
 )
 
@@ -163,7 +165,7 @@ type class int
 const (
 	mild    class = iota // goes with anything
 	cuts                 // cuts links; one in a step
-	stops                // stops a node, or may: the node is this fault's alone
+	stops                // stops a node, or may; no other such fault gets that node
 	destroy              // loses data: the docs let no other node be stopped until that is repaired
 	moves                // changes the members: one in a step
 )
@@ -183,6 +185,8 @@ type traits struct {
 
 var files = []string{CatalogFile, LogFile, JournalFile, SnapshotFile, KeyspaceFile, RecordFile}
 
+// table has the traits of all kinds. Its columns are kind, family, class, weight, shortest and
+// longest duration, and variants.
 var table = []traits{
 	{Kill, "process", stops, 30, 0.1, 3, nil},
 	{KillMajority, "process", stops, 4, 0.1, 2, nil},

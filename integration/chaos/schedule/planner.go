@@ -9,11 +9,16 @@ import (
 // reported are the faults that status and health must report.
 var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 
-// runAlone are the faults whose judges wait for the cluster's own repair, which another fault could
-// hold up or stand in for.
+// runAlone are the faults that get a step of their own. Their judges wait for the cluster's own
+// repair, which another fault could delay or make unnecessary.
 var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
-// planner makes one step after the other.
+// planner makes the steps of a schedule, one after the other. It deals their faults from a shuffled
+// deck, in which each kind occurs as often as its weight says. A kind that does not fit into a step
+// stays in the deck for a later one.
+//
+// Faults name nodes by rank. The driver ranks the members before each step, and rank 0 is the node
+// that the step aims at.
 type planner struct {
 	Config
 	rand *rand.Rand
@@ -27,7 +32,7 @@ type planner struct {
 	turns map[Kind]int
 }
 
-// step returns the next step. It reports false if the kinds make none.
+// step returns the next step. It reports false if the configured kinds yield no step.
 func (p *planner) step() (Step, bool) {
 	s := Step{Members: p.members, AtLeader: p.chance(2, 3), Seed: p.rand.Uint64()}
 	if p.old > 0 {
@@ -43,12 +48,13 @@ func (p *planner) step() (Step, bool) {
 	want := 1
 	switch {
 	case p.Alone:
-	case p.deck[0].Switches(): // a switch is worth its time only under other faults
+	case p.deck[0].Switches(): // A switch is worth its time only under other faults.
 		want = maxFaults
 	case p.chance(3, 4):
 		want = 3 + p.rand.IntN(maxFaults-2)
 	case p.chance(1, 2):
-		// status is judged only on a lone fault of a reported kind, so one of those comes first
+		// Status is judged only on a lone fault of a reported kind, so move such a kind to the top
+		// of the deck.
 		i := max(0, slices.Index(p.deck, reported[p.rand.IntN(len(reported))]))
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
@@ -63,7 +69,7 @@ func (p *planner) step() (Step, bool) {
 
 	first := s.Faults[0].Kind
 	if first.Switches() && !p.Alone && slices.Contains(p.Kinds, CutSites) && p.chance(1, 3) {
-		p.add(&s, CutSites) // the deck alone would seldom bring the two together
+		p.add(&s, CutSites) // The deck alone would seldom combine the two.
 	}
 
 	s.AtLeader = s.AtLeader || p.Alone || first == PauseCut || first == CrashSwitch
@@ -79,7 +85,7 @@ func (p *planner) step() (Step, bool) {
 // only kills to them: the released versions have bugs that have been fixed since.
 func (p *planner) upgrade(s Step) Step {
 	p.old--
-	s.AtLeader = false // the driver ranks a node of the old version first
+	s.AtLeader = false // The driver gives rank 0 to a node of the old version.
 	s.Faults = []Fault{{Kind: Upgrade, Ranks: []int{0}}}
 	if !p.Alone && slices.Contains(p.Kinds, Kill) && p.chance(1, 2) {
 		p.add(&s, Kill)
@@ -87,22 +93,24 @@ func (p *planner) upgrade(s Step) Step {
 	return s
 }
 
+// shuffle refills the deck.
 func (p *planner) shuffle() {
 	for _, k := range p.Kinds {
 		weight := k.traits().weight
-		if p.Alone { // a table of gaps needs as many of one kind as of another
+		if p.Alone { // A table of gaps needs equally many faults of each kind.
 			weight = min(weight, 1)
 		}
 		p.deck = append(p.deck, slices.Repeat([]Kind{k}, weight)...)
 	}
 	p.rand.Shuffle(len(p.deck), func(i, j int) { p.deck[i], p.deck[j] = p.deck[j], p.deck[i] })
-	// even a short run has one
+	// The first switch goes to the top, so that even a short run has one.
 	if i := slices.Index(p.deck, Switch); i >= 0 && p.turns[Switch] == 0 {
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
 }
 
-// add adds a fault of kind k to s, if it goes with those that are there. The first always does.
+// add adds a fault of kind k to s, and reports whether that fits with the faults that s has
+// already. The first fault of a step always fits.
 func (p *planner) add(s *Step, k Kind) bool {
 	k = p.possible(k)
 	if slices.ContainsFunc(s.Faults, func(f Fault) bool { return clash(f.Kind, k) }) {
@@ -121,7 +129,8 @@ func (p *planner) add(s *Step, k Kind) bool {
 		return false
 	}
 
-	// a switch is over so soon that it would otherwise miss the other faults
+	// Later faults begin with a delay. So does a switch, which is over so soon that it would
+	// otherwise miss the other faults.
 	if len(s.Faults) > 0 || k == Switch && !p.Alone {
 		f.After = p.between(0, stagger.Seconds())
 	}
@@ -135,12 +144,14 @@ func (p *planner) add(s *Step, k Kind) bool {
 	case Leave:
 		p.members--
 	}
-	p.away = p.away != k.Switches()
+	if k.Switches() {
+		p.away = !p.away
+	}
 	return true
 }
 
-// possible replaces a change of members that the size of the cluster does not allow by the one that
-// makes way for it.
+// possible returns k, unless k is a change of members that the size of the cluster does not allow.
+// It then returns the join or leave that makes k possible later.
 func (p *planner) possible(k Kind) Kind {
 	switch {
 	case k == Join && p.members > p.Nodes:
@@ -153,34 +164,35 @@ func (p *planner) possible(k Kind) Kind {
 
 // clash reports whether a step that has a fault of kind a cannot take one of kind b.
 func clash(a, b Kind) bool {
-	x, y := a.traits().class, b.traits().class
+	classA, classB := a.traits().class, b.traits().class
 	switch {
-	case b.Family() == "crash": // it comes first, because rank 0 is chosen to pass the point
+	case b.Family() == "crash":
+		// A crash must come first, because rank 0 is chosen to reach its crash point.
 		return true
-	case b.Switches(): // it comes first too, because rank 0 is chosen to lead the tenant
+	case b.Switches(): // A switch must come first, because rank 0 is chosen to lead its tenant.
 		return true
-	case a.losesSource() && y == moves:
-		// the loss must cover all members, and the link must name them
+	case a.losesSource() && classB == moves:
+		// The loss of the source must cover all members, and the link must name them all.
 		return true
 	case a == PauseCut, b == PauseCut:
-		// it tests something only if the others can replace the leader meanwhile
+		// PauseCut tests something only if the other nodes can replace the leader meanwhile.
 		return true
 	case a.Family() == "placement", b.Family() == "placement":
-		// the others must go on serving, which is judged
+		// The other nodes must go on serving, which is judged.
 		return true
 	case slices.Contains(runAlone, a), slices.Contains(runAlone, b):
 		return true
-	case (a == ImportKeyspace || a.Switches()) && y == destroy, b == ImportKeyspace && x == destroy:
-		// for a moment, an import or a new standby has one copy
+	case (a == ImportKeyspace || a.Switches()) && classB == destroy, b == ImportKeyspace && classA == destroy:
+		// For a moment, an import or a new standby has only one copy.
 		return true
-	case x == mild || y == mild:
+	case classA == mild || classB == mild:
 		return a == b || a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces")
-	case x == cuts || y == cuts:
-		return x == y
-	case x == destroy || y == destroy:
+	case classA == cuts || classB == cuts:
+		return classA == classB
+	case classA == destroy || classB == destroy:
 		return true
 	}
-	return x == moves && y == moves
+	return classA == moves && classB == moves
 }
 
 // ranks chooses the nodes of f. It reports false if the other faults of s have left too few.
@@ -189,7 +201,8 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	for i := range all {
 		all[i] = i
 	}
-	if len(s.Faults) > 0 && p.chance(1, 2) { // otherwise it hits rank 0 too, if it may
+	// Without the shuffle, this fault hits rank 0 too, if it may.
+	if len(s.Faults) > 0 && p.chance(1, 2) {
 		p.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	}
 
@@ -198,7 +211,7 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 		f.Kind.Family() == "keyspaces":
 		return nil, true
 	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.away, f.Kind == CrashSwitch && !p.away:
-		return nil, true // what they stop, if anything, is at the other site
+		return nil, true // If these stop a node, it is at the other site.
 	case f.Kind == CutSites && f.Variant != SomeNodes:
 		return all, true
 	case f.Kind == Bridge:
@@ -211,6 +224,7 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 		return all[:1], true
 	}
 
+	// The remaining kinds need nodes that no other fault of the step stops.
 	killable := s.Members
 	if p.Spare {
 		killable--
@@ -233,7 +247,7 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	return free[:min(n, len(free))], n <= len(free)
 }
 
-// taken reports whether a fault of s has the node of that rank to itself.
+// taken reports whether a fault of s has exclusive use of the node with that rank.
 func (s *Step) taken(rank int) bool {
 	return slices.ContainsFunc(s.Faults, func(f Fault) bool {
 		return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank)

@@ -84,35 +84,35 @@ const (
 	stagger = 2 * time.Second
 	// maxFaults bounds the faults that a step takes from the deck.
 	maxFaults = 6
-	// outageInterval says which steps are outages. It is above the number of steps that an
+	// Every outageInterval-th step is an outage. The interval exceeds the number of steps that an
 	// upgrade takes.
 	outageInterval = 14
 )
 
 // Plan returns the steps that begin within c.Time. A longer time only adds steps.
 func Plan(c Config) (steps []Step) {
-	d := planner{
+	ordinary := planner{
 		Config:  c,
 		rand:    rand.New(rand.NewPCG(c.Seed, 0)),
 		members: c.Nodes,
 		turns:   map[Kind]int{},
 	}
 	if slices.Contains(c.Kinds, Upgrade) {
-		d.old = c.Nodes
+		ordinary.old = c.Nodes
 	}
 
-	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: d.turns}
+	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: ordinary.turns}
 	outages.Kinds = nil
 	if !c.Alone {
-		d.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), Kind.IsOutage)
+		ordinary.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), Kind.IsOutage)
 		outages.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), func(k Kind) bool {
 			return !k.IsOutage() && k != Sleep
 		})
 	}
 
 	for at := warmUp; at < c.Time; {
-		outages.members = d.members
-		first, second := &d, &outages
+		outages.members = ordinary.members
+		first, second := &ordinary, &outages
 		if (len(steps)+1)%outageInterval == 0 {
 			first, second = second, first
 		}

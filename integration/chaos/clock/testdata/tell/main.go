@@ -1,4 +1,5 @@
-// Command tell answers questions about its clocks, one to a line, with the nanoseconds on its wall and monotonic clock.
+// Command tell reads one request from each line of its input, carries it out, and prints the
+// nanoseconds on its wall clock and its monotonic clock.
 package main
 
 import (

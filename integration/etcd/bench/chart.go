@@ -22,7 +22,7 @@ var (
 	)
 )
 
-// chart measures nothing. It draws what other runs have left in the file -json.
+// chart draws the figures that earlier runs have saved in the file of -json. It measures nothing.
 func chart(context.Context) error {
 	rows, err := readRows(*jsonFile)
 	if err != nil {
@@ -44,6 +44,8 @@ func chart(context.Context) error {
 	return nil
 }
 
+// rateChart draws the requests per second of flotilla and etcd, with a panel for each load and
+// setting.
 func rateChart(rows []row) ([]byte, error) {
 	var panels []bars.Panel
 	for _, setting := range tableSettings(rows) {

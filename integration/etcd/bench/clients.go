@@ -26,7 +26,8 @@ const loadUser, loadPassword, loadPrefix = "load", "not a secret", "/registry/"
 // leader have changed places.
 var errLeaderMoved = errors.New("the leader changed during the round")
 
-// setting puts the flags that change the table's loads into words, after those that are given.
+// setting describes the conditions of a measurement: the given words, followed by those flags that
+// change the table's loads.
 func setting(words ...string) string {
 	if *withTLS {
 		words = append(words, "TLS")
@@ -48,14 +49,8 @@ func (c *cluster) connectLoad(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := rig.AddUser(
-			ctx,
-			first[0],
-			loadUser,
-			loadPassword,
-			loadPrefix,
-			clientv3.PermissionType(clientv3.PermReadWrite),
-		); err != nil {
+		readWrite := clientv3.PermissionType(clientv3.PermReadWrite)
+		if err := rig.AddUser(ctx, first[0], loadUser, loadPassword, loadPrefix, readWrite); err != nil {
 			return err
 		}
 		if err := rig.EnableAuth(ctx, first[0], loadPassword); err != nil {
@@ -114,7 +109,7 @@ func (c *cluster) stillLeads(ctx context.Context, member int) error {
 	return err
 }
 
-// role chooses a member by its distance from the leader.
+// role selects a member by its offset from the leader in the list of members.
 type role int
 
 const (
@@ -122,7 +117,8 @@ const (
 	aFollower
 )
 
-// at calls f with a client that talks only to the member that has the role.
+// at calls f with a client that talks only to the member that has the role. It returns
+// errLeaderMoved if the leader has changed meanwhile.
 func (c *cluster) at(ctx context.Context, r role, f func(*clientv3.Client) error) error {
 	leader, err := c.leader(ctx)
 	if err != nil {

@@ -19,14 +19,14 @@ import (
 type cluster struct {
 	*rig.Cluster
 	clients []*clientv3.Client
-	// connectLoad sets these: an administrator, the clients of a load, and one for each member that
-	// talks only to it.
+	// connectLoad sets these. root is an administrator, pool has the clients of a load, and direct
+	// has one client for each member that talks only to that member.
 	root         *clientv3.Client
 	pool, direct pool
-	kept         bool // its directory stays
+	kept         bool // close leaves the directory in place
 }
 
-// systems are those that are compared, ours first.
+// systems are the two programs that are compared, flotilla first.
 var systems = [2]*rig.Program{rig.Flotilla, rig.Etcd}
 
 func newHome() (string, error) { return os.MkdirTemp(*dir, "flotilla-etcd-bench-") }
@@ -117,7 +117,8 @@ func (c *cluster) fillTenant(ctx context.Context, i, keys int) error {
 	return fill(ctx, client, keys, *valueBytes)
 }
 
-// inParallel calls f for 0 to n-1, up to the first error.
+// inParallel calls f for 0 to n-1, with at most atOnce calls at a time. It starts no more calls
+// after the first error.
 func inParallel(n, atOnce int, f func(int) error) error {
 	g, failed := errgroup.WithContext(context.Background())
 	g.SetLimit(atOnce)
@@ -138,7 +139,8 @@ func randomValue(size int) string {
 	return string(value)
 }
 
-// stampBytes of a value that fill writes repeat the end of its key, so that a reader can check it.
+// The first stampBytes of each value that fill writes repeat the end of its key, so that a reader
+// can check the value.
 const stampBytes = 8
 
 func stamp(key string, size int) string { return key[len(key)-stampBytes:][:min(size, stampBytes)] }

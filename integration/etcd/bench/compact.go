@@ -16,9 +16,9 @@ var compactInterval = flag.Duration(
 	"compact", 5*time.Second, "table: time between compactions in the load saturated; 0 for none",
 )
 
-// compacting returns a task that lets d pass, and compacts as Kubernetes does: at each turn, up to
-// the revision of the turn before. Its turns are five minutes apart. Ours are closer, so that a
-// measurement pays for removing the history that it writes.
+// compacting returns a task that lasts for d, and meanwhile compacts as Kubernetes does: at each
+// turn, up to the revision of the previous turn. Kubernetes' turns are five minutes apart. These
+// are closer, so that a measurement pays for removing the history that it writes.
 func (c *cluster) compacting(d time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error {
 		began := time.Now()
@@ -32,6 +32,8 @@ func (c *cluster) compacting(d time.Duration) func(context.Context) error {
 	}
 }
 
+// compactTurn makes one turn of compacting. *compacted is the revision of the last compaction, and
+// *previous is the revision at the previous turn. It updates both.
 func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()

@@ -18,84 +18,88 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// deployment is one system with the tenants of a cell of the scenario fleets: one cluster of
-// flotilla, or one of etcd for each tenant.
+// deployment is one system, set up for one cell of the scenario fleets. A cell is one combination
+// of a load and a number of tenants. Flotilla gets one cluster with a keyspace for each tenant, and
+// etcd gets one cluster for each tenant.
 type deployment struct {
 	system *rig.Program
 	site   *site
 	cell   subject
 
+	// parent is the thread that starts the nodes, so that it can count and delay their syncs.
 	parent   *syncs.Parent
 	clusters []*cluster
 	conns    []*grpc.ClientConn
 	load     *workload.Load // nil if no tenant has a load
-	warm     bool           // it has played since its start or its last pause
+	warm     bool           // the load has played since the start or the last pause
 	samples  []sample
 }
 
-// start must be followed by close, even if it fails.
-func (h *deployment) start(ctx context.Context) (err error) {
+// start starts the clusters, fills the tenants and prepares the load. It must be followed by close,
+// even if it fails.
+func (dep *deployment) start(ctx context.Context) (err error) {
 	began := time.Now()
-	h.cell.System = h.system.Name
-	h.parent, err = syncs.NewParent(h.site.syncDelay)
+	dep.cell.System = dep.system.Name
+	dep.parent, err = syncs.NewParent(dep.site.syncDelay)
 	if err != nil {
 		return err
 	}
-	if _, err := h.parent.Count(); err != nil {
+	if _, err := dep.parent.Count(); err != nil {
 		fmt.Println("LEFT OUT:", err)
 	}
 
-	if err := h.startClusters(ctx); err != nil {
+	if err := dep.startClusters(ctx); err != nil {
 		return err
 	}
-	err = inParallel(h.cell.Tenants-h.cell.Active, 32, func(i int) error {
-		return h.clusterOf(h.cell.Active+i).fillTenant(ctx, h.cell.Active+i, *inactiveKeys)
+	err = inParallel(dep.cell.Tenants-dep.cell.Active, 32, func(i int) error {
+		return dep.clusterOf(dep.cell.Active+i).fillTenant(ctx, dep.cell.Active+i, *inactiveKeys)
 	})
-	if err == nil && h.cell.Active > 0 {
-		err = h.prepareLoad(ctx, tenantLoads[h.cell.Load].mix)
+	if err == nil && dep.cell.Active > 0 {
+		err = dep.prepareLoad(ctx, tenantLoads[dep.cell.Load].mix)
 	}
 	if err != nil {
-		return fmt.Errorf("fill %s: %w", h.system.Name, err)
+		return fmt.Errorf("fill %s: %w", dep.system.Name, err)
 	}
-	fmt.Printf("%s: set up in %.1f s\n", h.system.Name, time.Since(began).Seconds())
+	fmt.Printf("%s: set up in %.1f s\n", dep.system.Name, time.Since(began).Seconds())
 	return nil
 }
 
-func (h *deployment) startClusters(ctx context.Context) error {
+func (dep *deployment) startClusters(ctx context.Context) error {
 	started := make([]*cluster, 1)
-	if h.system == rig.Etcd {
-		started = make([]*cluster, h.cell.Tenants)
+	if dep.system == rig.Etcd {
+		started = make([]*cluster, dep.cell.Tenants)
 	}
 	err := inParallel(len(started), 10, func(i int) error {
-		c, err := start(ctx, h.site.options(h.system, h.parent))
+		c, err := start(ctx, dep.site.options(dep.system, dep.parent))
 		if err == nil {
 			started[i] = c
 		}
 		return err
 	})
-	h.clusters = slices.DeleteFunc(started, func(c *cluster) bool { return c == nil })
-	if err == nil && h.system == rig.Flotilla {
-		_, err = h.clusters[0].createTenants(ctx, h.cell.Tenants)
+	dep.clusters = slices.DeleteFunc(started, func(c *cluster) bool { return c == nil })
+	if err == nil && dep.system == rig.Flotilla {
+		_, err = dep.clusters[0].createTenants(ctx, dep.cell.Tenants)
 	}
 	return err
 }
 
-func (h *deployment) clusterOf(tenant int) *cluster { return h.clusters[tenant%len(h.clusters)] }
+func (dep *deployment) clusterOf(tenant int) *cluster { return dep.clusters[tenant%len(dep.clusters)] }
 
-func (h *deployment) members() (all []*rig.Member) {
-	for _, c := range h.clusters {
+func (dep *deployment) members() (all []*rig.Member) {
+	for _, c := range dep.clusters {
 		all = append(all, c.Members...)
 	}
 	return all
 }
 
-func (h *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
-	// An API server pings this often. Its timeout is shorter, but the connections must outlast
-	// a pause.
+// prepareLoad connects the active tenants, and writes the keys that their load needs.
+func (dep *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
+	// A kube-apiserver pings this often. Its timeout is shorter than this one, but the connections
+	// must outlast a pause of the nodes.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 24 * time.Hour})
-	tenants := make([]workload.Tenant, h.cell.Active)
+	tenants := make([]workload.Tenant, dep.cell.Active)
 	for i := range tenants {
-		t, c := &tenants[i], h.clusterOf(i)
+		t, c := &tenants[i], dep.clusterOf(i)
 		t.Name = tenantName(i)
 		for k := range mix.Connections {
 			conn, err := c.Dial(t.Name, c.Members[(i+k)%c.Nodes].Addr, pings)
@@ -103,100 +107,103 @@ func (h *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err err
 				return err
 			}
 			t.Conns = append(t.Conns, conn)
-			h.conns = append(h.conns, conn)
+			dep.conns = append(dep.conns, conn)
 		}
 	}
 
-	h.load, err = workload.New(
+	dep.load, err = workload.New(
 		workload.Config{Mix: mix, Prefix: "/registry/", Paced: true, Timeout: 30 * time.Second},
 		tenants,
 	)
 	if err != nil {
 		return err
 	}
-	return h.load.Prepare(ctx)
+	return dep.load.Prepare(ctx)
 }
 
-func (h *deployment) play(ctx context.Context, d time.Duration) (workload.Result, error) {
-	h.warm = true
-	if h.load == nil {
+func (dep *deployment) play(ctx context.Context, d time.Duration) (workload.Result, error) {
+	dep.warm = true
+	if dep.load == nil {
 		return workload.Result{}, sleepFor(d)(ctx)
 	}
-	return h.load.Play(ctx, d)
+	return dep.load.Play(ctx, d)
 }
 
-func (h *deployment) signal(sig syscall.Signal) (err error) {
-	for _, m := range h.members() {
+func (dep *deployment) signal(sig syscall.Signal) (err error) {
+	for _, m := range dep.members() {
 		err = errors.Join(err, m.Signal(sig))
 	}
 	return err
 }
 
-func (h *deployment) pause() error {
-	h.warm = false
-	return h.signal(syscall.SIGSTOP)
+// pause suspends all nodes, so that they take no CPU time while the other system is measured.
+func (dep *deployment) pause() error {
+	dep.warm = false
+	return dep.signal(syscall.SIGSTOP)
 }
 
-// resume plays the load while the nodes connect to each other again. It goes on longer if requests
-// fail or wait for that.
-func (h *deployment) resume(ctx context.Context) error {
-	if err := h.signal(syscall.SIGCONT); err != nil {
+// resume lets paused nodes continue, and plays the load while they connect to each other again. It
+// plays for a second period if requests failed or were slow in the first.
+func (dep *deployment) resume(ctx context.Context) error {
+	if err := dep.signal(syscall.SIGCONT); err != nil {
 		return err
 	}
-	r, err := h.play(ctx, *recovery)
+	r, err := dep.play(ctx, *recovery)
 	if err == nil && (r.Failed > 0 || r.All.Max > *recovery/2) {
-		_, err = h.play(ctx, *recovery)
+		_, err = dep.play(ctx, *recovery)
 	}
 	return err
 }
 
-// round measures for -duration, and records all rounds so far.
-func (h *deployment) round(ctx context.Context) error {
-	if !h.warm {
-		if err := h.resume(ctx); err != nil {
+// round measures for -duration, and records the figures of all rounds so far.
+func (dep *deployment) round(ctx context.Context) error {
+	if !dep.warm {
+		if err := dep.resume(ctx); err != nil {
 			return err
 		}
 	}
 
-	before, err := h.read()
+	before, err := dep.read()
 	if err != nil {
 		return err
 	}
 
-	profiled := h.clusters[0].profile(fmt.Sprintf("fleets-%s-%d", h.cell.Load, h.cell.Tenants))
-	r, playErr := h.play(ctx, *duration)
-	after, readErr := h.read()
+	profiled := dep.clusters[0].profile(fmt.Sprintf("fleets-%s-%d", dep.cell.Load, dep.cell.Tenants))
+	r, playErr := dep.play(ctx, *duration)
+	after, readErr := dep.read()
 	s := after.since(before, r)
-	s["probed sync ms"], s["probed round trip ms"] = inMs(h.site.syncTime), inMs(h.site.roundTrip)
-	s[proportionalName], err = proportionalMiB(h.members())
+	s["probed sync ms"] = inMs(dep.site.syncTime)
+	s["probed round trip ms"] = inMs(dep.site.roundTrip)
+	s[proportionalName], err = proportionalMiB(dep.members())
 	if err := errors.Join(playErr, readErr, err, profiled()); err != nil {
 		return err
 	}
 
-	h.samples = append(h.samples, s)
+	dep.samples = append(dep.samples, s)
 	fmt.Printf("%s, round %d: %s cores, and %s for the clients\n",
-		h.system.Name, len(h.samples), s.text(coresName), s.text(clientCoresName))
+		dep.system.Name, len(dep.samples), s.text(coresName), s.text(clientCoresName))
 	for cause, n := range r.Causes {
 		fmt.Printf("  %d failed: %s\n", n, cause)
 	}
-	return record(h.cell, h.samples...)
+	return record(dep.cell, dep.samples...)
 }
 
 // finish checks the keys and events of the active tenants, and times the first request to some
 // inactive ones.
-func (h *deployment) finish(ctx context.Context) error {
-	if h.load != nil {
-		if _, err := h.load.Check(ctx); err != nil {
+func (dep *deployment) finish(ctx context.Context) error {
+	if dep.load != nil {
+		if _, err := dep.load.Check(ctx); err != nil {
 			return err
 		}
 	}
 
-	inactive := rand.Perm(h.cell.Tenants - h.cell.Active)
+	inactive := rand.Perm(dep.cell.Tenants - dep.cell.Active)
+	// Index 0 is for reads and index 1 for writes, which alternate.
 	var ms [2][]float64
 	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
 	for i, k := range inactive[:min(len(inactive), 2**samples)] {
-		tenant, began := h.cell.Active+k, time.Now()
-		if err := h.clusterOf(tenant).first(ctx, tenantName(tenant), ops[i%2]); err != nil {
+		tenant, began := dep.cell.Active+k, time.Now()
+		if err := dep.clusterOf(tenant).first(ctx, tenantName(tenant), ops[i%2]); err != nil {
 			return err
 		}
 		ms[i%2] = append(ms[i%2], milliseconds(began))
@@ -208,18 +215,18 @@ func (h *deployment) finish(ctx context.Context) error {
 	return nil
 }
 
-func (h *deployment) close() (err error) {
-	if h.load != nil {
-		h.load.Close()
+func (dep *deployment) close() (err error) {
+	if dep.load != nil {
+		dep.load.Close()
 	}
-	for _, conn := range h.conns {
+	for _, conn := range dep.conns {
 		_ = conn.Close()
 	}
-	for _, c := range h.clusters {
+	for _, c := range dep.clusters {
 		err = errors.Join(err, c.close())
 	}
-	if h.parent != nil {
-		err = errors.Join(err, h.parent.Close())
+	if dep.parent != nil {
+		err = errors.Join(err, dep.parent.Close())
 	}
 	return err
 }

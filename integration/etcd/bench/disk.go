@@ -23,7 +23,7 @@ var (
 	diskMiB     = flag.Int("disk-mib", 1638, "disk: MiB of values that are put")
 	fillValue   = flag.Int("fill-value", 8192, "disk, large: bytes of a value")
 	fillClients = flag.Int("fill-clients", 64, "disk, large: clients that put")
-	// Etcd removes old logs every 30 s.
+	// The default is above the 30 s after which etcd removes old logs.
 	quietFor = flag.Duration("still", 35*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
 )
 
@@ -43,10 +43,11 @@ func disk(ctx context.Context) error {
 	return nil
 }
 
-// ampleQuota is a quota in bytes that this many MiB of values do not reach. The default of both
-// systems is 2 GiB.
+// ampleQuota returns a quota in bytes that the given MiB of values do not reach. The default quota
+// of both systems is 2 GiB.
 func ampleQuota(mib int) int64 { return max(2<<30, 4*int64(mib)<<20) }
 
+// fillDisk puts -disk-mib of values into c, and prints and records its row of the table.
 func fillDisk(ctx context.Context, c *cluster) error {
 	keys, err := c.prepareFill(ctx, *diskMiB)
 	if err != nil {
@@ -64,7 +65,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 		if err != nil {
 			return err
 		}
-		_, err = c.awaitDiskIdle(ctx) // what the puts have caused may be written after them
+		// Writes that the puts have caused may come after the last put.
+		_, err = c.awaitDiskIdle(ctx)
 		return err
 	})
 	if err != nil {
@@ -95,8 +97,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 		})
 }
 
-// prepareFill connects the clients and sets a quota for that many MiB of values, and returns how
-// many keys those are.
+// prepareFill sets a quota that suffices for mib of values, and connects the clients. It returns
+// the number of keys that hold that much.
 func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error) {
 	if c.Server == rig.Flotilla {
 		_, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(ampleQuota(mib)>>20, "MiB"))
@@ -122,7 +124,7 @@ func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float6
 			_, err := c.pool.of(client).Put(attempt, key(i), value)
 			cancel()
 			if err != nil {
-				taken.Store(int64(end)) // stops the others
+				taken.Store(int64(end)) // This stops the other clients.
 				return fmt.Errorf("put key %d: %w", i, err)
 			}
 		}
@@ -130,7 +132,7 @@ func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float6
 	return float64(end-first) / time.Since(began).Seconds(), err
 }
 
-// wantKeys checks the number of keys.
+// wantKeys returns an error unless there are exactly that many keys below loadPrefix.
 func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
@@ -141,14 +143,13 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 	return err
 }
 
-// awaitDiskIdle returns once the nodes have written next to nothing for -still, and says for how
-// long they were busy before.
+// awaitDiskIdle waits until the nodes have written next to nothing for the time -still. It returns
+// how long they kept writing before that.
 func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err error) {
 	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()
-	for began := time.Now(); err == nil &&
-		time.Since(began) < busy+*quietFor &&
-		testbed.Sleep(ctx, 100*time.Millisecond); {
+	began := time.Now()
+	for err == nil && time.Since(began) < busy+*quietFor && testbed.Sleep(ctx, 100*time.Millisecond) {
 		var now usage
 		now, err = c.usage()
 		if math.Abs(now.writtenMiB-before.writtenMiB) >= negligibleMiB {
@@ -163,7 +164,7 @@ func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err er
 
 func (c *cluster) keptMiB() (float64, error) { return keptMiB(c.Members...) }
 
-// keptMiB returns the blocks that a node's files take, as the mean of the nodes.
+// keptMiB returns the disk space that a node's files take, as the mean over the nodes.
 func keptMiB(nodes ...*rig.Member) (mean float64, err error) {
 	for _, m := range nodes {
 		mib, err := folderMiB(m.Data)
@@ -179,7 +180,7 @@ func folderMiB(path string) (mib float64, err error) {
 	err = filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil {
 			mib += float64(info.Sys().(*syscall.Stat_t).Blocks*512) / (1 << 20)
-		} else if !errors.Is(err, fs.ErrNotExist) { // the node removes files meanwhile
+		} else if !errors.Is(err, fs.ErrNotExist) { // The node removes files during the walk.
 			return err
 		}
 		return nil

@@ -23,8 +23,8 @@ var (
 	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
 )
 
-// tenants creates n keyspaces with the keys and watches of mix. In the load that it returns, each
-// sends r at a rate per second.
+// tenants creates n keyspaces with the keys and watches of mix. It returns a load in which each
+// keyspace gets the request r, rate times a second.
 func (c *cluster) tenants(
 	ctx context.Context,
 	n int,
@@ -58,7 +58,8 @@ func (c *cluster) tenants(
 	return l, c.awaitCPUIdle()
 }
 
-// quietTenants creates n keyspaces, and returns their steady writes.
+// quietTenants creates n keyspaces, and returns a load that puts to each at the rate of the
+// flag -rate.
 func (c *cluster) quietTenants(ctx context.Context, n, watches int) (*load, error) {
 	mix := workload.Mix{Keys: *fleetKeys, Watches: watches}
 	return c.tenants(ctx, n, c.connect, float64(*fleetRate), mix, workload.Request{Kind: workload.Put})
@@ -82,7 +83,8 @@ func (c *cluster) steady(ctx context.Context, name string, l *load) (result, err
 	return median(results), record(subject{Scenario: name, Tenants: *fleetSize, System: c.Server.Name}, figures...)
 }
 
-// fleet measures what many quiet control planes cost.
+// fleet measures what it costs to run many keyspaces that are each as quiet as an idle Kubernetes
+// control plane.
 func fleet(ctx context.Context, c *cluster) error {
 	l, err := c.quietTenants(ctx, *fleetSize, *fleetWatches)
 	if err != nil {

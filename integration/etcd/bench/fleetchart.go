@@ -48,8 +48,8 @@ func fleetChart(rows []row) ([]byte, error) {
 	), nil
 }
 
-// fleetBar shows the mean, because a median would leave out the flushes that fall into few of
-// the rounds.
+// fleetBar returns the bar for one figure of r. It shows the mean, because a median would miss the
+// flushes, which fall into only a few of the rounds.
 func (r row) fleetBar(figure string) bars.Bar {
 	bar := bars.Bar{
 		Label: fmt.Sprint(r.Tenants, " etcd"),

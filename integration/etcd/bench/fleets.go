@@ -67,7 +67,8 @@ func fleets(ctx context.Context) error {
 	})
 }
 
-// parseCells returns each load at each size.
+// parseCells reads the flags -loads and -tenants, and returns a cell for each combination of a load
+// and a number of tenants.
 func parseCells(loads, sizes string) (cells []subject, err error) {
 	for load := range strings.SplitSeq(loads, ",") {
 		if _, ok := tenantLoads[load]; !ok {
@@ -99,8 +100,8 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 	return cells, nil
 }
 
-// checkOpenFiles refuses at once a cell that would otherwise fail much later, and only with a
-// timeout.
+// checkOpenFiles returns an error if a cell needs more open files than this process may have. Such
+// a cell would otherwise fail much later, and only with a timeout.
 func checkOpenFiles(cells []subject, maxEtcds int) error {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
@@ -131,9 +132,9 @@ func (s subject) size() string {
 	return fmt.Sprint(s.Tenants, " tenants")
 }
 
-// compareFleets measures one cell. Only one system runs at a time, because 30 etcds take a core
-// even at rest. The other is paused and not ended, because a new start would need the time to
-// settle again.
+// compareFleets measures one cell on both systems, in alternating rounds. Only one system runs at a
+// time, because 30 etcds take a core even at rest. The other system is paused and not ended,
+// because after a new start it would need time to settle again.
 func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	ours := &deployment{system: systems[0], site: s, cell: cell}
 	theirs := &deployment{system: systems[1], site: s, cell: cell}
@@ -157,40 +158,41 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	}
 
 	for round := range *rounds {
-		for i, h := range all {
+		for i, dep := range all {
 			if i > 0 {
 				err = all[0].pause()
 			}
 			if err == nil {
-				err = h.round(ctx)
+				err = dep.round(ctx)
 			}
 			if err == nil && round == *rounds-1 {
-				err = h.finish(ctx)
+				err = dep.finish(ctx)
 			}
 			if err != nil {
-				return fmt.Errorf("%s: %w", h.system.Name, err)
+				return fmt.Errorf("%s: %w", dep.system.Name, err)
 			}
 		}
-		slices.Reverse(all) // each goes first in every other round, which also halves the pauses
+		// Each system goes first in every other round, which also halves the pauses.
+		slices.Reverse(all)
 	}
 	printFleets(ours, theirs)
 	return nil
 }
 
-// printFleets gives medians, and means where a median would leave out work that falls into few of
-// the rounds.
+// printFleets prints the table of one cell. It gives medians, and means where a median would miss
+// work that falls into only a few of the rounds.
 func printFleets(all ...*deployment) {
 	fmt.Println(
 		"\n| system | cores | mean cores | CPU per request, µs | anonymous MiB | proportional MiB | mean syncs/s | mean KiB/s written " +
 			"| requests/s | p99, ms | remarks |\n" + strings.Repeat("|---", 11) + "|",
 	)
-	for _, h := range all {
-		if len(h.samples) == 0 {
+	for _, dep := range all {
+		if len(dep.samples) == 0 {
 			continue
 		}
-		r := newRow(h.cell, h.samples)
+		r := newRow(dep.cell, dep.samples)
 		fmt.Printf("| %s |\n", strings.Join([]string{
-			h.system.Name, r.Median.text(coresName), r.Mean.text(coresName), r.Median.text(cpuName),
+			dep.system.Name, r.Median.text(coresName), r.Mean.text(coresName), r.Median.text(cpuName),
 			r.Median.text(anonymousName),
 			r.Median.text(proportionalName), r.Mean.text(syncsName), r.Mean.text(writtenName), r.Median.text(rateName),
 			r.Median.text(p99Name), r.remarks(),

@@ -24,7 +24,8 @@ var (
 	growthClients = flag.Int("growth-clients", 1000, "growth: clients that make those puts")
 )
 
-// minGrowthSize is about the keys that the measurements themselves add to a small keyspace.
+// minGrowthSize is the least number of keys in -sizes. It is about the number that the measurements
+// themselves add to a small keyspace.
 const minGrowthSize = 100_000
 
 // The figures of the scenario growth.
@@ -34,7 +35,7 @@ const (
 	grownRestart = "restart after kill -9, ms"
 )
 
-// growing is a cluster that gets new random keys.
+// growing is a cluster that is being filled with new random keys. keys counts them.
 type growing struct {
 	*cluster
 	keys  atomic.Int64
@@ -51,7 +52,7 @@ func growth(ctx context.Context) error {
 
 	samples := make([][2][]sample, len(sizes))
 	for turn := range 2 * *rounds {
-		i := (turn + turn/2) % 2 // each goes first in every other round
+		i := (turn + turn/2) % 2 // Each system goes first in every other round.
 		err := growThrough(ctx, systems[i], sizes, func(step int, s sample) error {
 			samples[step][i] = append(samples[step][i], s)
 			return record(
@@ -101,6 +102,8 @@ func growthCell(samples []sample, name string) string {
 	return fmt.Sprintf("%.1f", latency.Quantile(values, 0.5))
 }
 
+// growThrough starts a cluster of the system, grows it through all sizes, and reports a sample
+// for each.
 func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report func(step int, s sample) error) error {
 	o := options(system)
 	mib := int(sizes[len(sizes)-1] * int64(*valueBytes+128) >> 20)
@@ -126,11 +129,14 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 	})
 }
 
-// measureAt makes half of the single puts before the size is reached and half after it.
+// measureAt grows the cluster to size keys, and takes the three figures there. It fills in batches
+// at first. The measured single puts come last: half of them before the size is reached, and half
+// after it.
 func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
-	s, half := sample{}, min(size, int64(*growthPuts))/2
+	s := sample{}
+	half := min(size, int64(*growthPuts)) / 2
 	if g.Server == rig.Etcd {
-		half /= 6 // it commits ten times a second, so fewer puts are enough
+		half /= 6 // Etcd commits ten times a second, so fewer puts are enough.
 	}
 	if err := g.fillTo(ctx, size-half); err != nil {
 		return nil, err
@@ -154,9 +160,10 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	return s, err
 }
 
-// growthKey is in the order of n.
+// growthKey returns a key for the number n. The keys sort as their numbers do.
 func growthKey(n uint64) string { return fmt.Sprintf("%sobjects/%016x", loadPrefix, n) }
 
+// fillTo adds random keys in large transactions, until there are about that many.
 func (g *growing) fillTo(ctx context.Context, keys int64) error {
 	batch := min(125, 1+512<<10/(len(g.value)+1))
 	return inParallel(int(keys-g.keys.Load())/batch, 16, func(i int) error {
@@ -190,9 +197,9 @@ func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slow
 	return inMs(r.All.Max), err
 }
 
-// timeRestart kills a follower just before its next flush is expected, when it has most log to
-// replay. It returns the milliseconds from its start until it is ready and has answered a
-// linearizable read.
+// timeRestart kills a follower just before its next flush is expected, when it has the most log to
+// replay. It returns the milliseconds from the follower's start until it is ready and has answered
+// a linearizable read.
 func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64, error) {
 	leader, err := g.leader(ctx)
 	if err != nil {
@@ -200,10 +207,15 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 	}
 
 	i := (leader + 1) % g.Nodes
-	m, longest, from := g.Members[i], cycles[i].longest, g.keys.Load()
+	m := g.Members[i]
+	longest := cycles[i].longest
+	from := g.keys.Load()
 	_, err = g.putUntil(ctx, func() (bool, error) {
-		err, keys := cycles.observe(g), g.keys.Load()
-		return keys-cycles[i].last.keys >= longest*9/10 || keys-from >= 3*longest, err
+		err := cycles.observe(g)
+		keys := g.keys.Load()
+		flushIsNear := keys-cycles[i].last.keys >= longest*9/10
+		waitedEnough := keys-from >= 3*longest
+		return flushIsNear || waitedEnough, err
 	})
 	if err := errors.Join(err, m.Kill()); err != nil {
 		return 0, err
@@ -215,7 +227,8 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 	}
 
 	err = errors.Join(g.Wait(ctx), rig.Eventually(ctx, func(ctx context.Context) (err error) {
-		if g.Server == rig.Flotilla { // until then it may pass reads on to another node
+		// Until it is ready, the node may pass reads on to another node.
+		if g.Server == rig.Flotilla {
 			_, err = m.Get(ctx, "/readyz")
 		}
 		return err

@@ -11,20 +11,22 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// flushCycles counts what each node writes from the end of one flush to the end of a later one. A
-// keyspace gathers its changes for many seconds, so a count between any other two moments would be
-// off by a part of a flush. For etcd every moment will do.
+// flushCycles counts what each node writes from the end of one flush to the end of a later one. It
+// has an element for each node. A keyspace gathers its changes in memory for many seconds before it
+// flushes them, so a count between any other two moments would be off by a part of a flush. For
+// etcd, every poll counts as the end of a flush.
 type flushCycles []struct {
-	headers     []byte // of the keyspace's file; nil before the first poll
+	headers     []byte // the headers of the keyspace's file; nil before the first poll
 	first, last flushEnd
 	ends        int
 	longest     int64 // the most puts between two flushes
 }
 
-// minCycles is needed because puts go on during a flush. So a single cycle may write many more puts
-// than were made during it.
+// minCycles is the least number of whole cycles to measure. Puts go on during a flush, so a single
+// cycle may write many more puts than were made during it.
 const minCycles = 3
 
+// flushEnd has the keys put and the bytes that a node had written when a flush ended.
 type flushEnd struct{ keys, bytes int64 }
 
 // observe records the flushes that have ended since the last call.
@@ -58,13 +60,14 @@ func (cycles flushCycles) observe(g *growing) error {
 		if c.ends == 1 {
 			c.first, c.last = end, end
 		}
-		c.last, c.longest = end, max(c.longest, end.keys-c.last.keys)
+		c.longest = max(c.longest, end.keys-c.last.keys)
+		c.last = end
 	}
 	return nil
 }
 
-// treeHeaders returns the part of a node's only keyspace that each commit changes. It is empty
-// before the first.
+// treeHeaders returns the headers of the file of a node's only keyspace, which each flush changes.
+// The result is empty before the first flush.
 func treeHeaders(m *rig.Member) ([]byte, error) {
 	paths, err := filepath.Glob(filepath.Join(m.Data, "*", "*.tree"))
 	if len(paths) == 0 {
@@ -80,6 +83,7 @@ func treeHeaders(m *rig.Member) ([]byte, error) {
 	return headers, err
 }
 
+// enough reports whether every node has completed minCycles cycles.
 func (cycles flushCycles) enough() bool {
 	for _, c := range cycles {
 		if c.ends <= minCycles || c.last.keys == c.first.keys {
@@ -89,7 +93,7 @@ func (cycles flushCycles) enough() bool {
 	return true
 }
 
-// bytesPerPut is the mean over the nodes.
+// bytesPerPut returns the bytes that a node has written for each put, as the mean over the nodes.
 func (cycles flushCycles) bytesPerPut() (mean float64, err error) {
 	for _, c := range cycles {
 		if c.last.bytes == c.first.bytes {

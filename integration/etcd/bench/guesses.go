@@ -71,8 +71,8 @@ func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Clien
 	return client, rig.EnableAuth(ctx, client, loadPassword)
 }
 
-// measureGuesses prints one measurement of c, with a flood at flooded or, if that is nil,
-// without one.
+// measureGuesses measures c's quiet writes and its valid logins once, and prints the result.
+// Meanwhile the cluster flooded gets wrong passwords, unless it is nil.
 func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flooded *cluster) error {
 	what, flood := "no flood", sleepFor(*duration)
 	if flooded != nil {
@@ -96,8 +96,8 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 	return c.awaitCPUIdle()
 }
 
-// guessPasswords is clients that log in as root with ever new wrong passwords. They expect to be
-// rejected.
+// guessPasswords returns a load of clients that log in as root, each time with a new wrong
+// password. They expect to be rejected.
 func guessPasswords(client *clientv3.Client, clients int) *load {
 	return pool{client}.repeat(clients, 0, func(ctx context.Context, _ int) error {
 		switch _, err := client.Authenticate(ctx, "root", rand.Text()); {

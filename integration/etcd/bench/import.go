@@ -22,11 +22,11 @@ var (
 	importKeep  = flag.String("import-keep", "", "import: `directory` that keeps the snapshot for later runs")
 )
 
-// pairOverhead is the bytes of etcd's file for a pair, beside its value.
+// pairOverhead is the bytes that a key-value pair takes in etcd's file, beside its value.
 const pairOverhead = 150
 
-// importFile times the import of a snapshot that etcd wrote, and plain copies of it, and shows what
-// the neighbours notice of each.
+// importFile times the import of a snapshot that etcd wrote, and for comparison plain copies of
+// that file. During each, it measures the writes of quiet neighbouring keyspaces.
 func importFile(ctx context.Context, c *cluster) error {
 	keys := int64(*importMiB) << 20 / int64(*importValue+pairOverhead)
 	file := filepath.Join(cmp.Or(*importKeep, c.Dir), fmt.Sprintf("snapshot-%dx%d.db", keys, *importValue))
@@ -75,6 +75,7 @@ func importFile(ctx context.Context, c *cluster) error {
 	return nil
 }
 
+// saveSnapshot fills a temporary etcd with keys, and saves its snapshot to file.
 func saveSnapshot(ctx context.Context, file string, keys int) (err error) {
 	source, err := start(ctx, rig.Options{
 		Server: rig.Etcd,
@@ -97,7 +98,7 @@ func saveSnapshot(ctx context.Context, file string, keys int) (err error) {
 	return err
 }
 
-// importAndRead returns once every node answers with the last key.
+// importAndRead imports the file, and returns once every node answers a read of the last key.
 func (c *cluster) importAndRead(ctx context.Context, file string, keys int) error {
 	const name = "imported"
 	if _, err := c.Admin(ctx, "keyspace", "import", name, file); err != nil {

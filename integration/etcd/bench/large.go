@@ -34,7 +34,9 @@ func large(ctx context.Context) error {
 	if err := syscall.Statfs(*dir, &fs); err != nil {
 		return err
 	}
-	if free, wanted := int64(fs.Bavail)*int64(fs.Bsize)>>20, 3*3*int64(*largeMiB); free < wanted {
+	free := int64(fs.Bavail) * int64(fs.Bsize) >> 20
+	wanted := 3 * 3 * int64(*largeMiB)
+	if free < wanted {
 		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
 	}
 
@@ -90,8 +92,8 @@ func (k *largeKeyspace) record(name string, figures sample) error {
 	)
 }
 
-// maxAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can
-// drop them.
+// maxAnonymousMiB returns the anonymous memory of the node that has the most. Mapped files do not
+// count, because the kernel can drop their pages.
 func (k *largeKeyspace) maxAnonymousMiB() (peak float64, err error) {
 	for _, m := range k.Members {
 		proc, err := procfs.NewProc(m.Pid())
@@ -107,6 +109,7 @@ func (k *largeKeyspace) maxAnonymousMiB() (peak float64, err error) {
 	return peak, nil
 }
 
+// fill puts all keys, in tenths, to show whether puts slow down as the keyspace grows.
 func (k *largeKeyspace) fill(ctx context.Context) error {
 	rates := make([]float64, min(10, k.keys))
 	err := k.step("fill", func() (err error) {
@@ -123,7 +126,8 @@ func (k *largeKeyspace) fill(ctx context.Context) error {
 	return k.record("puts a second", sample{"first tenth": first, "last tenth": last})
 }
 
-// restart comes right after the last put, so the node has a log to replay.
+// restart kills the leader and times its return. It comes right after the last put, so the node has
+// a log to replay.
 func (k *largeKeyspace) restart(ctx context.Context) error {
 	leader, err := k.leader(ctx)
 	if err != nil {
@@ -136,6 +140,7 @@ func (k *largeKeyspace) restart(ctx context.Context) error {
 	return k.awaitReturn(ctx, "restart after kill -9", m)
 }
 
+// replace starts a node again with an empty directory, and times its return.
 func (k *largeKeyspace) replace(ctx context.Context) error {
 	m := k.Members[0]
 	if err := k.Rejoin(m); err != nil {
@@ -177,7 +182,7 @@ func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, m
 	if _, err := m.Get(ctx, "/readyz"); err != nil {
 		return err
 	}
-	// a node without a replica could pass the read on
+	// Check the disk, because a node without a replica could pass the read on to another.
 	if kept, err := keptMiB(m); err != nil || kept < float64(mib)*0.9 {
 		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, kept), err)
 	}
@@ -188,7 +193,8 @@ func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, m
 	return err
 }
 
-// compact deletes the first half of the keys, because new keys leave no history to remove.
+// compact deletes the first half of the keys, and compacts. Without the deletion there would be no
+// history to remove.
 func (k *largeKeyspace) compact(ctx context.Context) error {
 	const atOnce = 1000
 	gone := k.keys / 2
@@ -208,10 +214,11 @@ func (k *largeKeyspace) compact(ctx context.Context) error {
 	}
 
 	var busy time.Duration
-	if err := k.step("wait for the files", func() (err error) {
+	err = k.step("wait for the files", func() (err error) {
 		busy, err = k.awaitDiskIdle(ctx)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	fmt.Printf("the nodes wrote for %.1f s after the compaction\n", busy.Seconds())

@@ -23,12 +23,12 @@ func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 // keys that fill has written.
 type load struct {
 	*workload.Load
-	err       error // of workload.New; play returns it
-	succeeded int64 // in all calls of play
+	err       error // the error of workload.New, which play returns
+	succeeded int64 // requests that succeeded, in all calls of play
 }
 
-// newLoad has each tenant send one kind of request, at a rate per second. A rate of zero means
-// full speed.
+// newLoad returns a load in which each tenant sends the request r, rate times a second. A rate of
+// zero means full speed.
 func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, tenants []workload.Tenant) *load {
 	r.Rate = rate
 	if rate == 0 {
@@ -48,7 +48,7 @@ func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, te
 	return &load{Load: l, err: err}
 }
 
-// shared returns clients that work at full speed on the same keys.
+// shared returns a load whose clients all work on the same keys, at full speed.
 func (p pool) shared(clients, keys int, r workload.Request) *load {
 	return newLoad(workload.Mix{Keys: keys}, r, 0, clients, p.asOneTenant())
 }
@@ -61,8 +61,8 @@ func (p pool) asOneTenant() []workload.Tenant {
 	return []workload.Tenant{tenant}
 }
 
-// separate returns clients that each have their own keys and leases, and one request under way at
-// a time.
+// separate returns a load whose clients each have their own keys and leases, and one request under
+// way at a time.
 func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.Request) *load {
 	tenants := make([]workload.Tenant, clients)
 	for i := range tenants {
@@ -74,17 +74,17 @@ func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.R
 		}
 	}
 	if rate > 0 {
-		clients = 1 // a paced load counts them per tenant
+		clients = 1 // A paced load counts its clients per tenant.
 	}
 	return newLoad(mix, r, rate, clients, tenants)
 }
 
-// repeat returns clients that each repeat op.
+// repeat returns a load whose clients each repeat op.
 func (p pool) repeat(clients int, rate float64, op func(ctx context.Context, client int) error) *load {
 	return p.separate(clients, rate, workload.Mix{}, workload.Request{Kind: workload.Custom, Do: op})
 }
 
-// play plays the load for as long as meanwhile takes, and completes the requests under way.
+// play plays the load while the task meanwhile runs, and then completes the requests under way.
 func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) (workload.Result, error) {
 	if l.err != nil {
 		return workload.Result{}, l.err
@@ -95,7 +95,7 @@ func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) 
 		defer stop()
 		ended <- meanwhile(ctx)
 	}()
-	r, _ := l.Play(running, math.MaxInt64) // its error only says that running has ended
+	r, _ := l.Play(running, math.MaxInt64) // Its error only says that running has ended.
 	l.succeeded += r.All.Count
 	err := <-ended
 	if r.Failed+r.Missed > 0 {
@@ -118,10 +118,10 @@ func (l *load) warmUp(ctx context.Context, n int) error {
 	return err
 }
 
-// until returns a task for the next play, which ends after n requests, or after -duration if that
-// is sooner.
+// until returns a task to pass to the next call of play. The task ends after n requests, or after
+// -duration if that is sooner.
 func (l *load) until(ctx context.Context, n int) func(context.Context) error {
-	_, _ = l.Play(ctx, 0) // this sets the counts to zero, and the task reports the end of ctx
+	_, _ = l.Play(ctx, 0) // This resets the counts. If ctx has ended, the task reports it.
 	return func(ctx context.Context) error {
 		for began := time.Now(); time.Since(began) < *duration && testbed.Sleep(ctx, 10*time.Millisecond); {
 			if _, succeeded, failed := l.Counts(); succeeded >= int64(max(1, n)) || failed > 0 {

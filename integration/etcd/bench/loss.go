@@ -21,8 +21,8 @@ var (
 // isolation is set by isolate.
 var isolation network.Isolation
 
-// isolate starts this program again in namespaces that end with it, and returns there. Modules
-// cannot be downloaded in them, so the servers are built first.
+// isolate starts this program again in namespaces that end with it, and returns in that new
+// process. Modules cannot be downloaded inside the namespaces, so the servers are built first.
 func isolate() error {
 	for _, system := range systems {
 		path, err := system.Path()
@@ -65,8 +65,8 @@ func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	return f(n, places)
 }
 
-// loss is the table on a network that loses and delays packets between the nodes. Those of the
-// clients all arrive at once. Without -only it measures two loads of puts.
+// loss runs the scenario table on a network that loses and delays packets between the nodes. The
+// clients' packets are not affected. Without -only it measures two loads of puts.
 func loss(ctx context.Context) error {
 	return withNetwork(func(n *network.Network, places []rig.Place) error {
 		fault := network.Fault{Loss: *lossPercent / 100, Delay: *lossDelay}
@@ -77,10 +77,10 @@ func loss(ctx context.Context) error {
 		if err := t.run(ctx, tableLoads(), cmp.Or(*only, "^put-(1|100)$")); err != nil {
 			return err
 		}
-		did := n.Counts()
+		counts := n.Counts()
 		fmt.Printf("\nof %d packets between nodes, %.2f %% were lost, and %d delayed by %v\n",
-			did.Seen, 100*float64(did.Dropped)/float64(did.Seen), did.Delayed, fault.Delay)
-		if did.Seen == 0 || fault.Loss > 0 && did.Dropped == 0 || fault.Delay > 0 && did.Delayed == 0 {
+			counts.Seen, 100*float64(counts.Dropped)/float64(counts.Seen), counts.Delayed, fault.Delay)
+		if counts.Seen == 0 || fault.Loss > 0 && counts.Dropped == 0 || fault.Delay > 0 && counts.Delayed == 0 {
 			return errors.New("the fault met no packet")
 		}
 		return nil

@@ -102,33 +102,14 @@ func parseArguments() (chosen []scenario) {
 		}
 		chosen = append(chosen, scenarios[i])
 	}
-	if min(
-		*rounds,
-		*connections,
-		*fleetSize,
-		*fleetKeys,
-		*fleetRate,
-		*leasesEach,
-		*samples,
-		*neighbours,
-		*noisyClients,
-		*noisyMiB,
-		*importMiB,
-		*importValue,
-		*diskMiB,
-		*fillValue,
-		*fillClients,
-		*listed,
-		*saturateKeys,
-		*largeMiB,
-		*memoryMiB,
-		*replaceMiB,
-		*replaceRate,
-		*sizingTenants,
-	) < 1 ||
-		min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *recovery) <= 0 ||
-		!(*scale > 0) ||
-		*saturateFor < 0 {
+	leastCount := min(
+		*rounds, *connections, *samples, *neighbours, *listed, *saturateKeys, *leasesEach,
+		*fleetSize, *fleetKeys, *fleetRate, *sizingTenants,
+		*noisyClients, *noisyMiB, *importMiB, *importValue,
+		*diskMiB, *fillValue, *fillClients, *largeMiB, *memoryMiB, *replaceMiB, *replaceRate,
+	)
+	leastTime := min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *recovery)
+	if leastCount < 1 || leastTime <= 0 || !(*scale > 0) || *saturateFor < 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 

@@ -33,6 +33,7 @@ const (
 	figures
 )
 
+// result is the figures of one measurement, indexed by the constants above.
 type result [figures]float64
 
 func (r result) speed() string {
@@ -55,7 +56,8 @@ func median(results []result) (m result) {
 	return m
 }
 
-// measure plays l for as long as meanwhile takes.
+// measure plays the load l while the task meanwhile runs, and returns its speed and what it cost
+// the nodes. name names the profiles, if -profile asks for any.
 func (c *cluster) measure(
 	ctx context.Context,
 	name string,

@@ -27,8 +27,8 @@ var (
 // listedKeys is the number of keys in each list of the lister.
 const listedKeys = 10_000
 
-// noisy measures quiet keyspaces alone, and beside a busy tenant: in a keyspace, or in an etcd of
-// its own. The latter shares only the machine with them.
+// noisy measures quiet keyspaces alone, and then beside a busy tenant. The busy tenant is either
+// another keyspace of the same cluster, or a separate etcd that shares only the machine with them.
 func noisy(ctx context.Context, c *cluster) (err error) {
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
@@ -84,14 +84,14 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 // per second.
 type noiseFunc func(context.Context, *cluster) (perSecond float64, err error)
 
+// prepareNoise writes the data that a kind of busy tenant needs, and returns the function that runs
+// that tenant.
 func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseFunc, error) {
 	switch kind {
 	case "import":
 		file := filepath.Join(targets[0].Dir, "noise.db")
-		return func(ctx context.Context, c *cluster) (float64, error) {
-				return c.importNoise(ctx, file)
-			},
-			saveSnapshot(ctx, file, *noisyMiB<<20/(*importValue+pairOverhead))
+		noise := func(ctx context.Context, c *cluster) (float64, error) { return c.importNoise(ctx, file) }
+		return noise, saveSnapshot(ctx, file, *noisyMiB<<20/(*importValue+pairOverhead))
 	case "lister":
 		for _, c := range targets {
 			clients, err := c.connect(rig.Default)
@@ -138,8 +138,8 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 // a space, and the endpoints.
 const noiseVariable = "BENCH_NOISE_AT"
 
-// noiseFromSubprocess works at full speed from another process. In this one, the quiet clients
-// would wait for the busy ones' goroutines.
+// noiseFromSubprocess runs a busy client at full speed in another process. In this process, the
+// quiet clients would have to wait for the busy clients' goroutines.
 func noiseFromSubprocess(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	cmd.Env = append(os.Environ(), noiseVariable+"="+kind+" "+strings.Join(endpoints, ","))

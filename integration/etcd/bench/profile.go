@@ -32,8 +32,9 @@ func (c *cluster) profile(name string) (stop func() error) {
 	}
 }
 
-// profileNode asks for a CPU profile of a day. A node ends it early, and still sends it, when the
-// client closes its half of the connection.
+// profileNode starts a CPU profile of node i, and returns the function that ends it and writes it
+// to a file, along with a heap profile. It asks for a profile that lasts a day. The node ends that
+// early, and still sends it, when the client closes its half of the connection.
 func (c *cluster) profileNode(i int, file string) (stop func() error) {
 	m, place := c.Members[i], rig.Place(rig.Loopback{})
 	if len(c.Places) > 0 {

@@ -18,9 +18,9 @@ var (
 	replaceRate = flag.Int("replace-rate", 20, "replace: writes per second to each of ten neighbours")
 )
 
-// replacement times how long a node that has lost its disk takes to vote again in a large keyspace:
-// beside neighbours, whose latency it measures, and on an idle cluster with the default pace and
-// with none.
+// replacement times how long a node that has lost its disk takes to vote again in a large keyspace.
+// It does so three times: beside neighbouring keyspaces whose latency it measures, on an idle
+// cluster with the default rate of snapshots, and on an idle cluster with an unlimited rate.
 func replacement(ctx context.Context, c *cluster) error {
 	keys, err := c.prepareFill(ctx, *replaceMiB)
 	if err != nil {
@@ -38,7 +38,8 @@ func replacement(ctx context.Context, c *cluster) error {
 	c.disconnect()
 	var seconds [2]float64
 	for i, flags := range [][]string{nil, {"--snapshot-rate", "1024GiB"}} {
-		// both times, so that neither run finds the snapshot that the one before has prepared
+		// Restart the nodes both times, so that neither measurement finds a snapshot that the
+		// previous one has prepared.
 		for _, m := range c.Members {
 			m.AddFlags(flags...)
 			if err := errors.Join(m.Stop(ctx), m.Start()); err != nil {
@@ -63,7 +64,7 @@ func replacement(ctx context.Context, c *cluster) error {
 }
 
 func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
-	// the first node will go
+	// The clients avoid the first node, which will lose its disk.
 	connect := func(names ...string) ([]*clientv3.Client, error) {
 		return c.connectTo(c.Members[1:], names...)
 	}

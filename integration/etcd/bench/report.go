@@ -76,7 +76,7 @@ const (
 	saturatedName    = "saturated" // 1 if the offered rate was missed
 )
 
-// text returns a dash for a figure that was not measured.
+// text formats the named figure, or returns a dash if it was not measured.
 func (s sample) text(name string) string {
 	if value, ok := s[name]; ok {
 		return bars.Number(value)
@@ -98,7 +98,7 @@ func (r result) sample() sample {
 	}
 }
 
-// readRows returns none if the file is not there yet.
+// readRows reads the rows of a JSON file. It returns none if the file does not exist yet.
 func readRows(file string) (rows []row, err error) {
 	encoded, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -113,8 +113,8 @@ func readRows(file string) (rows []row, err error) {
 	return rows, nil
 }
 
-// record puts a row into the file -json at once, so that a later failure of a long run does not
-// lose it.
+// record adds or replaces a row in the file of -json. It writes immediately, so that a later
+// failure in a long run does not lose the row.
 func record(of subject, samples ...sample) error {
 	if *jsonFile == "" {
 		return nil

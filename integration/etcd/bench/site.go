@@ -24,12 +24,13 @@ var (
 	)
 )
 
-// site is the three machines on which a fleet runs.
+// site is the three simulated machines on which a fleet runs, with the speed of their disks and
+// their network.
 type site struct {
 	places    []rig.Place
 	syncDelay time.Duration
 	setting   string
-	// What probes have found before any node ran.
+	// syncTime and roundTrip are what probe measured before any node ran.
 	syncTime, roundTrip time.Duration
 }
 
@@ -50,7 +51,8 @@ func withSite(f func(*site) error) error {
 		if _, err := n.Inject(network.Fault{Delay: *cloudDelay}, allLinks); err != nil {
 			return err
 		}
-		s.places, s.setting = places, fmt.Sprintf("syncs of %v, %v between nodes, TLS", *cloudSync, *cloudDelay)
+		s.places = places
+		s.setting = fmt.Sprintf("syncs of %v, %v between nodes, TLS", *cloudSync, *cloudDelay)
 		if err := s.calibrate(); err != nil {
 			return err
 		}
@@ -58,7 +60,7 @@ func withSite(f func(*site) error) error {
 	})
 }
 
-// calibrate finds the delay with which a sync takes -cloud-sync, to within a tenth.
+// calibrate finds the added delay with which a sync takes -cloud-sync, to within a tenth.
 func (s *site) calibrate() error {
 	for range 10 {
 		s.syncDelay = max(0, s.syncDelay+*cloudSync-s.syncTime)
@@ -70,6 +72,7 @@ func (s *site) calibrate() error {
 		s.syncTime, *cloudSync)
 }
 
+// probe measures the time of a sync and of a round trip between two nodes.
 func (s *site) probe() error {
 	parent, err := syncs.NewParent(s.syncDelay)
 	if err != nil {
@@ -125,6 +128,8 @@ func (s *site) options(system *rig.Program, parent *syncs.Parent) rig.Options {
 	return o
 }
 
+// parentedPlace is a Place whose processes are started by parent's thread, so that their syncs are
+// counted and delayed.
 type parentedPlace struct {
 	rig.Place
 	parent *syncs.Parent

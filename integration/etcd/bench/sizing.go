@@ -45,7 +45,8 @@ const (
 	secondsInDay = 24 * 60 * 60
 )
 
-// nodeUse follows one node through the run.
+// nodeUse tracks the resource usage of one node through the run. first and last are the samples of
+// its first and latest poll, taken at the times began and at. sum and peak cover all polls.
 type nodeUse struct {
 	*rig.Member
 	first, last, sum, peak sample
@@ -110,10 +111,12 @@ type sizingRun struct {
 	answered, missed int64
 	causes           map[string]int64
 	played           time.Duration
-	// a second, of all nodes and files; 0 if the kernel does not count them
+	// allSyncs is the syncs a second, of all nodes and all their files. It is 0 if the kernel does
+	// not count them.
 	allSyncs float64
 }
 
+// playAll plays the load for the time -for, and reports after each interval.
 func (run *sizingRun) playAll(ctx context.Context) error {
 	run.sizesMiB = make([]float64, run.cell.Tenants)
 	before, err := run.read()
@@ -128,8 +131,8 @@ func (run *sizingRun) playAll(ctx context.Context) error {
 				return err
 			},
 		)
-		run.answered = run.answered + r.All.Count
-		run.missed = run.missed + r.Missed
+		run.answered += r.All.Count
+		run.missed += r.Missed
 		for cause, n := range r.Causes {
 			run.causes[cause] += n
 		}
@@ -183,12 +186,13 @@ func (n *nodeUse) poll(ctx context.Context) error {
 	}
 
 	for name, value := range n.last {
-		n.sum[name], n.peak[name] = n.sum[name]+value, max(n.peak[name], value)
+		n.sum[name] += value
+		n.peak[name] = max(n.peak[name], value)
 	}
 	return nil
 }
 
-// figures has the counters as rates since the first poll, and the gauges as their latest value,
+// figures returns the counters as rates since the first poll, and the gauges as their latest value,
 // mean and peak.
 func (n *nodeUse) figures() sample {
 	s := maps.Clone(n.last)
@@ -202,12 +206,14 @@ func (n *nodeUse) figures() sample {
 	return s
 }
 
-// readSizes keeps the earlier size of a keyspace that does not answer.
+// readSizes updates sizesMiB from the keyspaces' status. A keyspace that does not answer keeps its
+// earlier size.
 func (run *sizingRun) readSizes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	_ = inParallel(len(run.sizesMiB), 32, func(i int) error {
-		st, _ := pb.NewMaintenanceClient(run.conns[i*len(run.conns)/len(run.sizesMiB)]).Status(ctx, &pb.StatusRequest{})
+		conn := run.conns[i*len(run.conns)/len(run.sizesMiB)] // The first connection of tenant i.
+		st, _ := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 		run.sizesMiB[i] = max(run.sizesMiB[i], float64(st.GetDbSizeInUse())/(1<<20))
 		return nil
 	})
@@ -239,17 +245,19 @@ func (run *sizingRun) ofNodes(name, separator string) string {
 	return strings.Join(texts, separator)
 }
 
+// print prints the final table, which sets each node's figures beside those that the rules of
+// docs/reference/sizing.md give.
 func (run *sizingRun) print() {
 	tenants := float64(run.cell.Tenants)
 	var total, largest, diskMiB float64
 	for _, size := range run.sizesMiB {
 		factor := 3.25
-		if size <= 16 { // its snapshots are copies
+		if size <= 16 { // The snapshots of a small keyspace are copies.
 			factor = 7
 		}
-		total = total + size
+		total += size
 		largest = max(largest, size)
-		diskMiB = diskMiB + factor*size
+		diskMiB += factor * size
 	}
 
 	fmt.Printf("\n%s for %v, with up to %.0f MiB in all. %d requests were answered, and %d never sent.\n",

@@ -25,27 +25,31 @@ var (
 // olderName is the name of the system that -older gives.
 const olderName = "older"
 
-// tableLoad is one row of the table.
+// tableLoad is one row of the table that compares flotilla with etcd. Each load is prepared once on
+// each system, and then measured in several rounds.
 type tableLoad struct {
 	name, title string
-	// data is what the load finds. Neighbours with the same data share their clusters. Any other
-	// load gets new ones, so that its memory has nothing that an earlier load has left.
+	// data is what the clusters hold when the load begins. Consecutive loads with the same data
+	// share their clusters. Any other load gets new clusters, so that its figure for memory
+	// includes nothing that an earlier load has left.
 	data *dataset
 	// prepare runs once on each system. Its context lasts for all rounds.
 	prepare preparer
-	// worst also shows the slowest request of all rounds.
+	// worst makes the table also show the slowest request of all rounds.
 	worst bool
-	// long makes it run only with -saturate, for a single round.
+	// long makes the load run only with -saturate, and for a single round.
 	long bool
 }
 
 type (
+	// preparer sets a load up on a cluster, and returns the function that measures one round of it.
 	preparer func(context.Context, *cluster) (round, error)
 	// round measures once, and checks the answers. Its context ends with it.
 	round func(context.Context, *meter) error
 )
 
-// unprepared is the preparer of a round that keeps nothing for the next.
+// unprepared returns a preparer for a round that needs no set-up and keeps nothing for the
+// next round.
 func unprepared(r round) preparer {
 	return func(context.Context, *cluster) (round, error) { return r, nil }
 }
@@ -54,8 +58,8 @@ func tableLoads() []tableLoad {
 	return slices.Concat(writeLoads(), readLoads(), millionLoads(), watchLoads(), leaseLoads(), gapLoads())
 }
 
-// scaled returns a number of requests, and sized an amount of data or clients, as -scale
-// changes them.
+// scaled applies -scale to a number of requests. sized applies it to an amount of data or a number
+// of clients, which it only ever shrinks.
 func scaled(n int) int { return max(1, int(float64(n)**scale)) }
 func sized(n int) int  { return min(n, scaled(n)) }
 
@@ -69,7 +73,8 @@ type system struct {
 func tableSystems(places []rig.Place) (all []system) {
 	for _, program := range systems {
 		o := options(program)
-		o.Places, o.Secure = places, *withTLS || len(places) > 0 // off loopback, flotilla wants TLS
+		o.Places = places
+		o.Secure = *withTLS || len(places) > 0 // Off loopback, flotilla needs TLS.
 		all = append(all, system{program.Name, o})
 	}
 	if *older != "" {
@@ -93,11 +98,12 @@ type comparison struct {
 	setting string
 
 	clusters []*cluster // by system
-	data     *dataset   // that the clusters have
+	data     *dataset   // the data that the clusters hold
 }
 
-// run goes on after a load that fails, and returns the errors of all.
-func (t *comparison) run(ctx context.Context, loads []tableLoad, pattern string) (err error) {
+// run measures the loads whose names match pattern, and prints the table. It goes on after a load
+// fails, and returns the errors of all loads.
+func (comp *comparison) run(ctx context.Context, loads []tableLoad, pattern string) (err error) {
 	chosen, err := regexp.Compile(pattern)
 	if err != nil {
 		return fmt.Errorf("-only: %w", err)
@@ -116,7 +122,7 @@ func (t *comparison) run(ctx context.Context, loads []tableLoad, pattern string)
 
 	for _, l := range loads {
 		began := time.Now()
-		failed := t.measure(ctx, l)
+		failed := comp.measure(ctx, l)
 		if ctx.Err() != nil {
 			break
 		}
@@ -125,27 +131,29 @@ func (t *comparison) run(ctx context.Context, loads []tableLoad, pattern string)
 			continue
 		}
 		fmt.Printf("%s FAILED: %v\n", l.name, failed)
-		err = errors.Join(err, fmt.Errorf("%s: %w", l.name, failed), t.close())
-		for _, s := range t.systems { // the file may have figures of an earlier run
-			err = errors.Join(err, record(t.subject(l, s.name), sample{failedName: 1}))
+		err = errors.Join(err, fmt.Errorf("%s: %w", l.name, failed), comp.close())
+		// Overwrite any figures that an earlier run left in the file.
+		for _, s := range comp.systems {
+			err = errors.Join(err, record(comp.subject(l, s.name), sample{failedName: 1}))
 		}
 	}
-	return errors.Join(err, ctx.Err(), t.close(), printTable(t.setting))
+	return errors.Join(err, ctx.Err(), comp.close(), printTable(comp.setting))
 }
 
-func (t *comparison) subject(l tableLoad, system string) subject {
-	return subject{Scenario: "table", Load: l.name, Setting: t.setting, System: system}
+func (comp *comparison) subject(l tableLoad, system string) subject {
+	return subject{Scenario: "table", Load: l.name, Setting: comp.setting, System: system}
 }
 
-func (t *comparison) measure(ctx context.Context, l tableLoad) error {
-	if l.data == nil || l.data != t.data {
-		if err := t.close(); err != nil {
+// measure prepares one load on all systems, on new clusters if it needs them, and measures it.
+func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
+	if l.data == nil || l.data != comp.data {
+		if err := comp.close(); err != nil {
 			return err
 		}
-		t.clusters = make([]*cluster, len(t.systems))
-		t.data = l.data
-		err := t.each(func(i int) (err error) {
-			t.clusters[i], err = cmp.Or(l.data, new(dataset)).open(ctx, t.systems[i])
+		comp.clusters = make([]*cluster, len(comp.systems))
+		comp.data = l.data
+		err := comp.each(func(i int) (err error) {
+			comp.clusters[i], err = cmp.Or(l.data, new(dataset)).open(ctx, comp.systems[i])
 			return err
 		})
 		if err != nil {
@@ -155,65 +163,65 @@ func (t *comparison) measure(ctx context.Context, l tableLoad) error {
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	prepared := make([]round, len(t.systems))
-	err := t.each(func(i int) (err error) {
-		prepared[i], err = l.prepare(ctx, t.clusters[i])
+	prepared := make([]round, len(comp.systems))
+	err := comp.each(func(i int) (err error) {
+		prepared[i], err = l.prepare(ctx, comp.clusters[i])
 		if err != nil {
 			return err
 		}
-		return t.clusters[i].awaitCPUIdle()
+		return comp.clusters[i].awaitCPUIdle()
 	})
 	if err != nil {
 		return err
 	}
-	return t.alternate(ctx, l, prepared)
+	return comp.alternate(ctx, l, prepared)
 }
 
-// each calls f for all systems at once.
-func (t *comparison) each(f func(i int) error) error {
-	return inParallel(len(t.systems), len(t.systems), func(i int) error {
+// each calls f for all systems concurrently.
+func (comp *comparison) each(f func(i int) error) error {
+	return inParallel(len(comp.systems), len(comp.systems), func(i int) error {
 		if err := f(i); err != nil {
-			return fmt.Errorf("%s: %w", t.systems[i].name, err)
+			return fmt.Errorf("%s: %w", comp.systems[i].name, err)
 		}
 		return nil
 	})
 }
 
-// alternate measures each system -rounds times, and records that. Another one goes first in each
-// round, and the others idle.
-func (t *comparison) alternate(ctx context.Context, l tableLoad, prepared []round) (err error) {
-	n, samples := *rounds, make([][]sample, len(t.systems))
+// alternate measures each system -rounds times, and records the samples. The systems take turns at
+// going first, and the others are idle while one is measured.
+func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []round) (err error) {
+	n, samples := *rounds, make([][]sample, len(comp.systems))
 	if l.long {
 		n = 1
 	}
 
-	for turn := range n * len(t.systems) {
-		index := turn / len(t.systems)
-		i := (turn + index) % len(t.systems)
+	for turn := range n * len(comp.systems) {
+		index := turn / len(comp.systems)
+		i := (turn + index) % len(comp.systems)
 		m := &meter{
-			cluster: t.clusters[i],
+			cluster: comp.clusters[i],
 			index:   index,
 			last:    index == n-1,
-			name:    fmt.Sprint(l.name, ".", t.systems[i].name, index+1),
+			name:    fmt.Sprint(l.name, ".", comp.systems[i].name, index+1),
 		}
 		if err := m.run(ctx, prepared[i]); err != nil {
-			return fmt.Errorf("%s: %w", t.systems[i].name, err)
+			return fmt.Errorf("%s: %w", comp.systems[i].name, err)
 		}
 		samples[i] = append(samples[i], m.figures)
 	}
 
-	for i, s := range t.systems {
-		err = errors.Join(err, record(t.subject(l, s.name), samples[i]...))
+	for i, s := range comp.systems {
+		err = errors.Join(err, record(comp.subject(l, s.name), samples[i]...))
 	}
 	return err
 }
 
-func (t *comparison) close() (err error) {
-	for _, c := range t.clusters {
+func (comp *comparison) close() (err error) {
+	for _, c := range comp.clusters {
 		if c != nil {
 			err = errors.Join(err, c.close())
 		}
 	}
-	t.clusters, t.data = nil, nil
+	comp.clusters, comp.data = nil, nil
 	return err
 }

@@ -16,11 +16,11 @@ import (
 
 var keepDir = flag.String("keep", "", "table: `directory` that keeps the clusters with a million keys, so that a later run need not fill them")
 
-// dataset is what new clusters are filled with. The zero value is nothing.
+// dataset is the data with which new clusters are filled. The zero value leaves them empty.
 type dataset struct {
 	fill func(context.Context, *cluster) error
-	// stored, if set, names data that no load changes and -keep keeps. Its nodes restart after the
-	// fill, also without -keep.
+	// stored, if set, is the name under which -keep keeps the filled clusters for later runs. No
+	// load may change such data. The nodes restart after the fill, even without -keep.
 	stored string
 }
 
@@ -41,6 +41,8 @@ func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
 	return c, err
 }
 
+// openStored starts a cluster from the stored data, which it first creates if an earlier run
+// has not.
 func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err error) {
 	home := filepath.Join(*keepDir, s.name+"-"+d.stored)
 	if *keepDir == "" {
@@ -50,8 +52,8 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 		}
 	}
 
-	// This file is written last. The members must get the same addresses again, because their data
-	// has them.
+	// store writes this file last, so it marks a complete fill. It has the members' addresses,
+	// which they must get again because their data names them.
 	peersFile := filepath.Join(home, "peers")
 	if _, err := os.Stat(peersFile); err != nil {
 		if err := d.store(ctx, s, home, peersFile); err != nil {
@@ -73,7 +75,8 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 	return c, c.connectLoad(ctx)
 }
 
-// store begins anew, because an earlier run may have ended in the middle of its fill.
+// store fills a new cluster in home, and stops it. It empties home first, because an earlier run
+// may have ended in the middle of its fill.
 func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (err error) {
 	if err := os.RemoveAll(home); err != nil {
 		return err

@@ -17,17 +17,19 @@ import (
 )
 
 const (
-	// gapInterval is the time between two puts, and so how exact a gap is.
+	// gapInterval is the time between two puts, which is the precision of a measured gap.
 	gapInterval = 10 * time.Millisecond
 	// gapTimeout ends a put that has gone to the old leader.
 	gapTimeout = time.Second
-	// beforeFault is the time of writes in which the node of the last fault settles.
+	// beforeFault is how long puts run before the fault, so that the node hit by the previous fault
+	// can settle.
 	beforeFault = time.Second
 	// A gap is over when this many puts have succeeded that began after the fault.
 	putsAfterFault = 10
 )
 
-// gapLoads have one latency in each round, so the column for p99 shows the median of the gaps.
+// gapLoads returns the loads that measure the gap in service after a fault of the leader. Each
+// round yields one gap as its only latency, so the column for p99 shows the median of the gaps.
 func gapLoads() []tableLoad {
 	signal := func(s syscall.Signal) func(*rig.Member) error {
 		return func(m *rig.Member) error { return m.Signal(s) }
@@ -67,11 +69,12 @@ func gap(fault, repair func(*rig.Member) error) preparer {
 
 		w.puts.Go(func() { w.write(writing, stop) })
 		// The random wait keeps the fault from always meeting the same phase of a heartbeat.
-		if err := errors.Join(
+		err = errors.Join(
 			sleepFor(beforeFault)(ctx),
 			m.stillLeads(ctx, leader),
 			sleepFor(rand.N(100*time.Millisecond))(ctx),
-		); err != nil {
+		)
+		if err != nil {
 			return err
 		}
 
@@ -98,12 +101,13 @@ type gapWriter struct {
 
 	mu           sync.Mutex
 	acknowledged []string
-	struck, last time.Time // the end of the fault, and the latest success or else its beginning
+	// when the fault was complete; the latest success, or else the fault's start
+	struck, last time.Time
 	longest      time.Duration
 	since        int // successes of puts that began after the fault
 }
 
-// write calls done when the gap is over.
+// write starts a put every gapInterval until ctx ends. It calls done when the gap is over.
 func (w *gapWriter) write(ctx context.Context, done func()) {
 	for i := 0; testbed.Sleep(ctx, gapInterval); i++ {
 		w.puts.Go(func() {
@@ -121,7 +125,9 @@ func (w *gapWriter) write(ctx context.Context, done func()) {
 func (w *gapWriter) succeed(k string, began time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.acknowledged, w.longest, w.last = append(w.acknowledged, k), max(w.longest, time.Since(w.last)), time.Now()
+	w.acknowledged = append(w.acknowledged, k)
+	w.longest = max(w.longest, time.Since(w.last))
+	w.last = time.Now()
 	if !w.struck.IsZero() && began.After(w.struck) {
 		w.since++
 	}

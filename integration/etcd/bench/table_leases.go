@@ -34,8 +34,8 @@ func leaseLoads() []tableLoad {
 	}
 }
 
-// keepAlives has leases that outlast the other systems' rounds, and that a keyspace still renews
-// in memory.
+// keepAlives returns a load that renews leases. Their TTL is long enough to outlast the other
+// systems' rounds, and short enough that a keyspace still renews them in memory.
 func keepAlives(_ context.Context, p pool) (*load, error) {
 	return p.separate(sized(64), 0, workload.Mix{Leases: 1}, workload.Request{
 		Kind: workload.KeepAlive,
@@ -66,6 +66,7 @@ func putWithLease(ctx context.Context, client *clientv3.Client, i int, ttl time.
 	return lease.ID, err
 }
 
+// shortLeases measures granting a lease, putting a key with it, and revoking it.
 func shortLeases(ctx context.Context, m *meter) error {
 	err := m.repeat(16, scaled(400), func(client, i int) error {
 		id, err := putWithLease(ctx, m.pool.of(client), i, time.Minute)
@@ -77,19 +78,20 @@ func shortLeases(ctx context.Context, m *meter) error {
 	return errors.Join(err, wantKeys(ctx, m.root, 0))
 }
 
-// expiry counts the CPU time from just before the first lease is due, and the delay from each
-// grant's TTL to its key's event. No key may go early.
+// expiry lets many leases expire together. The latency is the delay from the end of a lease's TTL
+// to the event of its key's deletion. CPU time counts from just before the first lease is due. No
+// key may be deleted early.
 func expiry(ctx context.Context, m *meter) error {
-	const ttl = 2 * time.Second // etcd grants none that is shorter
+	const ttl = 2 * time.Second // Etcd grants no shorter lease.
 	events, err := watch(ctx, m.pool[0], keyPrefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
 	if err != nil {
 		return err
 	}
 
 	n, began := sized(1000), time.Now()
-	var due sync.Map // by key
+	var due sync.Map // the earliest time of expiry, by key
 	if err := inParallel(n, 100, func(i int) error {
-		// on a busy machine the lease may expire before the put
+		// Retry, because on a busy machine the lease may expire before the put.
 		return rig.Eventually(ctx, func(ctx context.Context) error {
 			due.Store(key(i), time.Now().Add(ttl))
 			_, err := putWithLease(ctx, m.pool.of(i), i, ttl)

@@ -18,18 +18,21 @@ const (
 	maxAttempts = 3
 )
 
-// meter takes the figures of one round on one system.
+// meter takes the figures of one round of a load on one system. The round's function calls one of
+// timed, repeat, once and play for the part that is to be measured.
 type meter struct {
 	*cluster
-	name    string // of its profiles
-	index   int    // of the round
+	name    string // the name of the round's profiles
+	index   int    // the number of the round, from 0
 	last    bool
 	figures sample
 
 	mu sync.Mutex
+	// ms has the observed latencies, in milliseconds.
 	ms []float64
 }
 
+// run runs the round r, and repeats it if the leader changed meanwhile.
 func (m *meter) run(ctx context.Context, r round) (err error) {
 	for range maxAttempts {
 		m.figures, m.ms = sample{}, nil
@@ -47,7 +50,9 @@ func (m *meter) run(ctx context.Context, r round) (err error) {
 }
 
 func (m *meter) setLatencies(median, p99, slowest float64) {
-	m.figures["median ms"], m.figures[p99Name], m.figures[slowestName] = median, p99, slowest
+	m.figures["median ms"] = median
+	m.figures[p99Name] = p99
+	m.figures[slowestName] = slowest
 }
 
 // observe records a latency. It is safe for concurrent use.
@@ -57,7 +62,7 @@ func (m *meter) observe(took time.Duration) {
 	m.ms = append(m.ms, inMs(took))
 }
 
-// timed is the measured part of a round. The CPU time goes on until the nodes are idle, because a
+// timed runs and measures work. The count of CPU time goes on until the nodes are idle, because a
 // follower may do its share after the answer.
 func (m *meter) timed(work func() (operations int, err error)) error {
 	profiled := m.profile(m.name)
@@ -75,7 +80,9 @@ func (m *meter) timed(work func() (operations int, err error)) error {
 		return errors.Join(err, m.awaitCPUIdle())
 	})
 	after, usageErr := m.usage()
-	m.figures[rateName], m.figures[secondsName], m.figures[anonymousName] = float64(operations)/seconds, seconds, peak
+	m.figures[rateName] = float64(operations) / seconds
+	m.figures[secondsName] = seconds
+	m.figures[anonymousName] = peak
 	m.figures[cpuName] = (after.cpuSeconds - before.cpuSeconds) * 1e6 / float64(max(1, operations))
 	return errors.Join(err, workErr, usageErr, profiled())
 }
@@ -90,7 +97,7 @@ func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
 			for i := int(taken.Add(1)) - 1; i < n && time.Since(began) < *duration; i = int(taken.Add(1)) - 1 {
 				sent := time.Now()
 				if err := op(client, i); err != nil {
-					taken.Store(int64(n)) // stops the others
+					taken.Store(int64(n)) // This stops the other clients.
 					return err
 				}
 				m.observe(time.Since(sent))
@@ -110,8 +117,8 @@ func (m *meter) once(operations int, op func() error) error {
 	})
 }
 
-// play times l for as long as meanwhile takes. If l has watches, the latencies are those from a
-// write to its events. After the last round it checks all keys and events.
+// play measures the load l while the task meanwhile runs. If l has watches, the latencies are those
+// from a write to its events. After the last round it checks all keys and events.
 func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Context) error) error {
 	var r workload.Result
 	err := m.timed(func() (_ int, err error) {

@@ -20,20 +20,22 @@ import (
 var listed = flag.Int("listed", 62_500, "table: keys in the lists of million-pages and million-stream; etcd takes minutes for all in pages")
 
 const (
-	// The million keys have 16 parts. A load of first reads takes another part in each round, and
-	// begins five after the load before. Only more than five rounds read a part again. The last
-	// part is for the loads that repeat.
+	// The million keys are divided into 16 parts, so that a load can read keys that the node has
+	// not read before. A load that measures such first reads takes another part in each round, and
+	// begins five parts after the previous load. So a part is read twice only with more than five
+	// rounds. The last part is for the loads that repeat their reads.
 	parts, partsPerLoad = 16, 5
 	shortList           = 250
 )
 
 func millionKeys() int { return max(parts, sized(1_000_000)) }
 
-// part returns the first key of a part, or an earlier one if n keys would not follow it.
+// part returns the index of the first key of part i, or a lower index if fewer than n keys would
+// follow it.
 func part(i, n int) int { return min(i%parts*(millionKeys()/parts), millionKeys()-n) }
 
-// millionLoads read from the leader alone, so that first and repeated reads are so for the
-// node too.
+// millionLoads returns the loads on a keyspace of a million keys. They read from the leader alone,
+// so that a first or a repeated read is also a first or a repeated one for the node.
 func millionLoads() []tableLoad {
 	data := &dataset{fill: fillMillion, stored: fmt.Sprintf("%dx%d", millionKeys(), *valueBytes)}
 	return []tableLoad{
@@ -98,6 +100,7 @@ func fillMillion(ctx context.Context, c *cluster) error {
 	})
 }
 
+// atLeader returns a preparer whose rounds call r with a client that talks only to the leader.
 func atLeader(r func(context.Context, *meter, *clientv3.Client) error) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		return m.at(ctx, theLeader, func(client *clientv3.Client) error {
@@ -117,8 +120,9 @@ func firstShortLists(ctx context.Context, m *meter, client *clientv3.Client) err
 // lister reads and checks n keys.
 type lister func(ctx context.Context, client *clientv3.Client, first, n int) error
 
-// afterTwoReads times n reads that go round a few adjacent lists. Each was read twice before, since
-// a cache may wait for that.
+// afterTwoReads returns a load that times n reads, which cycle through a few adjacent lists of
+// keysEach keys. It reads each list twice beforehand, since a cache may admit data only at its
+// second read.
 func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
 		keys := min(keysEach, max(1, millionKeys()/parts/lists))
@@ -132,6 +136,8 @@ func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	})
 }
 
+// longList returns a load that reads -listed keys once in each round, beginning at the part
+// firstPart.
 func longList(firstPart int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
 		n := min(sized(*listed), millionKeys())
@@ -170,7 +176,8 @@ func listInPages(ctx context.Context, client *clientv3.Client, first, n int) err
 }
 
 func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) error {
-	end, request := first+n, &pb.RangeRequest{Key: []byte(key(first)), RangeEnd: []byte(key(first + n))}
+	end := first + n
+	request := &pb.RangeRequest{Key: []byte(key(first)), RangeEnd: []byte(key(first + n))}
 	stream, err := pb.NewKVClient(client.ActiveConnection()).RangeStream(
 		ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32),
 	)
@@ -180,7 +187,7 @@ func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) er
 		if err == nil {
 			kvs := chunk.GetRangeResponse().GetKvs()
 			err = checkPairs(kvs, first, len(kvs), *valueBytes)
-			first = first + len(kvs)
+			first += len(kvs)
 		}
 	}
 	if !errors.Is(err, io.EOF) {
@@ -195,7 +202,7 @@ func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) er
 
 func firstCount(ctx context.Context, m *meter, client *clientv3.Client) error {
 	n := millionKeys() / 4
-	// no other request has had these bounds
+	// No other request has had these bounds.
 	first := (m.index*n + m.index + 1) % (millionKeys() - n)
 	return m.once(1, func() error {
 		r, err := client.Get(ctx, key(first), clientv3.WithRange(key(first+n)), clientv3.WithCountOnly())

@@ -52,8 +52,9 @@ func tablesOf(rows []row, setting string) string {
 	return markdown(rows, setting, rig.Etcd.Name) + markdown(rows, setting, olderName)
 }
 
-// markdown returns a line for each load that has figures of flotilla and of the other system, and
-// nothing if none has. The names of the loads with a mark follow, by column.
+// markdown returns the table that compares flotilla with the other system: a line for each load
+// that has figures of both, or nothing if no load has. Below the table it lists, for each column,
+// the loads whose figure is marked as worse.
 func markdown(rows []row, setting, other string) (text string) {
 	sides := strings.TrimSuffix("flotilla / "+other+", "+setting, ", ")
 	columns := []string{"name", "load: " + sides, "a second", "CPU time in µs", "ratio", "memory in MiB", "p99 in ms"}
@@ -86,6 +87,7 @@ func markdown(rows []row, setting, other string) (text string) {
 
 func tableLine(cells []string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
+// findPair returns the rows of flotilla and of the other system for one subject.
 func findPair(rows []row, of subject, other string) (ours, theirs row, ok bool) {
 	find := func(system string) int {
 		of.System = system
@@ -98,8 +100,10 @@ func findPair(rows []row, of subject, other string) (ours, theirs row, ok bool) 
 	return rows[i], rows[k], true
 }
 
+// cells returns the load's line of the table.
 func (l tableLoad) cells(ours, theirs row) []string {
-	name, a, b := "`"+l.name+"`", ours.Median, theirs.Median
+	name := "`" + l.name + "`"
+	a, b := ours.Median, theirs.Median
 	if a[failedName]+b[failedName] > 0 {
 		return []string{name, l.title, "FAILED", "", "", "", ""}
 	}
@@ -109,9 +113,9 @@ func (l tableLoad) cells(ours, theirs row) []string {
 
 	var rate, cpu, ratio, memory string
 	if _, timed := a[cpuName]; timed {
-		rate, cpu, memory = both(a[rateName], b[rateName]), costs(a[cpuName], b[cpuName]), costs(
-			a[anonymousName], b[anonymousName],
-		)
+		rate = both(a[rateName], b[rateName])
+		cpu = costs(a[cpuName], b[cpuName])
+		memory = costs(a[anonymousName], b[anonymousName])
 		ratio = fmt.Sprintf("%.2f", a[cpuName]/b[cpuName])
 	}
 

@@ -22,7 +22,8 @@ var smallData = dataset{
 	},
 }
 
-// readLoads has those with small answers first, because they share their clusters.
+// readLoads returns the loads of reads. Those with small answers come first and together, so that
+// they share their clusters.
 func readLoads() []tableLoad {
 	small, long := new(smallData), new(smallData)
 	return []tableLoad{
@@ -95,8 +96,8 @@ func list(ctx context.Context, kv clientv3.KV, first, n int, opts ...clientv3.Op
 	return checkPairs(r.Kvs, first, n, *valueBytes)
 }
 
-// checkPairs accepts the n keys from first on, each with the value of that size that fill has
-// given it.
+// checkPairs returns nil if kvs are exactly the n keys from first on, each with the value of the
+// given size that fill wrote.
 func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 	if len(kvs) != n {
 		return fmt.Errorf("%d keys from %s in place of %d", len(kvs), key(first), n)
@@ -112,6 +113,7 @@ func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 	return nil
 }
 
+// loneGets returns a load in which one client gets random keys at the member with the role r.
 func loneGets(r role) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		return m.at(ctx, r, func(client *clientv3.Client) error {
@@ -122,6 +124,7 @@ func loneGets(r role) preparer {
 	})
 }
 
+// ranges returns a load of n reads, each of span keys from a random start.
 func ranges(clients, n, span int, opts ...clientv3.OpOption) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		span := sized(span)
@@ -131,6 +134,7 @@ func ranges(clients, n, span int, opts ...clientv3.OpOption) preparer {
 	})
 }
 
+// wholeRanges returns a load in which two clients make n reads of all keys, and check each answer.
 func wholeRanges(n int, check func(*clientv3.GetResponse) error, opts ...clientv3.OpOption) preparer {
 	opts = append(opts, clientv3.WithPrefix())
 	return unprepared(func(ctx context.Context, m *meter) error {
@@ -173,8 +177,8 @@ func largeGets(ctx context.Context, c *cluster) (round, error) {
 	}, fill(ctx, c.pool[0], keys, size)
 }
 
-// snapshots writes before each one, so that none can be reused. It checks the hash at the end of
-// the file.
+// snapshots prepares a load that downloads a snapshot. Each round writes a key first, so that no
+// earlier snapshot can be reused. It checks the hash at the end of the file.
 func snapshots(ctx context.Context, c *cluster) (round, error) {
 	const size = 1000
 	keys := sized(40_000)

@@ -64,8 +64,8 @@ func watchLoads() []tableLoad {
 	}
 }
 
-// watch returns once the watch exists, which lasts until ctx ends. A new clientv3.Watcher gives it
-// a stream of its own.
+// watch creates a watch that lasts until ctx ends, and returns once the server has confirmed it. To
+// give the watch a stream of its own, pass a new clientv3.Watcher.
 func watch(ctx context.Context, w clientv3.Watcher, key string, opts ...clientv3.OpOption) (clientv3.WatchChan, error) {
 	events := w.Watch(ctx, key, append([]clientv3.OpOption{clientv3.WithCreatedNotify()}, opts...)...)
 	if r := <-events; !r.Created || r.Err() != nil {
@@ -74,8 +74,8 @@ func watch(ctx context.Context, w clientv3.Watcher, key string, opts ...clientv3
 	return events, nil
 }
 
-// awaitEvents accepts exactly n events in the order of their revisions, of which the last has the
-// revision last.
+// awaitEvents receives events up to the revision last. It returns an error unless there are exactly
+// n, in the order of their revisions.
 func awaitEvents(ctx context.Context, events clientv3.WatchChan, n int, last int64) error {
 	var got int
 	var revision int64
@@ -133,8 +133,8 @@ func newWatches(ctx context.Context, m *meter) error {
 	return err
 }
 
-// watched has each client write one of its keys, and wait until all watches of that key have
-// the event.
+// watched returns a load in which each client writes one of its keys, and waits until all watches
+// of that key have the event.
 func watched(n, clients, keysEach, watchesEach int) preparer {
 	return played(n, func(ctx context.Context, p pool) (*load, error) {
 		clients := sized(clients)
@@ -161,7 +161,8 @@ func pacedEvents(_ context.Context, p pool) (*load, error) {
 	return newLoad(mix, workload.Request{Kind: workload.Put}, 500, 0, p.asOneTenant()), nil
 }
 
-// getsBesideCatchUp starts watches of one key at each of its last revisions, on ten streams.
+// getsBesideCatchUp prepares a load that measures gets while many watches catch up. The watches are
+// on one key and spread over ten streams, and each starts at one of the key's last ten revisions.
 func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 	const streams = 10
 	revisions := make([]int64, 10)
@@ -204,8 +205,8 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 
 func busyChanges() int { return sized(50_000) }
 
-// writeHistory changes other keys than the quiet ones, and returns the revisions before and
-// after that.
+// writeHistory makes busyChanges changes of other keys between two writes of quietKey. It returns
+// the revisions of those two writes.
 func (c *cluster) writeHistory(ctx context.Context) (before, after int64, err error) {
 	before, err = touch(ctx, c.root, quietKey)
 	if err != nil {
@@ -218,8 +219,9 @@ func (c *cluster) writeHistory(ctx context.Context) (before, after int64, err er
 	return before, after, err
 }
 
-// resumes starts each watch on its own stream at another revision. They watch quietKey, with so
-// many more keys behind it.
+// resumes returns a load of watches that resume from past revisions, each on its own stream and at
+// a different revision. They watch quietKey, or if moreKeys is above 0, a range that holds that
+// many more unchanged keys.
 func resumes(moreKeys int) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		var opts []clientv3.OpOption
@@ -253,6 +255,7 @@ func resumes(moreKeys int) preparer {
 	}
 }
 
+// catchUp prepares a load in which four watches replay all the changes of writeHistory.
 func catchUp(ctx context.Context, c *cluster) (round, error) {
 	const watches = 4
 	before, after, err := c.writeHistory(ctx)
@@ -279,11 +282,12 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 // follows it.
 func deleteBesideWatches(ctx context.Context, m *meter) error {
 	watches := make([]clientv3.WatchChan, sized(300))
-	err := errors.Join(fill(ctx, m.pool[0], busyChanges(), 16), inParallel(len(watches), 32, func(i int) (err error) {
+	fillErr := fill(ctx, m.pool[0], busyChanges(), 16)
+	watchErr := inParallel(len(watches), 32, func(i int) (err error) {
 		watches[i], err = watch(ctx, clientv3.NewWatcher(m.pool.of(i)), quietKey)
 		return err
-	}), m.awaitCPUIdle())
-	if err != nil {
+	})
+	if err := errors.Join(fillErr, watchErr, m.awaitCPUIdle()); err != nil {
 		return err
 	}
 
@@ -306,7 +310,7 @@ func deleteBesideWatches(ctx context.Context, m *meter) error {
 	})
 }
 
-// reconnect has all clients come back at once on new connections, as after a load balancer's
+// reconnect has all clients come back together on new connections, as after a load balancer's
 // restart. Each has missed an event.
 func reconnect(ctx context.Context, m *meter) error {
 	missed, err := touch(ctx, m.root, quietKey)

@@ -24,7 +24,7 @@ var (
 )
 
 // sweepDelay is the time after a compaction by which a keyspace has begun to remove the history
-// from its file. Etcd answers only when it has done so.
+// from its file. Etcd needs no such wait, because it answers only when it has removed the history.
 const sweepDelay = 2300 * time.Millisecond
 
 func writeLoads() []tableLoad {
@@ -63,13 +63,14 @@ func writeLoads() []tableLoad {
 	}
 }
 
-// puts overwrites random keys. A size of 0 means -value.
+// puts returns a load of n puts that overwrite random keys. A size of 0 means -value.
 func puts(clients, n, keys, size int) preparer {
 	return played(n, func(_ context.Context, p pool) (*load, error) {
 		return p.shared(sized(clients), sized(keys), workload.Request{Kind: workload.Put, Bytes: size}), nil
 	})
 }
 
+// saturate prepares the load that puts at full speed for the time -saturate, with compactions.
 func saturate(ctx context.Context, c *cluster) (round, error) {
 	l := c.pool.shared(sized(1000), sized(*saturateKeys), workload.Request{Kind: workload.Put})
 	return func(ctx context.Context, m *meter) error {
@@ -116,6 +117,7 @@ func txnPuts(ctx context.Context, m *meter) error {
 	return err
 }
 
+// txnMixed measures transactions that alternate between a range of 100 keys and a put.
 func txnMixed(ctx context.Context, m *meter) error {
 	padding, span := randomValue(*valueBytes), sized(100)
 	return m.repeat(sized(100), scaled(2500), func(client, i int) error {
@@ -138,7 +140,7 @@ func txnMixed(ctx context.Context, m *meter) error {
 func transfers(context.Context, *cluster) (round, error) {
 	accounts := 1 + sized(1000)
 	add := func(s concurrency.STM, account, amount int) {
-		balance, _ := strconv.Atoi(s.Get(key(account))) // an account that is not there has nothing
+		balance, _ := strconv.Atoi(s.Get(key(account))) // A missing account has the balance 0.
 		s.Put(key(account), strconv.Itoa(balance+amount))
 	}
 	return func(ctx context.Context, m *meter) error {
@@ -163,7 +165,8 @@ func transfers(context.Context, *cluster) (round, error) {
 
 		sum := 0
 		for _, kv := range r.Kvs {
-			balance, _ := strconv.Atoi(string(kv.Value)) // anything else spoils the sum
+			// A value that is no number spoils the sum.
+			balance, _ := strconv.Atoi(string(kv.Value))
 			sum += balance
 		}
 		if sum != 0 || len(r.Kvs) < 2 {
@@ -196,6 +199,7 @@ func locks(ctx context.Context, c *cluster) (round, error) {
 	}, err
 }
 
+// compaction overwrites some keys many times, and measures the removal of the old versions.
 func compaction(ctx context.Context, m *meter) error {
 	keys, versions := 128+sized(5000), sized(25_000)
 	err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string {

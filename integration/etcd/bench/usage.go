@@ -19,7 +19,8 @@ import (
 // mapped files.
 type usage struct {
 	cpuSeconds, rssMiB, anonymousMiB float64
-	// writtenMiB is what they gave the disk to write, less what they deleted before it got there.
+	// writtenMiB is what the nodes gave the disk to write, less what they deleted before it
+	// got there.
 	writtenMiB float64
 	// clientCPUSeconds is the time of this process, which competes with the nodes for the cores.
 	clientCPUSeconds float64
@@ -65,11 +66,11 @@ func (c *cluster) awaitCPUIdle() error {
 	return err
 }
 
-// cpuSeconds reads the clock that clock_getcpuclockid(3) names. It counts nanoseconds, where /proc
-// has steps of 10 ms.
+// cpuSeconds returns the CPU time of a process, from the clock that clock_getcpuclockid(3) names.
+// That clock counts nanoseconds, while /proc has steps of 10 ms.
 func cpuSeconds(pid int) (float64, error) {
 	var t unix.Timespec
-	// the kernel's MAKE_PROCESS_CPUCLOCK(pid, CPUCLOCK_SCHED)
+	// The id is the kernel's MAKE_PROCESS_CPUCLOCK(pid, CPUCLOCK_SCHED).
 	err := unix.ClockGettime(int32(^pid<<3|2), &t)
 	return float64(t.Nano()) / 1e9, err
 }
@@ -108,23 +109,23 @@ func deviceKiB() (kib float64, ok bool) {
 	return sectors / 2, err == nil
 }
 
-// reading is the counters of a fleet at one moment. Each has the name of its rate. One that cannot
-// be read here is missing.
+// reading is the counters of a fleet at one moment. Each counter goes by the name of the rate that
+// is derived from it. A counter that cannot be read on this machine is missing.
 type reading struct {
 	at           time.Time
 	counters     sample
 	anonymousMiB float64
 }
 
-func (h *deployment) read() (reading, error) {
+func (dep *deployment) read() (reading, error) {
 	at := time.Now()
-	u, err := usageOf(h.members())
+	u, err := usageOf(dep.members())
 	counters := sample{
 		coresName:       u.cpuSeconds,
 		clientCoresName: u.clientCPUSeconds,
 		writtenName:     u.writtenMiB * 1024,
 	}
-	if n, err := h.parent.Count(); err == nil {
+	if n, err := dep.parent.Count(); err == nil {
 		counters[syncsName] = float64(n)
 	}
 	if kib, ok := deviceKiB(); ok {
@@ -149,11 +150,12 @@ func (r reading) since(before reading, played workload.Result) sample {
 		s[saturatedName] = 1
 	}
 	if played.All.Count > 0 {
-		s[rateName], s["due per second"] = played.Rate(), float64(played.Due)/duration.Seconds()
+		s[rateName] = played.Rate()
+		s["due per second"] = float64(played.Due) / duration.Seconds()
 		s[cpuName] = s[coresName] * seconds * 1e6 / float64(played.All.Count)
-		s["median ms"], s[p99Name], s["writes' p99 ms"] = inMs(played.All.P50), inMs(played.All.P99), inMs(
-			played.Writes.P99,
-		)
+		s["median ms"] = inMs(played.All.P50)
+		s[p99Name] = inMs(played.All.P99)
+		s["writes' p99 ms"] = inMs(played.Writes.P99)
 		s["client's lateness p99 ms"] = inMs(played.Lateness.P99)
 	}
 	return s

@@ -16,7 +16,8 @@ const (
 	leaders = 4 // the scheduler, the controller manager and two operators
 )
 
-// maxLate is how far a job may fall behind. The count of a slower API server would be too low.
+// maxLate is how far a job may fall behind its schedule. With a slower API server, the census would
+// count too few requests.
 const maxLate = 20 * time.Second
 
 // call is a request to the API server.
@@ -28,7 +29,7 @@ type job struct {
 	calls    func(turn int) []call
 }
 
-// probes are those that kubeadm gives the API server's pod.
+// probes are the health probes that kubeadm gives the API server's pod.
 var probes = []job{
 	{time.Second, func(int) []call { return []call{{"GET", "/readyz", ""}} }},
 	{10 * time.Second, func(int) []call { return []call{{"GET", "/livez", ""}} }},
@@ -47,12 +48,13 @@ var clusterJobs = []job{
 	}},
 }
 
-func (c job) repeat(ctx context.Context, server *rig.APIServer) error {
-	for turn, due := 0, time.Now(); testbed.Sleep(ctx, time.Until(due)); turn, due = turn+1, due.Add(c.interval) {
+// repeat sends the job's calls once in each interval, until ctx ends.
+func (j job) repeat(ctx context.Context, server *rig.APIServer) error {
+	for turn, due := 0, time.Now(); testbed.Sleep(ctx, time.Until(due)); turn, due = turn+1, due.Add(j.interval) {
 		if late := time.Since(due); late > maxLate {
 			return fmt.Errorf("the API server is %v behind its load", late)
 		}
-		if err := send(ctx, server, c.calls(turn)); err != nil {
+		if err := send(ctx, server, j.calls(turn)); err != nil {
 			return err
 		}
 	}
@@ -68,6 +70,7 @@ func send(ctx context.Context, server *rig.APIServer, calls []call) error {
 	return nil
 }
 
+// populate creates the leases, nodes and pods of the busy cluster.
 func populate(ctx context.Context, server *rig.APIServer) error {
 	calls := []call{{"POST", "/api/v1/namespaces/default/serviceaccounts", `{"metadata":{"name":"default"}}`}}
 	for i := range leaders {
@@ -82,8 +85,8 @@ func populate(ctx context.Context, server *rig.APIServer) error {
 	return send(ctx, server, calls)
 }
 
-// startPod is what the controller, the scheduler and the kubelet send for a new pod. A kubelet
-// reads a pod before each report.
+// startPod returns the calls that the controller, the scheduler and the kubelet send for a new pod.
+// A kubelet reads a pod before each report.
 func startPod(i int) []call {
 	read := call{"GET", podPath(i), ""}
 	return []call{

@@ -31,8 +31,8 @@ var (
 	window = flag.Duration("window", 5*time.Minute, "length of the count; an API server compacts every five minutes")
 )
 
-// warmUp lets the requests of the start pass. The first compaction comes only after ten minutes,
-// and so falls into the window.
+// warmUp is the time before the count, in which the requests of the API server's start pass. Its
+// first compaction comes only after ten minutes, and so falls into the window.
 const warmUp = 6 * time.Minute
 
 func main() {
@@ -72,8 +72,8 @@ func run(ctx context.Context, dir string) error {
 		return err
 	}
 
-	// The default reconciler renews a lease in etcd, and refuses a loopback address. This one (RFC
-	// 5737) is stored and never dialled.
+	// The default endpoint reconciler renews a lease in etcd, and refuses a loopback address. The
+	// address given here (RFC 5737) is only stored, and never dialled.
 	server, err := rig.StartAPIServer(ctx, dir, "--etcd-servers="+strings.Join(urls, ","),
 		"--endpoint-reconciler-type=lease", "--advertise-address=192.0.2.1")
 	if err != nil {
@@ -94,10 +94,11 @@ func run(ctx context.Context, dir string) error {
 	return count(ctx, server, p, jobs)
 }
 
+// count runs the jobs, and prints the requests that pass the proxy during -window.
 func count(ctx context.Context, server *rig.APIServer, p *proxy, jobs []job) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, c := range jobs {
-		g.Go(func() error { return c.repeat(ctx, server) })
+	for _, j := range jobs {
+		g.Go(func() error { return j.repeat(ctx, server) })
 	}
 
 	counted := errors.New("counted")

@@ -22,8 +22,9 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// proxy passes every call on to etcd, and counts the requests. An Empty keeps the fields that it
-// does not know, so it carries any message.
+// proxy passes every gRPC call on to etcd, and counts the requests by kind. Messages that it need
+// not look into are decoded as emptypb.Empty, which keeps all unknown fields and so can carry any
+// message.
 type proxy struct {
 	etcd   *grpc.ClientConn
 	server *grpc.Server
@@ -39,7 +40,7 @@ type counts struct{ count, valueBytes int }
 func newProxy(etcd *grpc.ClientConn) *proxy {
 	p := &proxy{etcd: etcd, requests: map[string]counts{}}
 	p.server = grpc.NewServer(grpc.UnknownServiceHandler(p.pass), grpc.StatsHandler(p),
-		// as etcd
+		// This is etcd's policy too.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
 	return p
 }
@@ -56,6 +57,7 @@ func (p *proxy) listen(addresses int) (urls []string, err error) {
 	return urls, nil
 }
 
+// pass forwards one call of any method to etcd, and counts its requests.
 func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 	name, _ := grpc.MethodFromServerStream(client)
 	etcd, err := p.etcd.NewStream(client.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, name)
@@ -88,6 +90,7 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 	return err
 }
 
+// passEvents forwards the responses of a watch stream, and counts its watches and events.
 func (p *proxy) passEvents(etcd grpc.ClientStream, client grpc.ServerStream) error {
 	var open int64
 	p.streams.Add(1)
@@ -116,6 +119,7 @@ func (p *proxy) passEvents(etcd grpc.ClientStream, client grpc.ServerStream) err
 	}
 }
 
+// requestOf returns an empty message into which to decode a request of the method.
 func requestOf(method string) proto.Message {
 	switch method {
 	case "Range", "RangeStream":

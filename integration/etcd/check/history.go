@@ -23,19 +23,19 @@ func (l Log) History(calls []history.Op) error {
 
 	var ops []history.Op
 	for _, c := range calls {
-		at := written[c.Value]
+		revisions := written[c.Value]
 		wrote := c.Kind != history.Get && !c.Conflict
 		switch {
-		case len(at) > 1:
-			return fmt.Errorf("written twice, at %v: %+v", at, c)
-		case c.Outcome == history.Unknown && len(at) == 0:
+		case len(revisions) > 1:
+			return fmt.Errorf("written twice, at %v: %+v", revisions, c)
+		case c.Outcome == history.Unknown && len(revisions) == 0:
 			continue
 		case c.Outcome == history.Unknown:
-			c.Revision = at[0]
-		case wrote && !slices.Contains(at, c.Revision):
+			c.Revision = revisions[0]
+		case wrote && !slices.Contains(revisions, c.Revision):
 			return fmt.Errorf("lost: %+v", c)
-		case !wrote && len(at) > 0:
-			return fmt.Errorf("refused, but written at %v: %+v", at, c)
+		case !wrote && len(revisions) > 0:
+			return fmt.Errorf("refused, but written at %v: %+v", revisions, c)
 		}
 		c.Etcd = true
 		ops = append(ops, c)
@@ -43,13 +43,14 @@ func (l Log) History(calls []history.Op) error {
 	return cmp.Or(history.Check(ops, 0).Err, revisionsRise(calls))
 }
 
-// revisionsRise checks across keys that no call has a lower revision than one that had ended before
-// it began.
+// revisionsRise checks, across all keys, that no call has a lower revision than a call that had
+// ended before it began.
 func revisionsRise(calls []history.Op) error {
-	var latest history.Op // to begin, among those with a revision that is not higher
-	for _, c := range slices.SortedFunc(slices.Values(calls), func(a, b history.Op) int {
+	var latest history.Op // the call that began last, among those visited so far
+	byRevision := func(a, b history.Op) int {
 		return cmp.Or(cmp.Compare(a.Revision, b.Revision), cmp.Compare(a.Begin, b.Begin))
-	}) {
+	}
+	for _, c := range slices.SortedFunc(slices.Values(calls), byRevision) {
 		switch {
 		case c.Outcome == history.Unknown:
 		case c.End < latest.Begin:

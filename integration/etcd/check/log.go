@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Log is every event of a keyspace, with the previous pairs.
+// Log is every event of a keyspace in order, each with the key's previous pair.
 type Log []*mvccpb.Event
 
 // CheckComplete checks that no revision is missing, that each event follows from the one before,
@@ -49,6 +49,7 @@ func (l Log) CheckComplete(final *pb.RangeResponse) error {
 	return nil
 }
 
+// follows reports whether e is a valid next event for a key whose pair was prev, or nil if absent.
 func follows(e *mvccpb.Event, prev *mvccpb.KeyValue) bool {
 	switch {
 	case !proto.Equal(e.PrevKv, prev):
@@ -68,8 +69,8 @@ type Watch struct {
 	Messages []*pb.WatchResponse
 }
 
-// Watch checks that w got its events in order, once and without a gap, that no revision was split,
-// and that progress was true.
+// Watch checks that w got its events in order, once and without a gap, that no revision was split
+// between messages, and that its progress notifications were true.
 func (l Log) Watch(w Watch) error {
 	var due Log
 	for _, e := range l {
@@ -78,7 +79,7 @@ func (l Log) Watch(w Watch) error {
 		}
 	}
 
-	var through int64 // what the client may consider complete
+	var through int64 // the revision up to which the client may assume that it has all events
 	for _, m := range w.Messages {
 		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
 			return fmt.Errorf("canceled without need after revision %d: %v", through, m)
@@ -94,7 +95,8 @@ func (l Log) Watch(w Watch) error {
 			due, through = due[1:], e.Kv.ModRevision
 		}
 		if len(m.Events) == 0 {
-			// a client resumes from there, and would get events twice
+			// A client resumes from the revision of a progress notification, and would get
+			// events twice.
 			if m.Header.Revision < max(through, w.Start-1) {
 				return fmt.Errorf("progress falls from revision %d to %d", max(through, w.Start-1), m.Header.Revision)
 			}

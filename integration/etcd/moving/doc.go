@@ -21,6 +21,7 @@
 //	lost_test.go      --source-lost, and a source that returns
 //	upgrade_test.go   a source that is upgraded from etcd 3.4 to 3.7; tag long
 //	backlog_test.go   what catching up costs the source; tag long
-//	twosites_test.go  a site that is lost and comes back; tenants_test.go has its clients; tag long
+//	twosites_test.go  a site that is lost and comes back; tag long
+//	tenants_test.go   the clients of twosites_test.go
 //	figures_test.go   the lag, the cost to the source, and idle standbys
 package moving

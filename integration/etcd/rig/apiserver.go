@@ -45,12 +45,11 @@ func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServe
 	token := rand.Text()
 	tokens := filepath.Join(dir, "tokens.csv")
 	signer := filepath.Join(dir, "signer.key")
-	err = errors.Join(os.WriteFile(tokens, []byte(token+",admin,1,system:masters\n"), 0o600),
-		os.WriteFile(
-			signer,
-			pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}),
-			0o600,
-		))
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})
+	err = errors.Join(
+		os.WriteFile(tokens, []byte(token+",admin,1,system:masters\n"), 0o600),
+		os.WriteFile(signer, keyPEM, 0o600),
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +88,8 @@ func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServe
 	return s, nil
 }
 
-// ready reads the certificate each time, because the server writes it while it starts.
+// ready returns nil if the server is ready. It reads the server's certificate at each call, because
+// the server writes that file while it starts.
 func (s *APIServer) ready(ctx context.Context) error {
 	ca, err := os.ReadFile(s.CAFile)
 	if err != nil {
@@ -144,7 +144,7 @@ func (s *APIServer) Request(ctx context.Context, method, path, contentType, body
 	if r.StatusCode == http.StatusConflict {
 		refusal = ErrConflict
 	}
-	answer, _ := io.ReadAll(r.Body) // it only explains the status
+	answer, _ := io.ReadAll(r.Body) // The body only explains the status.
 	return nil, fmt.Errorf("%s %s: %w: %s", method, path, refusal, answer)
 }
 

@@ -91,9 +91,8 @@ func AddUser(
 	name, password, prefix string,
 	right clientv3.PermissionType,
 ) error {
-	if _, err := auth.UserAddWithOptions(ctx, name, password, &clientv3.UserAddOptions{
-		NoPassword: password == "",
-	}); err != nil {
+	options := &clientv3.UserAddOptions{NoPassword: password == ""}
+	if _, err := auth.UserAddWithOptions(ctx, name, password, options); err != nil {
 		return err
 	}
 	if _, err := auth.RoleAdd(ctx, name); err != nil {

@@ -47,12 +47,13 @@ type Options struct {
 	// Plaintext makes flotilla treat its clients as anonymous, although they are on loopback. The
 	// keyspace Default is then opened.
 	Plaintext bool
-	// Places has one for each node, or is empty for loopback. Off loopback, flotilla needs Secure.
+	// Places has the place in the network of each node, or is empty for loopback. Off loopback,
+	// flotilla needs Secure.
 	Places []Place
 	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
 	Zones string
-	// Reopen has what Peers returned for an earlier cluster in the same directory, whose data the
-	// nodes start from. It may be empty.
+	// Reopen makes the nodes start from the data of an earlier cluster in the same directory. It
+	// has what Peers returned for that cluster, or is empty.
 	Reopen []string
 	// Flags come last on every node's command line.
 	Flags []string
@@ -152,7 +153,8 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 		}
 	}
 
-	// the creation has waited for a leader, and only the caller knows how to reach an etcd with TLS
+	// With TLS, do not wait. Creating the keyspace has already waited for a leader of flotilla, and
+	// only the caller knows how to reach an etcd with TLS.
 	if c.TLS {
 		return nil
 	}
@@ -175,7 +177,7 @@ func (c *Cluster) addEtcdFlags(m *Member) {
 		m.AddFlags("--listen-client-http-urls", "http://"+m.HTTP)
 	}
 
-	// the member shows its certificate to clients and peers, and asks for theirs
+	// The member shows its certificate to clients and peers, and asks for theirs.
 	for _, side := range []string{"--", "--peer-"} {
 		m.AddFlags(side+"client-cert-auth", side+"trusted-ca-file", filepath.Join(m.TLSDir, "ca.crt"),
 			side+"cert-file", filepath.Join(m.TLSDir, "node.crt"), side+"key-file", filepath.Join(m.TLSDir, "node.key"))
@@ -209,7 +211,7 @@ func (c *Cluster) Admin(ctx context.Context, args ...string) (string, error) {
 }
 
 // Rejoin kills a node of flotilla and starts it with an empty directory, as after the loss of its
-// disk. It returns at once.
+// disk. It does not wait for the node to be ready.
 func (c *Cluster) Rejoin(m *Member) error {
 	if err := errors.Join(m.Kill(), m.Wipe()); err != nil {
 		return err

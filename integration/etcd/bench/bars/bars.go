@@ -39,7 +39,8 @@ func SVG(caption string, panels []Panel) []byte {
 	for row := range slices.Chunk(panels, 2) {
 		lines := 0
 		for i, p := range row {
-			body, lines = p.append(body, margin+i*panelWidth, top+lineHeight), max(lines, p.lines())
+			body = p.append(body, margin+i*panelWidth, top+lineHeight)
+			lines = max(lines, p.lines())
 		}
 		top += (lines + 1) * lineHeight
 	}

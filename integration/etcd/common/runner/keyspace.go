@@ -42,7 +42,7 @@ func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, er
 	}
 	if k.owner != nil {
 		auth, err := k.members[0].client.AuthStatus(k.t.Context())
-		must(k.t, err) // if it were returned, a test could take it for the refusal that it expects
+		must(k.t, err) // If this were returned, a test could take it for a refusal that it expects.
 		if auth.Enabled {
 			cfg.TLS = &tls.Config{RootCAs: k.owner.RootCAs, ServerName: k.owner.ServerName}
 		}

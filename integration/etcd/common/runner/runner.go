@@ -51,7 +51,7 @@ func (r *Runner) TestMain(m *testing.M) {
 		return
 	}
 	if err := r.start(*dir); err != nil {
-		log.Panic(err) // exit code 1 would only say that a test has failed
+		log.Panic(err) // Exit code 1 would only say that a test has failed.
 	}
 	m.Run()
 	if err := errors.Join(r.admin.Close(), r.cluster.Close()); err != nil {
@@ -131,7 +131,9 @@ func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config
 	cfg := config.NewClusterConfig(options...)
 	r.prepareNext(t)
 	k, all := r.next, r.next.members
-	r.next, k.t, k.members = nil, t, all[:cfg.ClusterSize]
+	r.next = nil
+	k.t = t
+	k.members = all[:cfg.ClusterSize]
 	t.Logf("keyspace %s in %s", k.name, r.cluster.Dir)
 	t.Cleanup(func() {
 		for _, m := range all {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Alarm is for one goroutine.
+// Alarm wakes the Go runtime at a set time. It is not safe for concurrent use.
 type Alarm struct {
 	fd   int
 	file *os.File // registers fd with the runtime, and is never read
@@ -31,10 +31,10 @@ func New() (*Alarm, error) {
 
 // Set wakes the runtime at due, in place of the time set before. A time in the past does nothing.
 func (a *Alarm) Set(due time.Time) {
-	const margin = 10 * time.Microsecond // the timer must be due when the runtime wakes
+	const margin = 10 * time.Microsecond // The timer must be due when the runtime wakes.
 	if wait := time.Until(due); wait > 0 && !due.Equal(a.due) {
 		a.due = due
-		// at worst the timer is late
+		// If this fails, the timer is merely late.
 		_ = unix.TimerfdSettime(a.fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(wait + margin))}, nil)
 	}
 }

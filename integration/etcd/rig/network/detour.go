@@ -30,9 +30,10 @@ const (
 	ipHeader = 20
 )
 
-// The detour reads the packets of faulty links from a TUN device, and writes back those that are to
-// arrive. The device announces no offloads, so the kernel cuts batches of TCP and UDP into packets
-// of the wire's size before they come here.
+// detour applies the network's faults. The kernel routes the packets of faulty links to a TUN
+// device. The detour reads them there, drops, delays or doubles them, and writes back those that
+// are to arrive. The device announces no offloads, so the kernel cuts batches of TCP and UDP into
+// packets of the wire's size before they come here.
 type detour struct {
 	device     *os.File
 	injections atomic.Pointer[[]*injection]
@@ -77,7 +78,7 @@ func startDetour(device *os.File, seed uint64) *detour {
 	return d
 }
 
-// err reports whether the detour has stopped. From then on, every fault is a cut.
+// err returns an error if the detour has stopped. From then on, every fault acts as a cut.
 func (d *detour) err() error {
 	select {
 	case <-d.done:
@@ -116,7 +117,8 @@ func (d *detour) run() error {
 	}
 }
 
-// release sends the packets that are due. It returns when the next one is, or the zero time.
+// release sends the held packets that are due. It returns the time at which the next one is due, or
+// the zero time.
 func (d *detour) release(now time.Time) time.Time {
 	for len(d.held) > 0 {
 		if d.held[0].due.After(now) {
@@ -135,11 +137,13 @@ func (d *detour) send(packet []byte) {
 	}
 }
 
+// receive applies the faults to one packet: it drops it, sends it on, or holds it for later.
 func (d *detour) receive(packet []byte, now time.Time) {
 	if len(packet) < ipHeader || packet[0]>>4 != 4 {
-		return // the kernel's own IPv6 on a new device
+		return // The kernel sends IPv6 packets of its own on a new device.
 	}
 	d.seen.Add(1)
+	// The last two bytes of a node's address are its number.
 	link := Link{From: int(binary.BigEndian.Uint16(packet[14:])), To: int(binary.BigEndian.Uint16(packet[18:]))}
 	copies, delay := d.drawDelivery(link, len(packet), now)
 	switch {

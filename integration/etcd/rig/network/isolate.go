@@ -23,8 +23,8 @@ import (
 // roleVariable tells the last two which they are.
 const roleVariable = "FLOTILLA_CHAOS_ROLE"
 
-// The keeper reads this descriptor. Only the outer process holds its other end, so the read returns
-// when that has gone.
+// parentPipeFD is the descriptor of a pipe that the keeper reads. Only the outer process holds its
+// other end, so the read returns when that process has gone.
 const parentPipeFD = 3
 
 // exitBroken is the exit code if the namespaces exist but the worker cannot be run in them. env(1)
@@ -113,6 +113,7 @@ func runKeeper() (code int, err error) {
 	return exitCode(keeper.ProcessState.Sys().(syscall.WaitStatus)), nil
 }
 
+// keeperMain is the main function of the keeper. It returns the worker's exit code.
 func keeperMain() (code int, err error) {
 	unix.CloseOnExec(parentPipeFD)
 	go func() {
@@ -179,7 +180,8 @@ func exitCode(status syscall.WaitStatus) int {
 	return status.ExitStatus()
 }
 
-// raiseLoopback does without ip(8), because loopback addresses are what is left if that is missing.
+// raiseLoopback brings the loopback device up. It does not use ip(8), because loopback addresses
+// are the fallback if that program is missing.
 func raiseLoopback() error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

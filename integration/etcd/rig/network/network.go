@@ -29,7 +29,7 @@ var ErrNoFaults = errors.New("this network has no faults")
 // A link has a routing rule exactly while an injection names it. The detour passes on a packet that
 // no injection acts on, so the two need not change in the same instant.
 type Network struct {
-	prefix  [2]byte // of every node's address
+	prefix  [2]byte // the first two bytes of every node's address
 	detour  *detour // nil on loopback
 	leftOut string
 
@@ -225,8 +225,9 @@ func (n *Network) enforce(injections []*injection) error {
 	return n.detour.err()
 }
 
-// rule matches by the wire and not by the source address, so a packet that comes back from the
-// detour does not match again.
+// rule returns the routing rule that diverts a link to the detour. It matches by the incoming wire
+// and not by the source address, so that a packet that comes back from the detour does not
+// match again.
 func (n *Network) rule(link Link) string {
 	return fmt.Sprintf("priority 100 iif %s to %s table %d", wire(link.From), n.mu.nodes[link.To].addr, detourTable)
 }

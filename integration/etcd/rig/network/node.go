@@ -48,7 +48,8 @@ func newNamespace() (namespace *os.File, err error) {
 }
 
 // inNamespace calls f on a thread that move has put into another network namespace. The thread then
-// returns and lives on, because a child with Pdeathsig dies with the thread that started it.
+// returns to its own namespace. It must live on, because a child with Pdeathsig dies with the
+// thread that started it.
 func inNamespace(move, f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -14,17 +14,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxHeld syncs wait side by side. Any more wait longer.
+// maxHeld is how many syncs can be delayed concurrently. Any further ones wait longer than
+// the delay.
 const maxHeld = 4096
 
 // delayer is notified of each sync by the kernel, and lets it go on after a delay
-// (seccomp_unotify(2)). The caller sleeps meanwhile, as it would for a slow disk, and then makes
-// the real sync. It pays for one more wake-up. With FUSE it would pay for each read and write.
+// (seccomp_unotify(2)). The process that called sync sleeps meanwhile, as it would for a slow disk,
+// and then makes the real sync. That costs it only one more wake-up, while FUSE would add a cost to
+// each read and write.
 type delayer struct {
 	listener *os.File
 	raw      syscall.RawConn
 	alarm    *alarm.Alarm
-	held     chan heldSync // by due, because all have the same delay
+	held     chan heldSync // in order of due, because all have the same delay
 	running  sync.WaitGroup
 }
 
@@ -46,25 +48,27 @@ type (
 	}
 )
 
-// startDelayer acts on the calling thread.
+// startDelayer delays the syncs of the calling thread, and of the processes that it starts.
 func startDelayer(delay time.Duration) (_ *delayer, err error) {
-	h := &delayer{held: make(chan heldSync, maxHeld)}
-	h.listener, err = installFilter()
+	d := &delayer{held: make(chan heldSync, maxHeld)}
+	d.listener, err = installFilter()
 	if err != nil {
 		return nil, fmt.Errorf("delay syncs with a seccomp filter: %w", err)
 	}
-	h.raw, err = h.listener.SyscallConn()
+	d.raw, err = d.listener.SyscallConn()
 	if err == nil {
-		h.alarm, err = alarm.New()
+		d.alarm, err = alarm.New()
 	}
 	if err != nil {
-		return nil, errors.Join(err, h.listener.Close())
+		return nil, errors.Join(err, d.listener.Close())
 	}
-	h.running.Go(func() { h.receive(delay) })
-	h.running.Go(h.release)
-	return h, nil
+	d.running.Go(func() { d.receive(delay) })
+	d.running.Go(d.release)
+	return d, nil
 }
 
+// installFilter puts a seccomp filter for fsync and fdatasync on the calling thread. It returns the
+// file from which the notifications are read.
 func installFilter() (*os.File, error) {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
@@ -79,7 +83,9 @@ func installFilter() (*os.File, error) {
 
 	// A signal must not restart the delay. And some kernels slow down a process that has a filter,
 	// unless it has SPEC_ALLOW.
-	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV | unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW
+	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER |
+		unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV |
+		unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(
 		unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)),
@@ -94,16 +100,16 @@ func installFilter() (*os.File, error) {
 	return os.NewFile(fd, "seccomp"), nil
 }
 
-// receive runs until the listener is closed.
-func (h *delayer) receive(delay time.Duration) {
-	defer close(h.held)
-	_ = h.raw.Read(func(fd uintptr) (done bool) {
+// receive queues each notified sync in held, until the listener is closed.
+func (d *delayer) receive(delay time.Duration) {
+	defer close(d.held)
+	_ = d.raw.Read(func(fd uintptr) (done bool) {
 		for pending(fd) {
 			var n notification
 			// This fails if a signal has interrupted the caller, which then calls again.
 			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&n)))
 			if errno == 0 {
-				h.held <- heldSync{n.id, time.Now().Add(delay)}
+				d.held <- heldSync{n.id, time.Now().Add(delay)}
 			}
 		}
 		return false
@@ -122,13 +128,14 @@ func pending(fd uintptr) bool {
 	}
 }
 
-func (h *delayer) release() {
-	for s := range h.held {
-		h.alarm.Set(s.due)
+// release lets each held sync continue when it is due.
+func (d *delayer) release() {
+	for s := range d.held {
+		d.alarm.Set(s.due)
 		time.Sleep(time.Until(s.due))
-		_ = h.raw.Control(func(fd uintptr) {
+		_ = d.raw.Control(func(fd uintptr) {
 			r := response{id: s.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-			// any other error means that the caller was killed
+			// Any error but EINTR means that the syncing process was killed.
 			for errno := unix.EINTR; errno == unix.EINTR; {
 				_, _, errno = unix.Syscall(
 					unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)),
@@ -138,8 +145,8 @@ func (h *delayer) release() {
 	}
 }
 
-func (h *delayer) stop() error {
-	err := h.listener.Close()
-	h.running.Wait()
-	return errors.Join(err, h.alarm.Close())
+func (d *delayer) stop() error {
+	err := d.listener.Close()
+	d.running.Wait()
+	return errors.Join(err, d.alarm.Close())
 }

@@ -19,7 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Parent is a thread that starts processes. Do may be called from any goroutine.
+// Parent is a thread that starts the processes whose syncs are counted and delayed. Do may be
+// called from any goroutine.
 type Parent struct {
 	work      chan func()
 	counters  []*os.File
@@ -60,6 +61,7 @@ func (p *Parent) Do(f func() error) error {
 	return <-done
 }
 
+// count opens a counter of the named system call, for the calling thread and its children.
 func (p *Parent) count(call string) error {
 	text, err := os.ReadFile("/sys/kernel/tracing/events/syscalls/sys_enter_" + call + "/id")
 	if err != nil {

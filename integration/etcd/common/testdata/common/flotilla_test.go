@@ -7,7 +7,8 @@ import (
 	"go.etcd.io/etcd/tests/v3/framework/config"
 )
 
-// This file takes the place of the suite's unit_test.go, which sets the runner if no build tag chooses another.
+// This file takes the place of the suite's unit_test.go, which sets the runner if no build tag
+// chooses another.
 func init() {
 	testRunner = &runner.Runner{Adapt: integration.Adapt}
 	clusterTestCases = func() []testCase {

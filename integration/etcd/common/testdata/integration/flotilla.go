@@ -1,4 +1,5 @@
-// Package integration is etcd's tests/framework/integration, whose other files an overlay shows here.
+// Package integration is etcd's tests/framework/integration, whose other files an overlay
+// shows here.
 package integration
 
 import (

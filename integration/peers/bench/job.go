@@ -26,13 +26,15 @@ type settings struct {
 	Dir, Profiles               string
 }
 
-// limit bounds a start, and each shape.
+// limit returns the time limit for the start of a cluster, and for each shape.
 func (s *settings) limit() time.Duration { return s.Timeout + s.Settle + max(s.Idle, 3*s.Time) }
 
 // warming is how long a load runs before it is measured.
 func (s *settings) warming() time.Duration { return min(s.Time/5, time.Second) }
 
-// job is the work of one cluster, from its start to its end.
+// job is the work of one cluster, from its start to its end: it measures some shapes, which are
+// kinds of load, on one system. Each job runs in a process of its own, which gets the exported
+// fields as JSON.
 type job struct {
 	settings
 	System string
@@ -40,9 +42,9 @@ type job struct {
 
 	cluster   system.Cluster
 	leaders   []int
-	startTime time.Duration // until every group had the leader that it kept
+	startTime time.Duration // the time until every group had its lasting leader
 	used      time.Time     // when the last load ended
-	warm      bool          // it has had a load
+	warm      bool          // the cluster has had a load
 }
 
 func (j *job) String() string { return fmt.Sprintf("%s, groups=%d", j.System, j.Shapes[0].Groups) }
@@ -88,8 +90,8 @@ func (j *job) start(sys system.System) (err error) {
 	return err
 }
 
-// findLeaders returns at once if j.leaders still lead. Otherwise it waits until the new leaders
-// are steady.
+// findLeaders returns immediately if j.leaders still lead. Otherwise it waits until the new leaders
+// have stayed for the time steady.
 func (j *job) findLeaders(ctx context.Context) error {
 	var changed time.Time
 	return system.Await(ctx, "steady leaders", func() bool {
@@ -100,6 +102,8 @@ func (j *job) findLeaders(ctx context.Context) error {
 	})
 }
 
+// measure measures one shape. Before a shape that needs an idle cluster, it lets the cluster rest.
+// Before the first load, it warms the cluster up.
 func (j *job) measure(s shape) (sample, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), j.limit())
 	defer cancel()

@@ -39,7 +39,8 @@ type client struct {
 	node, group int
 	key         uint64
 	last        []byte // the last acknowledged command
-	// milliseconds, of a random sample of the requests; its capacity is the size of that sample
+	// took has the latencies of a random sample of the requests, in milliseconds. Its capacity is
+	// the size of that sample.
 	took     []float64
 	requests int
 	retries  int
@@ -119,7 +120,7 @@ func drive(ctx context.Context, clients []*client, d time.Duration, op func(*cli
 	for _, c := range clients {
 		c.took, c.requests, c.retries = c.took[:0], 0, 0
 		all.Go(func() error {
-			// clients that shared a context would contend for its locks
+			// Clients that shared a context would contend for its locks.
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			for {
@@ -160,7 +161,9 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 		result["retries"] += float64(c.retries)
 	}
 
-	result[rate], result[median], result[tail] = ops/seconds, latency.Quantile(took, 0.5), latency.Quantile(took, 0.99)
+	result[rate] = ops / seconds
+	result[median] = latency.Quantile(took, 0.5)
+	result[tail] = latency.Quantile(took, 0.99)
 	for name, n := range costs {
 		result[name] = n / ops
 	}
@@ -185,8 +188,9 @@ func (j *job) wake(ctx context.Context, s shape) (sample, error) {
 	return sample{"first p50 ms": asleep, "second p50 ms": awake, "ratio": asleep / awake}, nil
 }
 
+// idle measures what the cluster costs while it gets no requests.
 func (j *job) idle() sample {
-	debug.FreeOSMemory() // or the garbage of the start would be collected during the measurement
+	debug.FreeOSMemory() // Otherwise the start's garbage would be collected during the measurement.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	costs, seconds := j.costs(func() { time.Sleep(j.Idle) })

@@ -178,7 +178,7 @@ func (j job) spawn(ctx context.Context, r *report) error {
 		return err
 	}
 
-	// not every system respects a context
+	// Not every system respects a context, so the process is killed if it overruns.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit())
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self)

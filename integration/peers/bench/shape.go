@@ -16,7 +16,7 @@ const (
 	kindFollower = "follower" // clients write at another node
 	kindRead     = "read"     // clients read at the leader
 	kindIdle     = "idle"     // nobody asks anything
-	// one client writes twice to each of the busy groups, after an idle time
+	// In kindWake, one client writes twice to each of the busy groups, after an idle time.
 	kindWake = "wake"
 )
 
@@ -29,7 +29,8 @@ const allShapes = "write,follower,write/clients=16,write/clients=256,follower/cl
 	"idle/groups=1000,write/groups=1000/clients=1024," +
 	"idle/groups=10000,wake/groups=10000/busy=100,write/groups=10000/busy=100/clients=1024,write/groups=10000/clients=10000"
 
-// shape is one load. Client i uses group i modulo Busy.
+// shape describes one load: the cluster has Groups groups, of which Busy get requests from Clients
+// clients. Client i uses group i modulo Busy.
 type shape struct {
 	Kind                  string
 	Groups, Busy, Clients int
@@ -78,6 +79,7 @@ func (s shape) String() string {
 	return text
 }
 
+// suits reports whether sys can run the shape.
 func (s shape) suits(sys system.System) bool {
 	return (s.Groups == 1 || sys.ManyGroups) && (s.Kind != kindFollower || sys.Forwards)
 }

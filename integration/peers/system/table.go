@@ -44,7 +44,8 @@ func (t *Table) Save() (state []byte) {
 	return state
 }
 
-// Load reads a later state. That replaces all of this one, because keys are never deleted.
+// Load applies a later state that Save has returned. It need not clear the table first, because
+// keys are never deleted.
 func (t *Table) Load(r io.Reader) error {
 	state, err := io.ReadAll(r)
 	if err != nil {

@@ -36,7 +36,9 @@ func start(_ context.Context, dir string, _ int) (system.Cluster, error) {
 
 	for i := range c {
 		cfg := embed.NewConfig()
-		cfg.Name, cfg.InitialCluster, cfg.LogLevel = strconv.Itoa(i), strings.Join(members, ","), "fatal"
+		cfg.Name = strconv.Itoa(i)
+		cfg.InitialCluster = strings.Join(members, ",")
+		cfg.LogLevel = "fatal"
 		cfg.Dir = filepath.Join(dir, cfg.Name)
 		peer := []url.URL{urls[i]}
 		client := []url.URL{urls[system.Nodes+i]}

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// termMonotonic: a replica's term never goes back between two restarts, nor below what its
-// disk holds.
+// termMonotonic checks that a replica's term never decreases while it runs, and is never below the
+// term on its disk.
 func termMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
@@ -21,8 +21,8 @@ func termMonotonic(m *Model, e *Event) error {
 	return nil
 }
 
-// commitMonotonic: a replica's commit index never goes back between two restarts, and a restart
-// begins no lower than what the disk holds.
+// commitMonotonic checks that a replica's commit index never decreases while it runs, and that it
+// restarts with at least the commit index on its disk.
 func commitMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
@@ -34,9 +34,9 @@ func commitMonotonic(m *Model, e *Event) error {
 	return nil
 }
 
-// commitQuorum: when a leader moves its commit index, a majority of the voters has the entry on
-// disk, in a joint configuration of each half. Learners never count, nor does what is only on its
-// way to the disk.
+// commitQuorum checks that a leader commits an entry only when a majority of the voters has it on
+// disk (in a joint configuration, a majority of each half). Learners and pending writes
+// never count.
 func commitQuorum(m *Model, e *Event) error {
 	if !leaderAdvancedCommit(m, e) {
 		return nil
@@ -55,8 +55,8 @@ func commitQuorum(m *Model, e *Event) error {
 	return nil
 }
 
-// commitTerm: a leader commits by counting only entries of its own term (thesis section 3.6.2,
-// figure 3.7).
+// commitTerm checks that a leader commits by counting replicas only for entries of its own term
+// (thesis section 3.6.2, figure 3.7).
 func commitTerm(m *Model, e *Event) error {
 	if !leaderAdvancedCommit(m, e) {
 		return nil
@@ -69,9 +69,9 @@ func commitTerm(m *Model, e *Event) error {
 	return nil
 }
 
-// linearizableRead: a read index is not lower than any commit index known to anyone when the read
-// was asked for (thesis section 6.4), nor higher than any known when it is answered; every answer
-// belongs to a request.
+// linearizableRead checks that every answer to a read belongs to a request, and that its index is
+// at least the highest commit index anywhere at the request (thesis section 6.4), and at most the
+// highest at the answer. It maps each open request to that lower bound.
 type linearizableRead map[readRequest]wire.Index
 
 type readRequest struct {

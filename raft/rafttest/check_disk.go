@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// voteIn returns the vote that a message shows: a vote given, or a vote asked for, which is one for
-// oneself.
+// voteIn returns the voter, term and candidate of the vote that a sent message reveals, if any. A
+// granted vote reveals one, and so does a vote request, since a candidate votes for itself.
 func voteIn(e *Event) (ballot, wire.NodeID, bool) {
 	msg := &e.Message
 	switch {
@@ -20,7 +20,8 @@ func voteIn(e *Event) (ballot, wire.NodeID, bool) {
 	return ballot{}, wire.NoNode, false
 }
 
-// voteDurability: a vote is on disk before it is given, and a candidate's own before it asks.
+// voteDurability checks that a vote is on disk before it is granted, and a candidate's own vote
+// before it asks for others. It holds the durable votes.
 type voteDurability map[ballot]wire.NodeID
 
 // observe records durable votes and checks those that are sent.
@@ -35,7 +36,8 @@ func (durable voteDurability) observe(_ *Model, e *Event) error {
 	return nil
 }
 
-// singleVote: a replica votes for one candidate in a term, across crashes (thesis section 3.4).
+// singleVote checks that a replica votes for only one candidate in a term, even across crashes
+// (thesis section 3.4). It holds the votes sent so far.
 type singleVote map[ballot]wire.NodeID
 
 // observe compares a vote that is sent with the one sent before.
@@ -51,8 +53,8 @@ func (votes singleVote) observe(_ *Model, e *Event) error {
 	return nil
 }
 
-// ackDurability: what a follower acknowledges is on its disk and is what the leader of that term
-// holds: nothing that is still in flight, and nothing the leader has not verified.
+// ackDurability checks that the entry which a follower acknowledges is on its disk, and equals the
+// entry of that term's leader. Pending writes and unverified entries must not be acknowledged.
 func ackDurability(m *Model, e *Event) error {
 	msg := &e.Message
 	if e.Kind != EventSend || msg.Type != wire.MsgAppendReply || msg.Reject || msg.Index == 0 {

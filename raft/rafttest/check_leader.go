@@ -10,9 +10,9 @@ import (
 
 func isLeader(s State) bool { return s.Role == raft.Leader }
 
-// electionSafety: at most one leader in a term, ever, across crashes (thesis figure 3.2). A replica
-// that leads the same term before and after a restart counts as two, since it may have lost what it
-// had appended before.
+// electionSafety checks that a term has at most one leader, even across crashes (thesis figure
+// 3.2). A replica that leads the same term before and after a restart counts as two leaders, since
+// it may have lost entries that it had appended.
 type electionSafety map[wire.Term]incarnation
 
 type incarnation struct {
@@ -20,7 +20,7 @@ type incarnation struct {
 	start int
 }
 
-// observe checks the leader that e makes.
+// observe checks the new leader, if e shows one.
 func (leaders electionSafety) observe(m *Model, e *Event) error {
 	if !becameLeader(m, e) {
 		return nil
@@ -34,11 +34,11 @@ func (leaders electionSafety) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// electionQuorum: a leader has the durable votes, given in its term, of a majority of the voters it
-// knows, in a joint configuration of each half.
+// electionQuorum checks that a new leader has the durable votes of a majority of the voters that it
+// knows (in a joint configuration, a majority of each half). It holds the durable votes.
 type electionQuorum map[ballot]wire.NodeID
 
-// observe counts the votes of the leader that e makes.
+// observe records durable votes, and counts them if e shows a new leader.
 func (votes electionQuorum) observe(m *Model, e *Event) error {
 	if e.Kind == EventDurable && e.Update.SetHardState && e.Update.HardState.Vote != wire.NoNode {
 		votes[ballot{e.Node, e.Update.HardState.Term}] = e.Update.HardState.Vote
@@ -56,10 +56,10 @@ func (votes electionQuorum) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// leaderCompleteness: a leader holds every entry committed in terms before its own (thesis figure
-// 3.2). It is checked when a leader is made, and again when an entry turns out committed while
-// leaders of later terms exist. A late leader may lack what leaders after it have committed
-// meanwhile: a slow candidate can win an old term.
+// leaderCompleteness checks that a leader holds every entry committed in earlier terms (thesis
+// figure 3.2). It runs when a leader is elected, and again when an entry is committed while leaders
+// of later terms exist. A slow candidate can win an old term, and may then lack entries that later
+// leaders have committed.
 func leaderCompleteness(m *Model, e *Event) error {
 	if e.Kind != EventState {
 		return nil
@@ -94,7 +94,8 @@ func checkHasCommitted(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 	return nil
 }
 
-// onlyVotersCampaign: a node that knows that it is not a voter asks for no vote.
+// onlyVotersCampaign checks that a node never asks for a vote while it knows that it is not
+// a voter.
 func onlyVotersCampaign(m *Model, e *Event) error {
 	if e.Kind != EventSend || e.Message.Type != wire.MsgVote && e.Message.Type != wire.MsgPreVote {
 		return nil

@@ -6,9 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// logMatching: two logs that hold an entry with the same index and term are identical up to it
-// (thesis figure 3.2). It holds by induction when index and term determine an entry and the term of
-// the one before it.
+// logMatching checks that two logs which hold an entry with the same index and term are identical
+// up to it (thesis figure 3.2). That follows by induction if index and term determine both the
+// entry and the term of its predecessor, so it maps each position to those two.
 type logMatching map[position]link
 
 type position struct {
@@ -16,6 +16,8 @@ type position struct {
 	term  wire.Term
 }
 
+// link is the entry first seen at a position, the term of its predecessor, and the node that
+// had it.
 type link struct {
 	fingerprint Mark
 	previous    wire.Term
@@ -55,8 +57,8 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// stateMachineSafety: no two replicas commit or apply different entries at one index, and each
-// replica applies every index once per start, in order (thesis figure 3.2).
+// stateMachineSafety checks that no two replicas commit or apply different entries at one index,
+// and that each replica applies every index once per start, in order (thesis figure 3.2).
 type stateMachineSafety struct {
 	applied []Mark
 	next    map[wire.NodeID]wire.Index
@@ -102,7 +104,7 @@ func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 		return fmt.Errorf("%s applies entry %d beyond its commit index %d", e.Node, i, r.Now.Commit)
 	}
 	if int(i) > len(c.applied)+1 {
-		return nil // a replica that starts from a snapshot nobody has watched being made
+		return nil // the replica started from a snapshot of entries that the check never saw
 	}
 	if int(i) == len(c.applied)+1 {
 		c.applied = append(c.applied, fingerprint)
@@ -115,8 +117,8 @@ func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 	return nil
 }
 
-// durableApply: a replica applies what is on its own disk, no more, so that a restart finds in the
-// log whatever the state machine may have kept.
+// durableApply checks that a replica applies only entries that are on its own disk. After a
+// restart, the log then holds every entry that the state machine may have kept.
 func durableApply(m *Model, e *Event) error {
 	if e.Kind != EventApply {
 		return nil
@@ -128,15 +130,15 @@ func durableApply(m *Model, e *Event) error {
 	return nil
 }
 
-// oneChange: a leader appends a change of the membership only when the one before it is committed
-// and so is an entry of its own term (thesis section 4.1 and its correction).
+// oneChange checks that a leader appends a membership change only after both the previous change
+// and an entry of its own term are committed (thesis section 4.1 and its correction).
 func oneChange(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {
 		return nil
 	}
 
-	commit := max(r.Now.Commit, e.Update.HardState.Commit) // the write shows it first
+	commit := max(r.Now.Commit, e.Update.HardState.Commit) // the write may be ahead of r.Now
 	for i := range e.Update.Entries {
 		entry := &e.Update.Entries[i]
 		if entry.Kind != wire.EntryChange || entry.Term != r.Now.Term {

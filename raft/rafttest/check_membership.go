@@ -7,16 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// membershipChain: a group's memberships form one chain, the same on all replicas and across
-// restarts. Any majority of one overlaps any majority of the next (thesis sections 4.1 and 4.3).
+// membershipChain checks that a group's memberships form one sequence, which is the same on all
+// replicas and across restarts. Any majority of one membership must overlap any majority of the
+// next (thesis sections 4.1 and 4.3).
 type membershipChain struct {
-	known map[wire.Index]wire.Membership
-	at    map[wire.NodeID]wire.Membership
+	known map[wire.Index]wire.Membership  // every membership seen, by its log index
+	at    map[wire.NodeID]wire.Membership // each node's latest membership
 }
 
 // observe compares the membership in e with what others had at its index, and with the one before.
 func (c *membershipChain) observe(_ *Model, e *Event) error {
-	if e.Kind != EventStart && e.Kind != EventState && e.Kind != EventMembership || e.Err != nil {
+	showsMembership := e.Kind == EventStart || e.Kind == EventState || e.Kind == EventMembership
+	if !showsMembership || e.Err != nil {
 		return nil
 	}
 	now := e.Membership
@@ -27,7 +29,8 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 	}
 	before, had := c.at[e.Node]
 	c.at[e.Node] = now
-	if e.Kind == EventMembership && had && !seen && now.Index > before.Index && !majoritiesOverlap(&before, &now) {
+	isNewSuccessor := e.Kind == EventMembership && had && !seen && now.Index > before.Index
+	if isNewSuccessor && !majoritiesOverlap(&before, &now) {
 		return fmt.Errorf("%s goes from %s to %s, and not all that decide by one meet all that decide by the other",
 			e.Node, FormatMembership(&before), FormatMembership(&now))
 	}
@@ -52,8 +55,8 @@ func majoritiesOverlap(a, b *wire.Membership) bool {
 	return true
 }
 
-// jointIsLeft: a leader appends the end of a joint configuration in one, any other change outside
-// of one.
+// jointIsLeft checks that the only change a leader appends in a joint configuration is the one that
+// leaves it (an empty set of changes), and that it appends that change at no other time.
 func jointIsLeft(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {
@@ -72,8 +75,8 @@ func jointIsLeft(m *Model, e *Event) error {
 	return nil
 }
 
-// isQuorum reports whether the nodes are a majority of m's voters, in a joint configuration of
-// each half.
+// isQuorum reports whether the nodes are a majority of m's voters. In a joint configuration they
+// must be a majority of each half.
 func isQuorum(m *wire.Membership, nodes []wire.NodeID) bool {
 	for _, half := range [...][]wire.NodeID{m.Voters, m.Outgoing} {
 		n := 0

@@ -6,8 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// quietSleep: a sleeping replica sends and changes nothing. A leader sleeps only with its log
-// committed and on every member's disk.
+// quietSleep checks that a sleeping replica sends and changes nothing, and that a leader sleeps
+// only when its whole log is committed and on every member's disk. It holds which replicas
+// are asleep.
 type quietSleep map[wire.NodeID]bool
 
 // observe watches the sleeping replicas.

@@ -8,19 +8,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshotSafety: a snapshot holds the state and membership of its index. An install only moves a
-// replica forward, and during it the replica neither applies nor campaigns.
+// snapshotSafety checks that a snapshot holds the state and membership of its index, that
+// installing one only moves a replica forward, and that the replica neither applies entries nor
+// campaigns during the install.
 type snapshotSafety struct {
-	// sums are of the machine's state after each index, memberships those in effect from an
-	// index on.
+	// sums holds the checksum of the machine's state after each index, and memberships holds every
+	// membership that took effect, sorted by index.
 	sums        []uint64
 	memberships []wire.Membership
 	installing  map[wire.NodeID]bool
 }
 
-// observe compares snapshots with what was committed, and watches nodes that install one.
+// observe compares snapshots with the committed entries, and watches the nodes that install one.
 func (c *snapshotSafety) observe(m *Model, e *Event) error {
-	busy := c.installing[e.Node]
+	installing := c.installing[e.Node]
 	switch e.Kind {
 	case EventStart:
 		return c.start(m, e)
@@ -41,11 +42,11 @@ func (c *snapshotSafety) observe(m *Model, e *Event) error {
 		}
 		return c.checkSnapshot(m, e)
 	case EventApply:
-		if busy {
+		if installing {
 			return fmt.Errorf("%s applies entry %d while it installs a snapshot", e.Node, e.Entry.Index)
 		}
 	case EventState:
-		if busy && e.Role != raft.Follower {
+		if installing && e.Role != raft.Follower {
 			return fmt.Errorf("%s is %s while it installs a snapshot", e.Node, e.Role)
 		}
 	}
@@ -76,7 +77,8 @@ func (c *snapshotSafety) recordMembership(ms wire.Membership) {
 	}
 }
 
-// checkSnapshot checks what a snapshot says against what was committed.
+// checkSnapshot compares a snapshot's term, state and membership with those that the committed
+// entries give.
 func (c *snapshotSafety) checkSnapshot(m *Model, e *Event) error {
 	s := &e.Snapshot
 	sum, ok := c.sum(m, s.Index)
@@ -101,7 +103,8 @@ func (c *snapshotSafety) checkSnapshot(m *Model, e *Event) error {
 	return nil
 }
 
-// sum returns the sum of the state after the committed entries up to i.
+// sum returns the checksum of the state after the committed entries up to i, or false if i is not
+// committed.
 func (c *snapshotSafety) sum(m *Model, i wire.Index) (uint64, bool) {
 	if i > m.MaxCommit() {
 		return 0, false
@@ -119,7 +122,7 @@ func (c *snapshotSafety) sum(m *Model, i wire.Index) (uint64, bool) {
 	return c.sums[i-1], true
 }
 
-// sumOf returns the sum of the state that data entries make, one after the other.
+// sumOf returns the checksum of the state that results from applying the data entries in order.
 func sumOf(machine []wire.Entry) (sum uint64) {
 	for i := range machine {
 		sum = mix(sum, fingerprintOf(&machine[i]))
@@ -127,6 +130,7 @@ func sumOf(machine []wire.Entry) (sum uint64) {
 	return sum
 }
 
+// mix extends a state's checksum by one entry. The multiplier is the 64-bit FNV prime.
 func mix(sum uint64, m Mark) uint64 {
 	return (sum^m.Sum^uint64(m.Term)<<40)*1099511628211 + 1
 }

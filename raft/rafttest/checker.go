@@ -6,17 +6,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Checker watches one invariant. Observe is called after the model has processed the event and
-// returns what is broken, if anything; after an error it is not called again.
+// Checker watches one invariant. Observe is called after the model has processed an event, and
+// returns an error if the invariant is broken. After an error it is not called again.
 type Checker struct {
-	// Name is the invariant's, as it appears in a report: its number in package raft's comment,
-	// then words.
+	// Name identifies the invariant in a report: its number in package raft's comment, then a
+	// few words.
 	Name    string
 	Observe func(m *Model, e *Event) error
 }
 
 // Checkers returns a fresh checker for every invariant that holds at all times.
 func Checkers() []Checker {
+	memberships := &membershipChain{
+		known: map[wire.Index]wire.Membership{},
+		at:    map[wire.NodeID]wire.Membership{},
+	}
 	return []Checker{
 		{"I1 election safety", electionSafety{}.observe},
 		{"I1 election quorum", electionQuorum{}.observe},
@@ -35,7 +39,7 @@ func Checkers() []Checker {
 		{"I13 only voters campaign", onlyVotersCampaign},
 		{"I12 one change at a time", oneChange},
 		{"I12 joint is left", jointIsLeft},
-		{"I12 membership chain", (&membershipChain{map[wire.Index]wire.Membership{}, map[wire.NodeID]wire.Membership{}}).observe},
+		{"I12 membership chain", memberships.observe},
 		{"I18 snapshot safety", (&snapshotSafety{installing: map[wire.NodeID]bool{}}).observe},
 		{"I20 quiet sleep", quietSleep{}.observe},
 	}

@@ -15,12 +15,13 @@ import (
 // Group is the id of the one group that a Cluster runs.
 const Group wire.GroupID = 1
 
-// readyLimit bounds how often in a row a core may have something ready without being called: beyond
-// it the core is spinning.
+// readyLimit bounds how many Readys in a row a core may produce without new input. A core that
+// produces more is spinning.
 const readyLimit = 1000
 
-// Cluster is a group of cores with their disks and state machines. It carries out what the driver
-// orders, one call at a time, and reports to the driver everything that happens.
+// Cluster is a Raft group of cores with their disks and state machines. Nothing happens in it until
+// its driver, the test that owns it, calls a method. It reports every resulting Event to the driver
+// and to the checkers.
 type Cluster struct {
 	config  raft.Config // what all cores have in common
 	initial wire.Membership
@@ -29,23 +30,23 @@ type Cluster struct {
 	model    *Model
 	checkers []Checker
 	observe  func(*Event)
-	// err is the first violation; nothing moves after it.
+	// err is the first violation. The cluster does nothing more once it is set.
 	err error
 }
 
-// node is one replica: what survives a crash, and a core while it runs.
+// node is one replica: the state that survives a crash, and a core while it runs.
 type node struct {
 	id   wire.NodeID
 	disk *Disk
 	core *raft.Core // nil while the node is down
 	rd   raft.Ready
-	last State
+	last State // as last reported in an EventState
 	// membership is the one last reported in an EventState.
 	membership wire.Membership
 	toApply    []wire.Entry
 	machine    []wire.Entry // the state: data entries applied
 	snaps      []*Snapshot  // durable, oldest first
-	installing *Snapshot    // being installed
+	installing *Snapshot    // the snapshot that is being installed, if any
 	asleep     bool         // as last reported
 	promotable []wire.NodeID
 	seed       uint64
@@ -81,6 +82,7 @@ func (c *Cluster) Up(n wire.NodeID) bool { return c.nodes[n] != nil && c.nodes[n
 // Disk returns the disk of node n.
 func (c *Cluster) Disk(n wire.NodeID) *Disk { return c.nodes[n].disk }
 
+// emit gives an event to the model, the driver and the checkers, in that order.
 func (c *Cluster) emit(e *Event) {
 	c.model.Observe(e)
 	c.observe(e)
@@ -100,7 +102,8 @@ func (c *Cluster) fail(checker string, err error) {
 	}
 }
 
-// guard runs one call into the core of n and what follows from it. A panic in it is a violation.
+// guard makes one call into n's core, and handles the Readys that result. A panic is recorded as a
+// violation.
 func (c *Cluster) guard(n *node, call func()) {
 	if c.err != nil || n == nil || n.core == nil {
 		return
@@ -138,9 +141,13 @@ func (c *Cluster) Restart(id wire.NodeID) {
 	assert.That(n.core == nil, "node %d runs already", id)
 	n.seed++
 	cfg := c.config
-	cfg.Self, cfg.Log, cfg.Seed = id, n.disk, n.seed
+	cfg.Self = id
+	cfg.Log = n.disk
+	cfg.Seed = n.seed
 	cfg.HardState, cfg.Membership = n.disk.Restore()
-	n.machine, n.installing, n.asleep = nil, nil, false
+	n.machine = nil
+	n.installing = nil
+	n.asleep = false
 	if s := n.restorable(); s != nil {
 		cfg.Applied, n.machine = s.Index, slices.Clip(s.machine)
 	}
@@ -184,7 +191,7 @@ func (c *Cluster) Call(id wire.NodeID, call func(*raft.Core)) {
 	c.guard(n, func() { call(n.core) })
 }
 
-// Deliver hands m to the node it is meant for; a node that is down loses it.
+// Deliver hands m to its receiver. If that node is down, the message is dropped.
 func (c *Cluster) Deliver(m wire.Message) error {
 	n := c.nodes[m.To]
 	if n == nil || n.core == nil {
@@ -243,6 +250,6 @@ func (c *Cluster) Persist(id wire.NodeID) bool {
 // Promotable returns the learners that node n last reported as caught up.
 func (c *Cluster) Promotable(id wire.NodeID) []wire.NodeID { return c.nodes[id].promotable }
 
-// Machine returns the state of node n's machine: the data entries it has applied, itself or by way
-// of a snapshot.
+// Machine returns the state of node n's machine: the data entries that it has applied or received
+// in a snapshot.
 func (c *Cluster) Machine(id wire.NodeID) []wire.Entry { return c.nodes[id].machine }

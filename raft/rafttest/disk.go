@@ -11,13 +11,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Disk is one replica's crashable log. Writes are queued by Write in the order of their tokens and
-// become durable one at a time, by Sync; Crash forgets what is still queued. It is the LogReader of
-// its core: readers see what is durable, no more.
+// Disk is one replica's log, on a simulated disk that can crash. Write queues updates in the order
+// of their tokens, Sync makes them durable one at a time, and Crash forgets those still queued.
+// Disk is also its core's LogReader, which sees only durable entries.
 type Disk struct {
 	store   *logstoretest.Memory
 	pending []write
-	// broken, when set, is what reads answer: a disk that cannot be trusted.
+	// broken, if set, is the error that reads return.
 	broken error
 }
 
@@ -25,7 +25,7 @@ type Disk struct {
 type write struct {
 	token  raft.Token
 	update wire.LogUpdate // as the core handed it out, its slices shared with the core
-	copied wire.LogUpdate // the same with slices of its own, to prove that the core left them alone
+	copied wire.LogUpdate // a deep copy, to detect whether the core changes the update later
 }
 
 // NewDisk returns the disk of a replica that was created with the given membership and has stored
@@ -82,13 +82,13 @@ func (d *Disk) Write(token raft.Token, u wire.LogUpdate) error {
 	return nil
 }
 
-// legal checks an update against the log as it will be once all that is queued has been written. A
-// core must keep the rules of the log store, and some more.
+// legal checks an update against the log as it will be after all queued writes. Besides the log
+// store's rules, tokens must rise, and nothing committed may be undone.
 func (d *Disk) legal(token raft.Token, u *wire.LogUpdate) error {
 	state, _ := d.store.State(Group)
 	shape, newest := logstore.ShapeOf(state), raft.Token(0)
 	for _, w := range d.pending {
-		_ = shape.Apply(&w.copied) // it was legal
+		_ = shape.Apply(&w.copied) // checked when it was queued
 		newest = w.token
 	}
 

@@ -7,15 +7,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Model is what the events so far say of every replica. It is kept beside the run, from outside, so
-// that a checker never asks the core that it checks.
+// Model is the state of every replica, as the events so far describe it. It is built from events
+// alone, so that a checker never relies on the core that it checks.
 type Model struct {
-	// Replicas by node, dead ones too.
+	// Replicas holds every replica by its node, including those that are down.
 	Replicas map[wire.NodeID]*Replica
 	// Nodes are the keys of Replicas in the order of their first event.
 	Nodes []wire.NodeID
-	// Committed are the fingerprints of all entries that any replica has ever regarded as
-	// committed, from index 1 on, as the first one to do so held them.
+	// Committed holds the fingerprints of all entries that any replica has ever regarded as
+	// committed, from index 1 on. Each is taken from the first replica that did so.
 	Committed []Mark
 	// CommittedIn holds, for each entry, the term of the first replica that regarded it as
 	// committed.
@@ -117,7 +117,7 @@ func (m *Model) Observe(e *Event) {
 		if e.Update.SetHardState {
 			r.Hard = e.Update.HardState
 		}
-		if !r.Alive { // a host that finishes an install before it starts
+		if !r.Alive { // FinishInstall writes while the node is down
 			r.View = append(r.View[:0:0], r.Durable...)
 		}
 	case EventApply:

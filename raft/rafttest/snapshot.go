@@ -12,20 +12,21 @@ import (
 type Snapshot struct {
 	wire.Snapshot
 	machine []wire.Entry
-	// announced is the term of the leader that sent it, 0 for one that was made here.
+	// announced is the term of the leader that sent the snapshot, or 0 if this node made it.
 	announced wire.Term
 }
 
-// Transfer is a snapshot on its way, with the message in front of it.
+// Transfer is a snapshot in transit, with the MsgSnapshot that announces it.
 type Transfer struct {
 	Message wire.Message
 	Data    *Snapshot
 }
 
-// keptSnapshots is how many a node keeps, as hosts do: one may be in flight while the next is made.
+// keptSnapshots is how many snapshots a node keeps. As on a real host, one may be in transit while
+// the next is made.
 const keptSnapshots = 2
 
-// store puts a snapshot that is durable beside those that node n has.
+// store adds a durable snapshot to n, and drops the oldest if there are too many.
 func (n *node) store(s *Snapshot) {
 	n.snaps = append(n.snaps, s)
 	if len(n.snaps) > keptSnapshots {
@@ -54,7 +55,7 @@ func (n *node) restorable() *Snapshot {
 	return n.newest()
 }
 
-// TakeSnapshot has node n store what its machine holds.
+// TakeSnapshot makes a node store a snapshot of its machine.
 func (c *Cluster) TakeSnapshot(id wire.NodeID) (s wire.Snapshot, err error) {
 	n := c.nodes[id]
 	c.guard(n, func() {
@@ -101,7 +102,8 @@ func (c *Cluster) SendSnapshot(id, to wire.NodeID) (t Transfer, err error) {
 	return t, err
 }
 
-// Receive hands the message of a transfer to its receiver and reports whether that wants the data.
+// Receive hands the message of a transfer to its receiver, and reports whether the receiver wants
+// the snapshot's data.
 func (c *Cluster) Receive(t Transfer) (wanted bool, err error) {
 	if err := c.Deliver(t.Message); err != nil {
 		return false, err
@@ -137,7 +139,7 @@ func (c *Cluster) BeginInstall(t Transfer) (err error) {
 	return err
 }
 
-// Installed says that the machine of node n holds the snapshot.
+// Installed completes a node's install: it loads the snapshot into the machine and tells the core.
 func (c *Cluster) Installed(id wire.NodeID) {
 	n := c.nodes[id]
 	if n.installing == nil {

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// poll drains the core of n. It queues each update before sending the messages, so the model knows
-// the entries that they mention.
+// poll handles every Ready of n's core. It queues each update before it sends the messages, so that
+// the model knows the entries which they mention.
 func (c *Cluster) poll(n *node) {
 	for range readyLimit {
 		if c.err != nil {
@@ -49,19 +49,15 @@ func (c *Cluster) report(n *node) {
 	})
 }
 
-// handleReady carries out what a Ready says besides its update, and overwrites its buffers so that
-// a core that goes on using them is found out.
+// handleReady carries out everything in a Ready except its update. It then overwrites the Ready's
+// buffers, to expose a core that keeps using them.
 func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 	for i := range rd.Messages {
 		m := rd.Messages[i]
 		m.Entries = slices.Clone(m.Entries)
 		rd.Messages[i] = wire.Message{Type: 255}
-		if m.From != n.id ||
-			m.To == n.id ||
-			m.To == wire.NoNode ||
-			m.Group != Group ||
-			!m.Type.Valid() ||
-			m.Type == wire.MsgSnapshot {
+		misaddressed := m.From != n.id || m.To == n.id || m.To == wire.NoNode || m.Group != Group
+		if misaddressed || !m.Type.Valid() || m.Type == wire.MsgSnapshot {
 			c.fail("core", fmt.Errorf("node %s sends what it must not: %s", n.id, FormatMessage(&m)))
 			return
 		}
@@ -77,7 +73,6 @@ func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 			Err:     r.Err,
 		})
 	}
-
 	clear(rd.Reads)
 	for _, need := range rd.NeedSnapshot {
 		c.emit(&Event{
@@ -88,13 +83,13 @@ func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 			Index: need.Index,
 		})
 	}
-
 	clear(rd.NeedSnapshot)
 	n.promotable = append(n.promotable[:0], rd.Promotable...)
 	n.toApply = append(n.toApply, rd.Committed...)
 	clear(rd.Committed)
 }
 
+// takeUpdate queues the update of a Ready, if it has one, on n's disk.
 func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
 	u := rd.Update
 	if rd.Token == 0 {
@@ -119,9 +114,9 @@ func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 		return 0
 	}
 
-	k := min(limit, len(n.toApply))
-	batch := n.toApply[:k]
-	n.toApply = n.toApply[k:]
+	count := min(limit, len(n.toApply))
+	batch := n.toApply[:count]
+	n.toApply = n.toApply[count:]
 	for i := range batch {
 		e := batch[i]
 		if e.Kind == wire.EntryChange {
@@ -132,10 +127,10 @@ func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 		}
 		c.emit(&Event{Kind: EventApply, Node: id, Entry: e})
 	}
-	if k > 0 {
-		c.guard(n, func() { n.core.Applied(batch[k-1].Index) })
+	if count > 0 {
+		c.guard(n, func() { n.core.Applied(batch[count-1].Index) })
 	}
-	return k
+	return count
 }
 
 func (c *Cluster) applyChange(n *node, e wire.Entry) {

@@ -8,16 +8,20 @@ import (
 	"flotilla/raft"
 )
 
-// Election timeouts are drawn at random: ours from the seed, the reference's from the system's
-// entropy, with no way to give it another. So that a schedule replays and both sides campaign at
-// the same tick, the reference's timeout is set to ours, and our clock is read, through these
-// fields. Nothing is ever written into our core.
+// These are the unexported fields of the two implementations that the harness reaches by
+// reflection.
+//
+// Election timeouts are random. Ours come from the seed, but the reference (etcd's raft) always
+// draws from the system's entropy. So that a schedule replays and both sides campaign at the same
+// tick, the harness reads our clock and sets the reference's timeout to ours. It never writes into
+// our core.
 var (
 	ourElapsed   = fieldOf[raft.Core, int]("elapsed")
 	ourTimeout   = fieldOf[raft.Core, int]("electionTimeout")
 	theirElapsed = fieldOf[etcd.RawNode, int]("raft", "electionElapsed")
 	theirTimeout = fieldOf[etcd.RawNode, int]("raft", "randomizedElectionTimeout")
-	// No message of the reference tells it the commit index as our election messages do.
+	// theirCommit is set directly, because the reference has no message that carries a commit index
+	// as our election messages do.
 	theirCommit = fieldOf[etcd.RawNode, uint64]("raft", "raftLog", "committed")
 )
 
@@ -41,9 +45,10 @@ func (f field[S, T]) in(s *S) *T {
 	return (*T)(reflect.ValueOf(s).Elem().FieldByIndex(f).Addr().UnsafePointer())
 }
 
-// alignClock makes both halves of p campaign at the same tick. Where our clock differs, other than
-// after one of the steps that are listed, the run fails.
-func (w *simulation) alignClock(p *pair, c *stimulus) {
+// alignClock makes both halves of p campaign at the same tick, by copying our election clock to the
+// reference. The clocks may differ only after the steps that the switch lists. Any other difference
+// fails the run.
+func (w *simulation) alignClock(p *pair, stim *stimulus) {
 	if !p.alive {
 		return
 	}
@@ -55,9 +60,9 @@ func (w *simulation) alignClock(p *pair, c *stimulus) {
 
 	before := &p.before
 	switch {
-	case c.kind == doRestart:
+	case stim.kind == doRestart:
 		w.countDeparture(depSoleVoterClock)
-	case c.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, *theirs == 0 && c.kind == doTick:
+	case stim.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, *theirs == 0 && stim.kind == doTick:
 		w.countDeparture(depElectionClock)
 	default:
 		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirs)

@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareState compares everything that both halves of p know.
+// compareState fails the run unless our core and the reference, the two halves of p, have the same
+// state and log after a step.
 func (w *simulation) compareState(p *pair) {
 	theirs := p.theirs.state()
 	ours := p.now
@@ -20,6 +21,7 @@ func (w *simulation) compareState(p *pair) {
 		theirs.demoted = ours.demoted
 	}
 
+	// Next indexes may differ. Only note for which followers they agreed before this step.
 	p.inStep = [maxNodes + 1]bool{}
 	for n, next := range p.before.next {
 		p.inStep[n] = next != 0 && next == p.theirNext[n]
@@ -37,9 +39,9 @@ func (w *simulation) compareState(p *pair) {
 
 // compareLogs compares what was written to either log since the last step.
 func (w *simulation) compareLogs(p *pair) {
-	a, b := p.ours.log, p.theirs.log
-	if len(a) != len(b) {
-		w.failf(p, "logs end at %d and %d", len(a), len(b))
+	ours, theirs := p.ours.log, p.theirs.log
+	if len(ours) != len(theirs) {
+		w.failf(p, "logs end at %d and %d", len(ours), len(theirs))
 		return
 	}
 
@@ -51,15 +53,17 @@ func (w *simulation) compareLogs(p *pair) {
 		return
 	}
 
-	for i := low - 1; int(i) < len(a); i++ {
-		if !sameEntry(a[i], b[i]) {
-			w.failf(p, "logs differ at %d: %s, %s", i+1, entriesString(a[i:i+1]), entriesString(b[i:i+1]))
+	for i := low - 1; int(i) < len(ours); i++ {
+		if !sameEntry(ours[i], theirs[i]) {
+			w.failf(p, "logs differ at %d: %s, %s", i+1, entriesString(ours[i:i+1]), entriesString(theirs[i:i+1]))
 			return
 		}
 	}
 }
 
-// verify keeps the harness' own idea of how far p's log was compared with its leader's.
+// verify updates p.verified, the index up to which p's log is known to equal its leader's. A new
+// role, term or leader voids that knowledge, and the record of reads with it. Committed entries
+// always count as verified.
 func (w *simulation) verify(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
 		p.verified = 0
@@ -69,7 +73,7 @@ func (w *simulation) verify(p *pair) {
 	p.verified = max(p.verified, p.before.commit)
 }
 
-// verifyAppend is called for an append that p was given.
+// verifyAppend raises p.verified to the end of append m, if p has accepted it from its leader.
 func (p *pair) verifyAppend(m *message) {
 	last := m.index + wire.Index(len(m.entries))
 	if m.term != p.now.term || p.now.lead != m.from {
@@ -81,62 +85,66 @@ func (p *pair) verifyAppend(m *message) {
 	}
 }
 
-// compareReads compares the ends of reads at the step at which they come.
-func (w *simulation) compareReads(p *pair, c *stimulus) {
-	for _, a := range p.out[sideOurs].readResults {
-		r := p.asked[a.read]
+// compareReads checks that the reads which ended in this step ended on both sides with the same
+// index, or that a departure (an intended difference) explains why not.
+func (w *simulation) compareReads(p *pair, stim *stimulus) {
+	// Record our answers. None may be stale.
+	for _, answer := range p.out[sideOurs].readResults {
+		asked := p.asked[answer.read]
 		switch {
-		case r == nil || r.done:
-			w.failf(p, "read %d has an answer that nobody waits for", a.read)
+		case asked == nil || asked.done:
+			w.failf(p, "read %d has an answer that nobody waits for", answer.read)
 			return
-		case !a.refused && a.index < r.floor:
-			w.failf(p, "read %d gets index %d, and %d was committed when it was asked for", a.read, a.index, r.floor)
+		case !answer.refused && answer.index < asked.floor:
+			w.failf(p, "read %d gets index %d, and %d was committed when it was asked for", answer.read, answer.index, asked.floor)
 		}
-		r.done, r.refused, r.index = true, a.refused, a.index
-		w.tracef("        read %d: %d refused %v\n", a.read, a.index, a.refused)
+		asked.done, asked.refused, asked.index = true, answer.refused, answer.index
+		w.tracef("        read %d: %d refused %v\n", answer.read, answer.index, answer.refused)
 	}
 
-	for _, a := range p.out[sideTheirs].readResults {
-		r := p.asked[a.read]
-		if r == nil || r.theirsDone { // nil: asked before a restart
+	// Each answer of the reference must match one of ours.
+	for _, answer := range p.out[sideTheirs].readResults {
+		asked := p.asked[answer.read]
+		if asked == nil || asked.theirsDone { // r is nil for a read from before a restart
 			w.countDeparture(depReadTwice)
 			continue
 		}
 
-		r.theirsDone, r.theirsIndex = true, a.index
-		w.tracef("        read %d: reference %d\n", a.read, a.index)
+		asked.theirsDone, asked.theirsIndex = true, answer.index
+		w.tracef("        read %d: reference %d\n", answer.read, answer.index)
 		switch {
-		case r.refused:
+		case asked.refused:
 			w.countDeparture(depReadRefused)
-		case soleVoter(&p.now) && (!r.done || r.index != a.index):
+		case soleVoter(&p.now) && (!asked.done || asked.index != answer.index):
 			w.countDeparture(depReadSoleVoter)
-		case r.done && r.index != a.index:
-			w.failf(p, "read %d got index %d, from the reference %d", a.read, r.index, a.index)
-		case !r.done:
-			w.failf(p, "read %d is answered by the reference with %d, by ours not yet", a.read, a.index)
+		case asked.done && asked.index != answer.index:
+			w.failf(p, "read %d got index %d, from the reference %d", answer.read, asked.index, answer.index)
+		case !asked.done:
+			w.failf(p, "read %d is answered by the reference with %d, by ours not yet", answer.read, answer.index)
 		}
 	}
 
-	for _, a := range p.out[sideOurs].readResults {
-		switch r := p.asked[a.read]; {
-		case a.refused:
+	// Each of our answers must match one of the reference.
+	for _, answer := range p.out[sideOurs].readResults {
+		switch asked := p.asked[answer.read]; {
+		case answer.refused:
 			w.countDeparture(depReadRefused)
-		case !r.theirsDone && !p.now.sameVoters(&p.before):
+		case !asked.theirsDone && !p.now.sameVoters(&p.before):
 			w.countDeparture(depReadAtChange)
-		case !r.theirsDone && c.kind == doDeliver && !(p.now.voting() | p.now.learners).has(c.m.from):
+		case !asked.theirsDone && stim.kind == doDeliver && !(p.now.voting() | p.now.learners).has(stim.m.from):
 			w.countDeparture(depReadOfRemoved)
-		case !r.theirsDone && w.batched(p):
+		case !asked.theirsDone && w.batched(p):
 			w.countDeparture(depRoundsBatched)
-		case !r.theirsDone:
-			w.failf(p, "read %d is answered by ours with %d, by the reference not yet", a.read, a.index)
-		case r.theirsIndex != a.index && !soleVoter(&p.now):
-			w.failf(p, "read %d gets index %d, from the reference %d", a.read, a.index, r.theirsIndex)
+		case !asked.theirsDone:
+			w.failf(p, "read %d is answered by ours with %d, by the reference not yet", answer.read, answer.index)
+		case asked.theirsIndex != answer.index && !soleVoter(&p.now):
+			w.failf(p, "read %d gets index %d, from the reference %d", answer.read, answer.index, asked.theirsIndex)
 		}
 	}
 }
 
-// batched reports whether reads shared a round in the leadership that answers p. Then the first
-// heartbeat of the reference confirms one of them, and of ours all.
+// batched reports whether p's leader has let several reads share a heartbeat round in this term.
+// The reference's first heartbeat then confirms only one of these reads, while ours confirms all.
 func (w *simulation) batched(p *pair) bool {
 	if p.now.lead == wire.NoNode {
 		return false
@@ -154,7 +162,8 @@ func (w *simulation) batched(p *pair) bool {
 	return false
 }
 
-// panicLocation is the stack of a panic, shortened to its own frames.
+// panicLocation returns the first few frames of a panic's stack that lie in either Raft
+// implementation.
 func panicLocation() string {
 	lines := strings.Split(string(debug.Stack()), "\n")
 	var out strings.Builder

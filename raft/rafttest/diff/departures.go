@@ -5,10 +5,11 @@ import (
 	"io"
 )
 
-// departure is a way in which the two sides differ on purpose. It is an index of departures.
+// departure is a way in which our core differs on purpose from the reference, etcd's raft. It is an
+// index into departures.
 type departure int
 
-// row is what the table says of a departure.
+// row describes a departure: its short name, what differs, and why the difference is safe.
 type row struct{ id, what, why string }
 
 var departures []row
@@ -18,8 +19,11 @@ func addDeparture(id, what, why string) departure {
 	return departure(len(departures) - 1)
 }
 
-// The departures. "here: ..." says what the harness does to keep both sides comparable. The byte
-// limits of appends and windows are not compared; they are unlimited on both sides.
+// The table of departures. In the descriptions, "ours" is our core, and "here: ..." says what the
+// harness does to keep both sides comparable. "Advice" is the commit index that our election
+// messages carry, and an "order" is a MsgTimeoutNow.
+//
+// The byte limits of appends and windows are not compared; they are unlimited on both sides.
 var (
 	depCommitAdvice = addDeparture(
 		"commit-advice",

@@ -45,7 +45,7 @@ func play(out io.Writer, first uint64, schedules int, trace io.Writer) error {
 	return nil
 }
 
-// total adds schedules up.
+// total holds the statistics of all schedules played so far.
 type total struct {
 	steps int
 	// joints counts joint configurations that a leader has entered.
@@ -55,6 +55,7 @@ type total struct {
 	counts   tally
 }
 
+// one plays the schedule of one seed, adds its statistics to t, and returns its failure, if any.
 func (t *total) one(seed uint64, trace io.Writer) error {
 	w := newSimulation(seed, t, trace)
 	w.run()

@@ -6,14 +6,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareMessages pairs the messages of the two sides. A message that only one side sends must be a
-// departure, or wait for the disk on the other one.
-func (w *simulation) compareMessages(p *pair, c *stimulus) {
-	if c.kind == doDeliver && c.m.typ == wire.MsgAppend {
-		p.verifyAppend(c.m)
+// compareMessages matches the messages that our core and the reference, the two sides of p, have
+// sent in this step.
+//
+// A message without an equal on the other side goes to p.unmatched. It may stay there while a write
+// is pending, because the other side may be holding its copy until the write is durable. Otherwise
+// a departure (an intended difference, see departures.go) must explain it, or the run fails. The
+// explain functions below each recognise the departures of one message type.
+func (w *simulation) compareMessages(p *pair, stim *stimulus) {
+	if stim.kind == doDeliver && stim.m.typ == wire.MsgAppend {
+		p.verifyAppend(stim.m)
 	}
-	if c.kind == doDeliver && c.m.typ == wire.MsgSnapshot && c.m.term == p.now.term && p.now.lead == c.m.from {
-		p.verified = max(p.verified, c.m.index)
+	if stim.kind == doDeliver && stim.m.typ == wire.MsgSnapshot && stim.m.term == p.now.term && p.now.lead == stim.m.from {
+		p.verified = max(p.verified, stim.m.index)
 	}
 
 	for side := range p.out {
@@ -22,7 +27,7 @@ func (w *simulation) compareMessages(p *pair, c *stimulus) {
 		}
 	}
 
-	w.explainAll(p, c)
+	w.explainAll(p, stim)
 	for side := range p.unmatched {
 		if len(p.unmatched[side]) > 0 && !p.pending() && w.failure == nil {
 			w.failf(p, "said by one side only: %s: %s", sideNames[side], &p.unmatched[side][0].message)
@@ -30,7 +35,8 @@ func (w *simulation) compareMessages(p *pair, c *stimulus) {
 	}
 }
 
-// matchMessage looks for an equal message of the other side.
+// matchMessage cancels m, which side has sent, against an equal unmatched message of the other
+// side. If there is none, m becomes unmatched itself.
 func (w *simulation) matchMessage(p *pair, side int, m *message) {
 	if side == sideOurs && m.typ == wire.MsgAppendReply && !m.reject {
 		p.acked = highestAck{to: m.to, term: m.term, index: max(m.index, p.ackedBefore(m))}
@@ -50,6 +56,8 @@ func (w *simulation) matchMessage(p *pair, side int, m *message) {
 	p.unmatched[side] = append(p.unmatched[side], unmatchedMessage{message: *m, stepNum: w.steps})
 }
 
+// ackedBefore returns the highest index that our core has already acknowledged to m's receiver in
+// m's term, or 0.
 func (p *pair) ackedBefore(m *message) wire.Index {
 	if p.acked.to == m.to && p.acked.term == m.term {
 		return p.acked.index
@@ -57,7 +65,8 @@ func (p *pair) ackedBefore(m *message) wire.Index {
 	return 0
 }
 
-// sameRound compares the read rounds of two heartbeats or replies. side is that of m.
+// sameRound reports whether two heartbeats or heartbeat replies belong to the same read round,
+// allowing for departures. m was sent by side, and o by the other side.
 func (w *simulation) sameRound(side int, m, o *message) bool {
 	ours, theirs := m, o
 	if side == sideTheirs {
@@ -71,7 +80,7 @@ func (w *simulation) sameRound(side int, m, o *message) bool {
 		w.countDeparture(depRoundRepeated)
 		return true
 	case m.typ == wire.MsgHeartbeat && ours.round == theirs.round && theirs.position > ours.position:
-		w.countDeparture(depReadRefused) // it goes on with a read that ours has refused
+		w.countDeparture(depReadRefused) // the reference still serves a read that ours refused
 		return true
 	case m.typ == wire.MsgHeartbeatReply && ours.round == theirs.round:
 		w.countDeparture(depRoundsBatched)
@@ -81,12 +90,12 @@ func (w *simulation) sameRound(side int, m, o *message) bool {
 }
 
 // explainAll removes the unmatched messages that a departure explains.
-func (w *simulation) explainAll(p *pair, c *stimulus) {
+func (w *simulation) explainAll(p *pair, stim *stimulus) {
 	for side := range p.unmatched {
 		kept := p.unmatched[side][:0]
 		for i := range p.unmatched[side] {
 			m := p.unmatched[side][i]
-			d, ok := w.explain(p, c, side, &m)
+			d, ok := w.explain(p, stim, side, &m)
 			if !ok {
 				kept = append(kept, m)
 				continue
@@ -103,15 +112,16 @@ func (w *simulation) explainAll(p *pair, c *stimulus) {
 	}
 }
 
-// explain names the departure by which only one side sends m, if there is one.
-func (w *simulation) explain(p *pair, c *stimulus, side int, m *unmatchedMessage) (departure, bool) {
+// explain returns the departure that accounts for only one side sending m, and whether there
+// is one.
+func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMessage) (departure, bool) {
 	switch m.typ {
 	case wire.MsgAppend:
-		return w.explainAppend(p, c, side, &m.message)
+		return w.explainAppend(p, stim, side, &m.message)
 	case wire.MsgSnapshot:
 		return depSnapshotAlone, w.isValidSnapshot(p, &m.message)
 	case wire.MsgHeartbeat:
-		return explainHeartbeat(p, c, side, &m.message)
+		return explainHeartbeat(p, stim, side, &m.message)
 	case wire.MsgHeartbeatReply:
 		return explainHeartbeatReply(p, side, m)
 	case wire.MsgPreVoteReply:
@@ -135,8 +145,9 @@ func (w *simulation) explain(p *pair, c *stimulus, side int, m *unmatchedMessage
 	return 0, false
 }
 
-// explainReadReply: ours refuses reads, and may know earlier that one is confirmed. Index and read
-// must be right all the same.
+// explainReadReply explains a read index reply that only one side has sent. Our core may refuse a
+// read, or confirm it earlier than the reference. p.endedEarly records why, so that the reference's
+// later reply is explained by the same departure.
 func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure, bool) {
 	if side == sideTheirs {
 		if d, ok := p.endedEarly[m.read]; ok {
@@ -162,7 +173,8 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 	return p.endedEarly[m.read], true
 }
 
-// takeOther removes one of the other side's unmatched messages.
+// takeOther removes the other side's first unmatched message that satisfies match, and reports
+// whether there was one.
 func (p *pair) takeOther(side int, match func(unmatchedMessage) bool) bool {
 	i := slices.IndexFunc(p.unmatched[1-side], match)
 	if i >= 0 {
@@ -171,27 +183,29 @@ func (p *pair) takeOther(side int, match func(unmatchedMessage) bool) bool {
 	return i >= 0
 }
 
-// explainAppend allows appends to be sent at other times, if what they say is right: it is the
-// leader's log and commit index.
-func (w *simulation) explainAppend(p *pair, c *stimulus, side int, m *message) (departure, bool) {
+// explainAppend lets one side send an append at another time than the other, provided that the
+// append agrees with the leader's log and commit index.
+func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message) (departure, bool) {
 	log := p.ours.log
-	right := m.term == p.now.term &&
+	agreesWithLeader := m.term == p.now.term &&
 		m.commit <= p.now.commit &&
 		(m.index == 0 || termAt(log, m.index) == m.logTerm) &&
 		int(m.index)+len(m.entries) <= len(log) &&
 		slices.EqualFunc(m.entries, log[m.index:][:len(m.entries)], sameEntry)
-	switch {
-	case !right:
-		return 0, false
-	case p.takeOther(side, func(o unmatchedMessage) bool {
+	sameButForCommit := func(o unmatchedMessage) bool {
 		alike := o.message
 		alike.commit = m.commit
 		return alike.same(m)
-	}):
+	}
+	switch {
+	case !agreesWithLeader:
+		return 0, false
+	case p.takeOther(side, sameButForCommit):
 		return depAppendCommit, true
 	case len(m.entries) == 0:
 		return depEmptyAppend, true
-	case p.inStep[m.to] && (c.kind != doDeliver || c.m.typ == wire.MsgAppendReply && !c.m.reject):
+	case p.inStep[m.to] && (stim.kind != doDeliver || stim.m.typ == wire.MsgAppendReply && !stim.m.reject):
+		// Both sides had the same next index for this follower, so both must send these entries.
 		return 0, false
 	case m.index < p.before.match[m.to]+1 || side == sideTheirs:
 		return depAppendAgain, true
@@ -199,13 +213,13 @@ func (w *simulation) explainAppend(p *pair, c *stimulus, side int, m *message) (
 	return depProbeLater, true
 }
 
-func explainHeartbeat(p *pair, c *stimulus, side int, m *message) (departure, bool) {
+func explainHeartbeat(p *pair, stim *stimulus, side int, m *message) (departure, bool) {
 	switch {
 	case side == sideOurs && leads(&p.before) && !leads(&p.now) && !p.now.voting().has(p.id):
 		return depFinalCommit, true
-	case side == sideTheirs && c.kind == doTick && leads(&p.before) && !leads(&p.now):
-		return depQuorumClock, true // sent before it was told to check
-	case side == sideTheirs && m.position != 0 && c.kind != doTick:
+	case side == sideTheirs && stim.kind == doTick && leads(&p.before) && !leads(&p.now):
+		return depQuorumClock, true // sent before the harness made it check its quorum
+	case side == sideTheirs && m.position != 0 && stim.kind != doTick:
 		return depRoundsBatched, true
 	}
 	return 0, false
@@ -218,9 +232,10 @@ func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, b
 	case m.reject:
 		return depTransferDeclined, true
 	case m.round == 0:
-		if p.takeOther(side, func(o unmatchedMessage) bool {
+		isTheirNotice := func(o unmatchedMessage) bool {
 			return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
-		}) {
+		}
+		if p.takeOther(side, isTheirNotice) {
 			return depNoticeShape, true
 		}
 		return depNoticeToCandidate, p.takeNotice(m.to, m.term)
@@ -240,8 +255,8 @@ func explainAppendReply(p *pair, side int, m *unmatchedMessage) (departure, bool
 	return 0, false
 }
 
-// takeNotice reports whether a stale request for a vote, or a stale snapshot, has not been answered
-// with term yet, and counts the answer.
+// takeNotice reports whether node to is still owed a notice of term, and if so counts the notice as
+// given. See expectTermNotice.
 func (p *pair) takeNotice(to wire.NodeID, term wire.Term) bool {
 	n := &p.noticed[to]
 	if n.term != term || n.count == 0 {
@@ -251,7 +266,8 @@ func (p *pair) takeNotice(to wire.NodeID, term wire.Term) bool {
 	return true
 }
 
-// expectTermNotice says that a stale request for a vote, or a stale snapshot, came from a node.
+// expectTermNotice records that a vote request or snapshot of an old term came from a node. Our
+// core answers it with a notice of the current term, while the reference stays silent.
 func (p *pair) expectTermNotice(from wire.NodeID) {
 	n := &p.noticed[from]
 	if n.term != p.now.term {

@@ -13,7 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// message is a message of either side, in a common form. Fields that a type does not use are zero.
+// message is a message of our core ("ours") or of the reference, etcd's raft ("theirs"), in a
+// common form that can be compared. This file translates to and from that form. Fields that a
+// message type does not use are zero.
 type message struct {
 	typ         wire.MessageType
 	from, to    wire.NodeID
@@ -25,10 +27,10 @@ type message struct {
 	hintTerm    wire.Term
 	reject      bool
 	forTransfer bool   // MsgVote: the leader ordered the election
-	counts      bool   // MsgReadIndex: the sender counts (departure asker-counts)
+	counts      bool   // MsgReadIndex: the sender counts towards the quorum
 	read        uint64 // MsgReadIndex and its reply: the read's number in the schedule
 	round       uint64 // heartbeats and replies: our number of the read round
-	position    uint64 // heartbeats and replies: the reference's
+	position    uint64 // heartbeats and replies: the reference's number of it
 	entries     []wire.Entry
 	// commitHint and commitHintTerm are the commit index and its term in our election messages
 	// (departure commit-advice).
@@ -41,7 +43,7 @@ type message struct {
 // transferContext is how the reference marks a vote request that a leader ordered.
 const transferContext = "CampaignTransfer"
 
-// same reports whether a and b say the same. Read rounds are compared by the caller.
+// same reports whether a and b are equal. The caller compares their read rounds.
 func (a *message) same(b *message) bool {
 	if a.typ != b.typ || a.from != b.from || a.to != b.to || a.index != b.index || a.logTerm != b.logTerm ||
 		a.commit != b.commit || a.hint != b.hint || a.hintTerm != b.hintTerm || a.reject != b.reject ||
@@ -51,7 +53,7 @@ func (a *message) same(b *message) bool {
 	if a.typ == wire.MsgSnapshot && !a.snap.Membership.Equal(&b.snap.Membership) {
 		return false
 	}
-	if a.term != b.term && a.typ != wire.MsgReadIndex { // the reference's carry none
+	if a.term != b.term && a.typ != wire.MsgReadIndex { // the reference's MsgReadIndex has no term
 		return false
 	}
 	return slices.EqualFunc(a.entries, b.entries, sameEntry)
@@ -133,9 +135,9 @@ func entriesString(entries []wire.Entry) string {
 	return b.String()
 }
 
-// fromOurs translates a message of our core. Read numbers are the caller's to fill in.
+// fromOurs translates a message of our core. The caller fills in the read number.
 func fromOurs(m *wire.Message) message {
-	c := message{
+	common := message{
 		typ:      m.Type,
 		from:     m.From,
 		to:       m.To,
@@ -150,20 +152,20 @@ func fromOurs(m *wire.Message) message {
 	}
 	switch m.Type {
 	case wire.MsgVote, wire.MsgPreVote, wire.MsgVoteReply, wire.MsgPreVoteReply:
-		c.forTransfer = m.Type == wire.MsgVote && m.Context == 1
-		c.commitHint, c.commitHintTerm = m.Commit, m.HintTerm
-		c.commit, c.hintTerm = 0, 0
+		common.forTransfer = m.Type == wire.MsgVote && m.Context == 1
+		common.commitHint, common.commitHintTerm = m.Commit, m.HintTerm
+		common.commit, common.hintTerm = 0, 0
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
-		c.round = m.Context
-		c.index = 0 // of a reply: the commit index, which the reference does not send
+		common.round = m.Context
+		common.index = 0 // our reply has the commit index here, the reference's has none
 	case wire.MsgReadIndex:
-		c.counts, c.reject = m.SenderCounts(), false
+		common.counts, common.reject = m.SenderCounts(), false
 	}
-	return c
+	return common
 }
 
-// toOurs is what our core is given for a message. context is that of a read, commit the sender's
-// commit index.
+// toOurs translates the message for our core. context becomes its Context, unless the message type
+// has its own use for that field. commit is the sender's commit index.
 func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 	m := wire.Message{
 		Group:    group,
@@ -218,7 +220,7 @@ func fromTheirs(m *pb.Message) message {
 		panic(fmt.Sprintf("the reference says %s, for which there is no translation", m))
 	}
 
-	c := message{
+	common := message{
 		typ:    typ,
 		from:   wire.NodeID(m.GetFrom()),
 		to:     wire.NodeID(m.GetTo()),
@@ -229,29 +231,29 @@ func fromTheirs(m *pb.Message) message {
 	}
 	switch typ {
 	case wire.MsgVote, wire.MsgPreVote:
-		c.logTerm = wire.Term(m.GetLogTerm())
-		c.forTransfer = string(m.GetContext()) == transferContext
+		common.logTerm = wire.Term(m.GetLogTerm())
+		common.forTransfer = string(m.GetContext()) == transferContext
 	case wire.MsgAppend:
-		c.logTerm = wire.Term(m.GetLogTerm())
-		c.entries = entriesFromTheirs(m.GetEntries())
+		common.logTerm = wire.Term(m.GetLogTerm())
+		common.entries = entriesFromTheirs(m.GetEntries())
 	case wire.MsgSnapshot:
-		c.snap = snapshotFromTheirs(m.GetSnapshot())
-		c.index, c.logTerm = c.snap.Index, c.snap.Term
+		common.snap = snapshotFromTheirs(m.GetSnapshot())
+		common.index, common.logTerm = common.snap.Index, common.snap.Term
 	case wire.MsgAppendReply:
-		if c.reject {
-			c.hint, c.hintTerm = wire.Index(m.GetRejectHint()), wire.Term(m.GetLogTerm())
+		if common.reject {
+			common.hint, common.hintTerm = wire.Index(m.GetRejectHint()), wire.Term(m.GetLogTerm())
 		}
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
 		if ctx := m.GetContext(); len(ctx) > 0 {
-			c.position = binary.LittleEndian.Uint64(ctx)
+			common.position = binary.LittleEndian.Uint64(ctx)
 		}
 	case wire.MsgReadIndex, wire.MsgReadIndexReply:
-		c.read = binary.LittleEndian.Uint64(m.GetEntries()[0].GetData())
+		common.read = binary.LittleEndian.Uint64(m.GetEntries()[0].GetData())
 	}
-	return c
+	return common
 }
 
-// toTheirs is what the reference is given for a message.
+// toTheirs translates the message for the reference.
 func (a *message) toTheirs() *pb.Message {
 	m := &pb.Message{
 		Type:    toTheirTypes[a.typ].Enum(),
@@ -300,7 +302,7 @@ func readContext(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil,
 func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
 	out := make([]wire.Entry, len(list))
 	for i, e := range list {
-		w := wire.Entry{
+		entry := wire.Entry{
 			Term:  wire.Term(e.GetTerm()),
 			Index: wire.Index(e.GetIndex()),
 			Kind:  wire.EntryData,
@@ -309,14 +311,14 @@ func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
 		switch {
 		case e.GetType() == pb.EntryConfChangeV2:
 			cc := readTheirChange(e)
-			w.Kind, w.Data = wire.EntryChange, cc.GetContext()
+			entry.Kind, entry.Data = wire.EntryChange, cc.GetContext()
 			if len(cc.GetChanges()) == 0 {
-				w.Data = wire.AppendChangeSet(nil, &wire.ChangeSet{})
+				entry.Data = wire.AppendChangeSet(nil, &wire.ChangeSet{})
 			}
-		case len(w.Data) == 0:
-			w.Kind, w.Data = wire.EntryEmpty, nil
+		case len(entry.Data) == 0:
+			entry.Kind, entry.Data = wire.EntryEmpty, nil
 		}
-		out[i] = w
+		out[i] = entry
 	}
 	return out
 }
@@ -326,9 +328,10 @@ func entriesToTheirs(list []wire.Entry) []*pb.Entry {
 	out := make([]*pb.Entry, len(list))
 	for i := range list {
 		e := &array[i]
-		e.Term, e.Index, e.Data, e.Type = new(uint64(list[i].Term)), new(
-			uint64(list[i].Index),
-		), list[i].Data, pb.EntryNormal.Enum()
+		e.Term = new(uint64(list[i].Term))
+		e.Index = new(uint64(list[i].Index))
+		e.Data = list[i].Data
+		e.Type = pb.EntryNormal.Enum()
 		if list[i].Kind == wire.EntryChange {
 			e.Type = pb.EntryConfChangeV2.Enum()
 			e.Data, _ = proto.Marshal(changeToTheirs(list[i].Data))
@@ -343,8 +346,8 @@ var theirChanges = [...]pb.ConfChangeType{
 	wire.ChangeRemove: pb.ConfChangeRemoveNode, wire.ChangeDemote: pb.ConfChangeAddLearnerNode,
 }
 
-// changeToTheirs translates the data of a change entry of ours, which travels along: theirs has no
-// base and no word for demoting.
+// changeToTheirs translates the data of one of our membership change entries. The original data
+// travels along as the context, because the reference's format has no base index and no demotion.
 func changeToTheirs(data []byte) *pb.ConfChangeV2 {
 	set := wire.ReadChangeSet(wire.NewReader(data))
 	cc := &pb.ConfChangeV2{}
@@ -376,8 +379,8 @@ func snapshotToTheirs(s *wire.Snapshot) *pb.Snapshot {
 		AutoLeave:      new(m.Joint()),
 	}
 	return &pb.Snapshot{
-		// The data is only the index of the change that made the membership, which the reference
-		// does not know.
+		// The data holds only the log index of the membership, for which the reference has
+		// no field.
 		Data: readContext(uint64(m.Index)),
 		Metadata: &pb.SnapshotMetadata{
 			Index:     new(uint64(s.Index)),

@@ -8,22 +8,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ours is one of our cores with its disk. It is also the core's LogReader.
+// ours is one of our cores with its simulated disk. It plays the core's host, and is also its
+// LogReader. Its counterpart for etcd's raft is theirs.
 type ours struct {
 	replicaLog
 	id         wire.NodeID
 	seed       uint64
 	core       *raft.Core
-	membership wire.Membership // durable
-	// what the state machine holds; it is durable at once, and never ahead of the log on disk
+	membership wire.Membership // as it is on disk
+	// applied is the state machine's index. The machine's state is durable immediately, and never
+	// ahead of the log on disk.
 	applied   wire.Index
 	pending   []ourWrite
 	ready     raft.Ready
-	installed wire.Snapshot // the last one
+	installed wire.Snapshot // the snapshot that was installed last
 }
 
-// maxTurns bounds how often in a row a core may have something ready without being called: beyond
-// it, it spins.
+// maxTurns bounds how many Readys in a row a core may produce without new input. A core that
+// produces more is spinning.
 const maxTurns = 1000
 
 // ourWrite is one update on its way to the disk.
@@ -31,7 +33,7 @@ type ourWrite struct {
 	stepNum int
 	token   raft.Token
 	update  wire.LogUpdate
-	snap    wire.Snapshot // to which the update moves the log
+	snap    wire.Snapshot // the snapshot to which the update resets the log, if any
 }
 
 // start makes a core from what is durable.
@@ -51,7 +53,7 @@ func (o *ours) crash() {
 	o.pending = nil
 }
 
-// Bounds, Term and Entries are raft.LogReader.
+// Bounds returns the range of the durable log. With Term and Entries it implements raft.LogReader.
 func (o *ours) Bounds() (first, last wire.Index) { return o.first, wire.Index(len(o.durable)) }
 
 // Term returns the term of a durable entry.
@@ -76,7 +78,8 @@ func (o *ours) Entries(dst []wire.Entry, lo, hi wire.Index, _ int) ([]wire.Entry
 	return append(dst, o.durable[lo-1:hi-1]...), nil
 }
 
-// drain takes all that the core has ready. Entries are applied at once; writes wait for sync.
+// drain handles every Ready of the core, and collects its messages and read results in out.
+// Committed entries are applied immediately. Writes stay pending until sync.
 func (o *ours) drain(stepNum int, out *output) {
 	for turns := 0; o.core.HasReady(); turns++ {
 		if turns == maxTurns {
@@ -87,7 +90,7 @@ func (o *ours) drain(stepNum int, out *output) {
 		for i := range rd.Messages {
 			out.messages = append(out.messages, fromOurs(&rd.Messages[i]))
 			if m := &rd.Messages[i]; m.Type == wire.MsgReadIndex || m.Type == wire.MsgReadIndexReply {
-				// the caller knows which read that is
+				// translateReadIDs turns this into the schedule's number of the read.
 				out.messages[len(out.messages)-1].read = m.Context
 			}
 		}

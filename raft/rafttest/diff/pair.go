@@ -5,7 +5,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pair is one node: a core of ours and a RawNode of the reference.
+// pair is one node of the simulated cluster. It has two halves, or sides: a core of ours, and a
+// RawNode of the reference, etcd's raft. Both get the same input at each step. The other fields are
+// the harness' own records, by which it tells a departure (an intended difference) from a bug.
+//
+// Both sides confirm reads with heartbeats, but number them differently. Our number is called a
+// round, and the reference's a position. See roundMapping.
 type pair struct {
 	id          wire.NodeID
 	ours        *ours
@@ -17,30 +22,31 @@ type pair struct {
 	unmatched   [2][]unmatchedMessage // by side: sent by this side, and not (yet) by the other one
 	out         [2]output
 
-	// verified is what the harness believes of the core's field of the same name: the log equals
-	// the present leader's up to here.
+	// verified is the index up to which the log is known to equal the current leader's. It mirrors
+	// the core's field of the same name, but is computed by the harness.
 	verified wire.Index
-	rounds   map[wire.Term][]roundMapping // of this node's leaderships
-	// our number of a forwarded read -> its number in the schedule
+	rounds   map[wire.Term][]roundMapping // for each term that this node has led
+	// reads maps our core's number of a forwarded read to the read's number in the schedule.
 	reads   map[uint64]uint64
-	numbers map[uint64]uint64 // the other way
+	numbers map[uint64]uint64 // the inverse of reads
 	asked   map[uint64]*read  // reads asked here since the last restart
-	// forwarded reads whose askers count -> our latest round when each first arrived
+	// arrivals has an entry for each forwarded read whose asker counts towards its quorum: the
+	// latest round that this leader had begun when the request first arrived.
 	arrivals map[uint64]uint64
-	// by follower, the highest of our rounds that it has answered
+	// answered holds, for each follower, the highest round that it has answered.
 	answered [maxNodes + 1]uint64
-	// the highest that this follower has got from its present leader
+	// readIndex is the highest read index that this follower has got from its current leader.
 	readIndex wire.Index
-	heard     [maxNodes + 1]int // ticks since a leader heard a peer in its term
+	heard     [maxNodes + 1]int // by peer, ticks since this leader last heard from it
 	acked     highestAck        // the last acknowledgement of ours
-	// by node, stale requests for our vote to be answered
+	// noticed counts, by sender, the stale requests that our core has yet to answer with its term.
 	noticed   [maxNodes + 1]notices
-	theirNext [maxNodes + 1]wire.Index // as state.next, of the reference
-	// followers that both halves sent the same to, before this step
+	theirNext [maxNodes + 1]wire.Index // the reference's state.next
+	// inStep marks the followers for which both halves had the same next index before this step.
 	inStep [maxNodes + 1]bool
-	// forwarded reads that ours ended before the reference, and why
+	// endedEarly holds the forwarded reads that our core ended before the reference did, and why.
 	endedEarly     map[uint64]departure
-	waiting        int // ticks since something waits for the disk
+	waiting        int // ticks for which a write has been pending
 	currentStep    int // number of the present step
 	roundStartStep int // step in which our latest read round began
 }
@@ -52,7 +58,8 @@ type highestAck struct {
 	index wire.Index
 }
 
-// notices are stale requests for votes, and stale snapshots, that are to be answered with a term.
+// notices counts the vote requests and snapshots of old terms that are yet to be answered
+// with term.
 type notices struct {
 	term  wire.Term
 	count int
@@ -71,13 +78,13 @@ type roundMapping struct{ round, position uint64 }
 // read is one read of the schedule at the node that asked.
 type read struct {
 	floor         wire.Index // highest commit index anywhere when it was asked for
-	done, refused bool       // by ours
+	done, refused bool       // whether our core has ended the read, and how
 	index         wire.Index
 	theirsDone    bool
 	theirsIndex   wire.Index
 }
 
-// The sides.
+// The sides of a pair, as indexes into its arrays.
 const (
 	sideOurs   = 0
 	sideTheirs = 1
@@ -96,7 +103,7 @@ func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint6
 			membership: initial,
 		},
 		theirs: newTheirs(id, initial, w.safety[sideTheirs].committedUpTo, w.countDeparture),
-		// late messages outlive a restart
+		// These maps survive a restart, because delayed messages do.
 		rounds:  map[wire.Term][]roundMapping{},
 		reads:   map[uint64]uint64{},
 		numbers: map[uint64]uint64{},
@@ -114,10 +121,12 @@ func (p *pair) forget() {
 	p.arrivals = map[uint64]uint64{}
 	p.answered = [maxNodes + 1]uint64{}
 	p.waiting = 0
-	p.verified, p.readIndex = 0, 0
+	p.verified = 0
+	p.readIndex = 0
 	p.acked = highestAck{}
 }
 
+// pending reports whether either side has a write that is not durable yet.
 func (p *pair) pending() bool { return len(p.ours.pending) > 0 || len(p.theirs.pending) > 0 }
 
 // oldest returns the step of the oldest write that is in flight on either side.
@@ -131,8 +140,7 @@ func (p *pair) oldest() int {
 	return min(p.ours.pending[0].stepNum, p.theirs.pending[0].stepNum)
 }
 
-// recordRounds remembers what the heartbeats of this step say about rounds, then gives each the
-// other side's number.
+// recordRounds extends p.rounds with the rounds and positions in this step's heartbeats.
 func (p *pair) recordRounds() {
 	for side := range p.out {
 		for i := range p.out[side].messages {
@@ -143,8 +151,8 @@ func (p *pair) recordRounds() {
 	}
 }
 
-// recordRound records one heartbeat. Ours come first: the reference's position in the same step
-// belongs to our round.
+// recordRound extends p.rounds with one heartbeat. Our heartbeats are recorded first, so a new
+// position of the reference in the same step is assigned to the round that ours just began.
 func (p *pair) recordRound(term wire.Term, m *message) {
 	list := p.rounds[term]
 	last := roundMapping{}
@@ -162,7 +170,7 @@ func (p *pair) recordRound(term wire.Term, m *message) {
 	}
 }
 
-// position translates our round of a leadership of p.
+// position returns the reference's position for one of our rounds in a term that p has led, or 0.
 func (p *pair) position(term wire.Term, round uint64) uint64 {
 	for _, m := range p.rounds[term] {
 		if m.round == round {
@@ -172,7 +180,7 @@ func (p *pair) position(term wire.Term, round uint64) uint64 {
 	return 0
 }
 
-// round translates the reference's position.
+// round returns our round for a position of the reference in a term that p has led, or 0.
 func (p *pair) round(term wire.Term, position uint64) uint64 {
 	if position == 0 {
 		return 0

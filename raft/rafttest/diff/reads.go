@@ -6,18 +6,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file recognises the departures asker-counts and read-commits, by the harness' own record of
-// the messages.
+// Our core has two shortcuts for reads that the reference, etcd's raft, lacks. Each is a departure,
+// an intended difference that departures.go lists:
+//
+//   - asker-counts: a follower that forwards a read (the asker) counts towards the majority that
+//     confirms the leader. The leader may therefore answer sooner than the reference does.
+//   - read-commits: a follower that receives a read index commits up to it, as far as its log is
+//     known to equal the leader's.
+//
+// This file checks that our core takes these shortcuts only when they are safe. It does not trust
+// the core's state for that, but keeps its own record of the delivered messages.
 
-// recordReadMessage records what m, which is about to be delivered to p, means for reads.
+// recordReadMessage updates the harness' record of reads for m, which is about to be delivered to
+// p. A follower records the read indexes that it is given. A leader records which heartbeat rounds
+// each follower has answered, and during which round each forwarded read arrived.
 func (p *pair) recordReadMessage(m *message) {
 	switch {
 	case m.term != p.now.term:
+		// A message of another term proves nothing.
 	case m.typ == wire.MsgReadIndexReply && !m.reject && m.from == p.now.lead:
 		if r := p.asked[m.read]; r != nil && !r.done {
 			p.readIndex = max(p.readIndex, m.index)
 		}
 	case !leads(&p.now):
+		// The remaining cases concern only a leader.
 	case m.typ == wire.MsgHeartbeatReply:
 		p.answered[m.from] = max(p.answered[m.from], m.round)
 	case m.typ == wire.MsgReadIndex && m.counts:
@@ -31,34 +43,41 @@ func (p *pair) recordReadMessage(m *message) {
 	}
 }
 
-// confirmedWithAsker reports whether the read that m answers has a majority: leader p, the asker,
-// and those that have answered a round which began after the request came.
+// confirmedWithAsker reports whether leader p had a majority for the read that its reply m answers.
+// The majority may consist of p, the asker, and the followers that have answered a heartbeat round
+// which began after the request arrived.
 func (p *pair) confirmedWithAsker(m *message) bool {
-	arrival, counts := p.arrivals[m.read]
-	inTerm := setOf([]wire.NodeID{p.id, m.to})
+	arrivalRound, askerCounts := p.arrivals[m.read]
+	confirmers := setOf([]wire.NodeID{p.id, m.to})
 	for n, round := range p.answered {
-		if round > arrival {
-			inTerm |= 1 << n
+		if round > arrivalRound {
+			confirmers |= 1 << n
 		}
 	}
-	majority := func(voters nodeSet) bool {
-		return voters == 0 || 2*bits.OnesCount8(uint8(voters&inTerm)) > bits.OnesCount8(uint8(voters))
+	// The set of outgoing voters is empty outside of a joint configuration.
+	hasMajority := func(voters nodeSet) bool {
+		return voters == 0 || 2*bits.OnesCount8(uint8(voters&confirmers)) > bits.OnesCount8(uint8(voters))
 	}
-	return counts && majority(p.now.voters) && majority(p.now.outgoing)
+	return askerCounts && hasMajority(p.now.voters) && hasMajority(p.now.outgoing)
 }
 
-// applyReadIndex gives the reference the commit index that our core has taken from a read index,
-// after both were given m.
+// applyReadIndex handles the departure read-commits, after m was delivered to both halves of p. If
+// our core has rightly advanced its commit index to a read index, the reference's commit index is
+// set to the same value. Any other difference is left for compareState to report.
 func (w *simulation) applyReadIndex(p *pair, m *message) {
-	if m.term != p.now.term || m.typ != wire.MsgReadIndexReply && m.typ != wire.MsgAppend {
+	mayCommit := m.typ == wire.MsgReadIndexReply || m.typ == wire.MsgAppend
+	if m.term != p.now.term || !mayCommit {
 		return
 	}
-	ours, theirs := p.ours.core.Status().Commit, theirCommit.in(p.theirs.node)
-	compared := max(p.verified, m.index+wire.Index(len(m.entries)))
+	ours := p.ours.core.Status().Commit
+	theirs := theirCommit.in(p.theirs.node)
+
+	// The log equals the leader's up to p.verified. An append extends that to its last entry.
+	verified := max(p.verified, m.index+wire.Index(len(m.entries)))
 	if m.typ == wire.MsgReadIndexReply {
-		compared = p.verified
+		verified = p.verified
 	}
-	if wire.Index(*theirs) < ours && ours == min(p.readIndex, compared) {
+	if wire.Index(*theirs) < ours && ours == min(p.readIndex, verified) {
 		w.countDeparture(depReadCommits)
 		*theirs = uint64(ours)
 	}

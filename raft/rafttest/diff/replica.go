@@ -11,14 +11,15 @@ import (
 // maxNodes is the largest cluster of a schedule.
 const maxNodes = 5
 
-// group is the only one of a schedule.
+// group is the id of the only Raft group in a schedule.
 const group wire.GroupID = 1
 
-// electionTicks is the base election timeout of all nodes; heartbeats go out every tick, so that
-// the two sides' ways of counting to the next one are the same.
+// electionTicks is the base election timeout of all nodes. Heartbeats go out at every tick, so it
+// does not matter that the two sides count towards the next heartbeat differently.
 const electionTicks = 10
 
-// state is what is compared of a replica after each step.
+// state is the part of a replica that is compared between our core and the reference after
+// each step.
 type state struct {
 	role             raft.Role
 	term             wire.Term
@@ -26,16 +27,17 @@ type state struct {
 	commit, applied  wire.Index
 	transferee       wire.NodeID
 	voters, learners nodeSet
-	// outgoing is not empty in a joint configuration; demoted are those of them that become
-	// learners.
+	// outgoing holds the old voters of a joint configuration, and is empty otherwise. demoted holds
+	// the outgoing voters that become learners.
 	outgoing, demoted nodeSet
-	match             [maxNodes + 1]wire.Index // a leader's followers
-	// next is the leader's next index for followers in state replicate, 0 for others. The sides may
-	// enter that state at different steps, but once both have, they must send the same.
+	match             [maxNodes + 1]wire.Index // a leader's match index for each follower
+	// next is the leader's next index for followers in state replicate, and 0 for others. The two
+	// sides may enter that state at different steps, but once both have, they must send the same
+	// entries.
 	next [maxNodes + 1]wire.Index
 }
 
-// voting is everybody who votes.
+// voting returns all voters, including the outgoing ones.
 func (s *state) voting() nodeSet { return s.voters | s.outgoing }
 
 // sameVoters reports whether the same nodes vote in the same halves.
@@ -81,23 +83,23 @@ func (s *state) String() string {
 	return b.String()
 }
 
-// replicaLog is the log of a replica: as it has handed it out, and as much of it as is durable.
-// Entry i is at [i-1].
+// replicaLog is the log of one side of a node. log includes the writes that are still pending, and
+// durable only those that have reached the disk. In both, entry i is at [i-1].
 type replicaLog struct {
 	log, durable []wire.Entry
-	hard         wire.HardState // durable
-	// firstChanged is the lowest index that was written since it was last looked at, 0 for none.
+	hard         wire.HardState // as it is on disk
+	// firstChanged is the lowest index written since the last safety check, or 0 if none was.
 	firstChanged wire.Index
-	// first is where the durable log begins for those who read it; entries below are kept here, to
-	// compare.
+	// first is the first index that the Raft implementation may read. The compacted entries below
+	// it are kept, so that the harness can compare them.
 	first wire.Index
 	// snap is the newest snapshot stored, with an Index of 0 for none.
 	snap wire.Snapshot
-	// pendingResets are snapshots that have replaced the log and are not durable; before is what
-	// the machine had applied before the first of them.
+	// pendingResets counts the snapshots that have replaced the log but are not durable yet. before
+	// is the applied index from before the first of them.
 	pendingResets int
 	before        wire.Index
-	// committedUpTo returns what is committed up to an index, on this side.
+	// committedUpTo returns this side's committed entries up to an index.
 	committedUpTo func(wire.Index) []wire.Entry
 }
 
@@ -105,7 +107,7 @@ func newReplicaLog(committedUpTo func(wire.Index) []wire.Entry) replicaLog {
 	return replicaLog{first: 1, committedUpTo: committedUpTo}
 }
 
-// beginReset puts a snapshot in the place of the log that is handed out.
+// beginReset replaces the pending log by the entries that snapshot s covers.
 func (l *replicaLog) beginReset(s *wire.Snapshot, applied wire.Index) {
 	if l.pendingResets == 0 {
 		l.before = applied
@@ -117,7 +119,7 @@ func (l *replicaLog) beginReset(s *wire.Snapshot, applied wire.Index) {
 	}
 }
 
-// finishReset makes it durable.
+// finishReset does the same to the durable log, once the write of s completes.
 func (l *replicaLog) finishReset(s *wire.Snapshot) {
 	l.pendingResets--
 	l.durable = append(l.durable[:0:0], l.committedUpTo(s.Index)...)
@@ -146,7 +148,8 @@ func (l *replicaLog) write(entries []wire.Entry) {
 	}
 }
 
-// crash returns what the machine is known to have applied of what it had.
+// crash discards the pending writes. It takes the applied index at the crash, and returns the one
+// from which the replica restarts.
 func (l *replicaLog) crash(applied wire.Index) wire.Index {
 	if l.pendingResets > 0 {
 		applied, l.pendingResets = l.before, 0

@@ -8,13 +8,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// safety watches the invariants of one cluster (thesis figure 3.2), whichever side it is made of.
-// It sees each replica after each step, and each message that one sends.
+// safety checks Raft's invariants (thesis figure 3.2) for one cluster: either all our cores, or all
+// nodes of the reference. It sees each replica after each step, and every message that is sent.
 type safety struct {
 	leaders         map[wire.Term]incarnationOf
 	entries         map[entryID]history
 	committed       []wire.Entry // entry i at [i-1]
-	committedInTerm []wire.Term  // in which term a leader had it committed, or the lowest term seen
+	committedInTerm []wire.Term  // for each entry, the lowest term in which it was seen committed
 	votes           map[ballot]wire.NodeID
 	seen            [maxNodes + 1]state
 }
@@ -31,8 +31,8 @@ type (
 	}
 )
 
-// history is what log matching says of an entry: the same index and term, the same content and the
-// same entry before it.
+// history is what log matching requires to be equal in all entries with the same index and term:
+// their content, and the term of the preceding entry.
 type history struct {
 	before wire.Term
 	kind   wire.EntryKind
@@ -47,10 +47,11 @@ func newSafety() *safety {
 	}
 }
 
-// committedUpTo returns what is committed up to i.
+// committedUpTo returns the committed entries up to index i.
 func (f *safety) committedUpTo(i wire.Index) []wire.Entry { return f.committed[:i] }
 
-// restarted says that a replica has restarted, and so may remember less.
+// restarted checks that a restarted replica remembers its vote, and forgets the volatile state that
+// was last seen of it.
 func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Index) error {
 	s := &f.seen[id]
 	if v := f.votes[ballot{id, hard.Term}]; v != 0 && v != hard.Vote {
@@ -90,7 +91,7 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 	return nil
 }
 
-// matching is log matching, entry by entry, for what was written since the last check.
+// matching checks log matching for the entries written since the last check.
 func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 	if l.firstChanged == 0 {
 		return nil
@@ -114,7 +115,8 @@ func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 	return nil
 }
 
-// commits is state machine safety: what one replica has committed, and so applied, all have.
+// commits checks state machine safety: the entries that a replica has committed after index from
+// must equal those that any other replica has committed there.
 func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Index) error {
 	for i := from + 1; i <= s.commit; i++ {
 		e := l.log[i-1]
@@ -132,8 +134,8 @@ func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Inde
 	return nil
 }
 
-// elected is election safety and leader completeness. A late winner of an old term need not hold
-// what was committed after it.
+// elected checks election safety and leader completeness for a new leader. A late winner of an old
+// term need not hold entries that were committed in later terms.
 func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
 	now := incarnationOf{uint64(id), uint64(incarnation)}
 	if old, ok := f.leaders[s.term]; ok && old != now {
@@ -165,6 +167,8 @@ func (f *safety) checkMessage(m *message, l *replicaLog) error {
 	return nil
 }
 
+// voted checks that the vote for whom that m shows is durable, and is its sender's only vote in
+// the term.
 func (f *safety) voted(m *message, hard wire.HardState, whom wire.NodeID) error {
 	if hard.Term < m.term || hard.Term == m.term && hard.Vote != whom {
 		return fmt.Errorf("vote durability: %s, durable term %d and vote %d", m, hard.Term, hard.Vote)

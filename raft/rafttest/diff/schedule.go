@@ -7,10 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxInFlight bounds the network: more messages, and the oldest are lost.
+// maxInFlight bounds the number of messages on the network. Beyond it, the oldest are lost.
 const maxInFlight = 128
 
-// plan is what a seed draws before the first step: the cluster and the rates of its faults.
+// plan holds the parameters of a schedule, which is one random sequence of inputs and faults. The
+// plan is drawn from the seed before the first step: the size of the cluster and the rates of
+// its faults.
 type plan struct {
 	nodes, voters int
 	carrier       int // the side whose messages the network carries
@@ -21,10 +23,10 @@ type plan struct {
 	weights       [kinds]int
 }
 
-// syncAlways means that disks are immediate.
+// syncAlways reports whether every write becomes durable right after its step.
 func (p *plan) syncAlways() bool { return p.sync >= 1 }
 
-// kind is one kind of choice of a schedule, and of the step that follows from it.
+// kind is a kind of action that a schedule can choose, and of the step that results.
 type kind int
 
 const (
@@ -48,7 +50,7 @@ const (
 	kinds
 )
 
-// base is the weight of each kind by default.
+// base holds the default weight of each kind.
 var base = [kinds]int{
 	doDeliver:     300,
 	doTick:        20,
@@ -119,6 +121,7 @@ func (w *simulation) run() {
 	}
 }
 
+// choose draws a kind of action according to the plan's weights, and plays it.
 func (w *simulation) choose() {
 	total := 0
 	for _, n := range w.plan.weights {
@@ -133,7 +136,7 @@ func (w *simulation) choose() {
 	w.play(k)
 }
 
-// play plays one choice.
+// play plays one action of kind k, on a random node where the action needs one.
 func (w *simulation) play(k kind) {
 	p := w.anyPair()
 	switch k {
@@ -195,8 +198,8 @@ func (w *simulation) play(k kind) {
 	}
 }
 
-// drawChanges draws a set of changes, n's among them: one, or several that go together; mostly
-// sensible ones, and now and then for one membership only.
+// drawChanges draws a set of one or more membership changes, beginning with one for node n. Most
+// sets are sensible. Some are conditional on the index of the current membership.
 func (w *simulation) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 	var set wire.ChangeSet
 	for {
@@ -207,11 +210,14 @@ func (w *simulation) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 		}
 	}
 	if w.rng.IntN(4) == 0 {
-		set.SetBase, set.Base = true, leader.ours.core.Status().Membership.Index+wire.Index(w.rng.IntN(4)/3)
+		// One base in four is wrong, by one.
+		set.SetBase = true
+		set.Base = leader.ours.core.Status().Membership.Index + wire.Index(w.rng.IntN(4)/3)
 	}
 	return set
 }
 
+// drawKind draws a change that suits n's role in s, or, one time in eight, any change.
 func (w *simulation) drawKind(s *state, n wire.NodeID) wire.ChangeKind {
 	kinds := []wire.ChangeKind{wire.ChangeAddLearner, wire.ChangePromote, wire.ChangeRemove, wire.ChangeDemote}
 	switch {
@@ -228,7 +234,7 @@ func (w *simulation) drawKind(s *state, n wire.NodeID) wire.ChangeKind {
 
 func (w *simulation) anyPair() *pair { return w.nodes[1+w.rng.IntN(w.plan.nodes)] }
 
-// likelyLeader is the leader, and now and then anybody.
+// likelyLeader usually returns the leader, and sometimes a random node.
 func (w *simulation) likelyLeader() *pair {
 	if p := w.leader(); p != nil && w.rng.IntN(8) > 0 {
 		return p
@@ -264,20 +270,20 @@ func (w *simulation) transmit() {
 		at = w.rng.IntN(len(w.network))
 	}
 
-	f := w.network[at]
+	msg := w.network[at]
 	if w.rng.Float64() >= w.plan.repeat {
 		w.network = slices.Delete(w.network, at, at+1)
 	}
-	if w.rng.Float64() < w.plan.drop || w.blocked[f.from].has(f.to) {
-		w.tracef("%5d lost %s\n", w.steps, &f.message)
-		w.reportSnapshotLost(&f.message)
+	if w.rng.Float64() < w.plan.drop || w.blocked[msg.from].has(msg.to) {
+		w.tracef("%5d lost %s\n", w.steps, &msg.message)
+		w.reportSnapshotLost(&msg.message)
 		return
 	}
-	w.deliver(f)
+	w.deliver(msg)
 }
 
-// quiesce delivers everything in order, but to a node that is cut off, and syncs, until nothing
-// is left.
+// quiesce completes all writes and delivers messages in order, until none is left or limit messages
+// are gone. Messages to the node cutOff are lost.
 func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 	for n := 0; n < limit && w.failure == nil; n++ {
 		for _, p := range w.pairs() {
@@ -289,25 +295,25 @@ func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 		if len(w.network) == 0 {
 			return
 		}
-		f := w.network[0]
+		msg := w.network[0]
 		w.network = slices.Delete(w.network, 0, 1)
-		if cutOff == f.to {
-			w.reportSnapshotLost(&f.message)
+		if cutOff == msg.to {
+			w.reportSnapshotLost(&msg.message)
 			continue
 		}
-		w.deliver(f)
+		w.deliver(msg)
 	}
 }
 
-// Bounds of the end of a schedule.
+// Limits of the last phase of a schedule, in which the cluster must converge.
 const (
 	maxHealTicks   = 30 * electionTicks
 	maxQuiesce     = 2000
 	proposeAtTicks = 3
 )
 
-// converge ends all faults and requires that the cluster elects, commits and agrees by the
-// carrier's messages alone.
+// converge ends all faults, and requires the cluster to elect a leader, commit and agree. Only the
+// messages of one side, the plan's carrier, are delivered.
 func (w *simulation) converge() {
 	w.blocked = [maxNodes + 1]nodeSet{}
 	for _, p := range w.pairs() {
@@ -345,14 +351,15 @@ func (w *simulation) convergesInTime() bool {
 	return false
 }
 
-// changeNotHeardOf reports whether somebody holds a change and does not know that it is committed,
-// and somebody else knows it.
+// changeNotHeardOf reports whether some node holds a membership change without knowing that it is
+// committed, while another node does know.
 func (w *simulation) changeNotHeardOf() bool {
 	for _, p := range w.pairs() {
 		for _, e := range p.ours.log[p.now.commit:] {
-			if e.Kind == wire.EntryChange && slices.ContainsFunc(w.pairs(), func(o *pair) bool {
+			hasCommitted := func(o *pair) bool {
 				return o.now.commit >= e.Index && termAt(o.ours.log, e.Index) == e.Term
-			}) {
+			}
+			if e.Kind == wire.EntryChange && slices.ContainsFunc(w.pairs(), hasCommitted) {
 				return true
 			}
 		}

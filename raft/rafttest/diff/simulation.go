@@ -11,7 +11,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// simulation is one schedule being played to a cluster of pairs.
+// simulation plays one schedule, a random sequence of inputs and faults, to a cluster of pairs. A
+// pair is a node with two halves, or sides: our core and the reference, etcd's raft.
+//
+// In each step, act gives both halves of one node the same stimulus, and settle compares what they
+// do. Only the messages of one side, the carrier, go onto the network.
 type simulation struct {
 	seed uint64
 	plan plan
@@ -37,11 +41,11 @@ type inFlightMessage struct {
 	commit wire.Index // the sender's commit index, which our heartbeat replies carry
 }
 
-// stimulus is the stimulus of one step: what both halves of a node were given.
+// stimulus is the input that both halves of a node were given in one step.
 type stimulus struct {
 	kind kind
-	m    *message // doDeliver
-	read uint64   // doRead
+	m    *message // set for doDeliver
+	read uint64   // set for doRead
 }
 
 func newSimulation(seed uint64, total *total, trace io.Writer) *simulation {
@@ -89,14 +93,11 @@ func (w *simulation) failf(p *pair, format string, args ...any) {
 func (p *pair) report() string {
 	defer func() { _ = recover() }() // a core that broke an invariant may not even answer Status
 	const half = "  %-9s %s\n            log %s%s\n"
-	return fmt.Sprintf(half, "ours", new(p.ours.state()), tail(p.ours.log), unmatchedString(p.unmatched[sideOurs])) +
-		fmt.Sprintf(
-			half,
-			"reference",
-			new(p.theirs.state()),
-			tail(p.theirs.log),
-			unmatchedString(p.unmatched[sideTheirs]),
-		)
+	ours := fmt.Sprintf(half, "ours",
+		new(p.ours.state()), tail(p.ours.log), unmatchedString(p.unmatched[sideOurs]))
+	theirs := fmt.Sprintf(half, "reference",
+		new(p.theirs.state()), tail(p.theirs.log), unmatchedString(p.unmatched[sideTheirs]))
+	return ours + theirs
 }
 
 func unmatchedString(list []unmatchedMessage) string {
@@ -113,29 +114,29 @@ func tail(log []wire.Entry) string {
 	return fmt.Sprintf("%d entries, the last %s", len(log), entriesString(log[max(0, len(log)-shown):]))
 }
 
-// settle lets both halves of p hand out what the stimulus has made ready, compares, and takes the
-// carrier's messages.
-func (w *simulation) settle(p *pair, c *stimulus) {
+// settle completes a step. It collects the output of both halves of p, compares them, and puts the
+// carrier's messages on the network.
+func (w *simulation) settle(p *pair, stim *stimulus) {
 	w.steps++
 	p.currentStep = w.steps
 	p.before = p.now
 	p.ours.drain(w.steps, &p.out[sideOurs])
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
 	p.now = p.ours.state()
-	w.alignState(p, c)
+	w.alignState(p, stim)
 	w.alignLeave(p)
 	if leads(&p.now) && p.now.outgoing != 0 && p.before.outgoing == 0 {
 		w.total.joints++
 	}
 
-	w.translateReadIDs(p, c)
+	w.translateReadIDs(p, stim)
 	p.recordRounds()
 	w.fillRounds(p)
 	w.compareState(p)
-	w.compareMessages(p, c)
-	w.compareReads(p, c)
+	w.compareMessages(p, stim)
+	w.compareReads(p, stim)
 	w.checkSafety(p)
-	w.alignClock(p, c)
+	w.alignClock(p, stim)
 	w.maxCommit = max(w.maxCommit, p.now.commit)
 	w.post(p)
 	if w.trace != nil {
@@ -146,16 +147,17 @@ func (w *simulation) settle(p *pair, c *stimulus) {
 	p.out[sideTheirs].reset()
 }
 
-// translateReadIDs gives our messages of reads the numbers of the schedule.
-func (w *simulation) translateReadIDs(p *pair, c *stimulus) {
+// translateReadIDs replaces our core's own read numbers, in its outgoing messages, by the numbers
+// that the reads have in the schedule.
+func (w *simulation) translateReadIDs(p *pair, stim *stimulus) {
 	for i := range p.out[sideOurs].messages {
 		switch m := &p.out[sideOurs].messages[i]; m.typ {
 		case wire.MsgReadIndex:
-			if c.kind != doRead {
+			if stim.kind != doRead {
 				w.failf(p, "a question for a read index without a read: %s", m)
 			}
-			p.reads[m.read], p.numbers[c.read] = c.read, m.read
-			m.read = c.read
+			p.reads[m.read], p.numbers[stim.read] = stim.read, m.read
+			m.read = stim.read
 		case wire.MsgReadIndexReply:
 			m.read = w.nodes[m.to].reads[m.read]
 		}
@@ -198,7 +200,7 @@ func (w *simulation) post(p *pair) {
 	}
 }
 
-// checkSafety looks at both halves by themselves.
+// checkSafety checks Raft's invariants for each half of p separately.
 func (w *simulation) checkSafety(p *pair) {
 	theirs := p.theirs.state()
 	for side, s := range [2]*state{&p.now, &theirs} {
@@ -218,18 +220,18 @@ func (w *simulation) checkSafety(p *pair) {
 	}
 }
 
-// sync makes writes of p durable, in the order in which they were handed out: at most so many, or
-// all and those that follow from them.
+// sync makes up to maxWrites of p's pending writes durable, oldest first. If maxWrites is all, it
+// continues until none is pending, which includes the writes that the earlier ones cause.
 func (w *simulation) sync(p *pair, maxWrites int) {
 	for ; maxWrites != 0 && p.alive && p.pending() && w.failure == nil; maxWrites-- {
-		// One write is one step: the reference moves its commit index with each, ours once for all
-		// that are reported durable together.
+		// Each write is a step of its own. The reference moves its commit index after every write,
+		// but ours only once for all writes that are reported durable together.
 		stepNum := p.oldest()
 		w.tracef("%5d sync %d to the write of step %d\n", w.steps, p.id, stepNum)
 		w.guard(p, func() {
 			p.ours.sync(stepNum)
 			p.theirs.sync(stepNum, &p.out[sideTheirs])
-			// the reference leaves compaction to its storage
+			// The reference leaves compaction to its storage, which follows ours.
 			p.theirs.first = max(p.theirs.first, p.ours.first)
 			w.settle(p, &stimulus{kind: doSync})
 		})
@@ -252,7 +254,7 @@ func (w *simulation) compareDisks(p *pair) {
 	}
 }
 
-// guard turns a panic of either side into a difference.
+// guard runs f, and turns a panic of either side into a failure of the run.
 func (w *simulation) guard(p *pair, f func()) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -262,21 +264,22 @@ func (w *simulation) guard(p *pair, f func()) {
 	f()
 }
 
-// must ends the step if either side reports an error. guard makes a difference of it.
+// must panics if either side reports an error. guard turns the panic into a failure of the run.
 func must(err error) {
 	if err != nil {
 		panic(err)
 	}
 }
 
-// act gives both halves of p one stimulus.
-func (w *simulation) act(p *pair, c *stimulus, f func()) {
+// act runs one step on p: f gives the stimulus to both halves, and settle compares the results.
+// Depending on the plan, p's writes then become durable.
+func (w *simulation) act(p *pair, stim *stimulus, f func()) {
 	if w.failure != nil || !p.alive {
 		return
 	}
 	w.guard(p, func() {
 		f()
-		w.settle(p, c)
+		w.settle(p, stim)
 	})
 	if w.plan.syncAlways() || w.rng.Float64() < w.plan.sync {
 		w.sync(p, all)
@@ -305,15 +308,16 @@ func (w *simulation) restart(p *pair) {
 	w.start(p)
 }
 
-// start makes both halves of p from their disks. They know the same commit index then: that which
-// ours has on disk.
+// start creates both halves of p from their disks. Both begin with the commit index that our core
+// has on disk.
 func (w *simulation) start(p *pair) {
 	w.guard(p, func() {
 		p.ours.start()
 		p.now = p.ours.state()
 		p.theirs.start(p.now.commit)
+		applied := [2]wire.Index{p.ours.applied, p.theirs.applied}
 		for side, hard := range [2]wire.HardState{p.ours.hard, p.theirs.hard} {
-			err := w.safety[side].restarted(p.id, hard, [2]wire.Index{p.ours.applied, p.theirs.applied}[side])
+			err := w.safety[side].restarted(p.id, hard, applied[side])
 			if err != nil {
 				w.failf(p, "%s: %v", sideNames[side], err)
 			}

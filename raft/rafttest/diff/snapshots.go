@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshot lets both halves of p store the same snapshot, if both have applied the same.
+// snapshot lets both halves of p, our core and the reference, store the same snapshot, provided
+// that they have applied the same entries.
 func (w *simulation) snapshot(p *pair) {
 	w.equalizeApplied(p)
 	if !p.alive || p.ours.applied != p.theirs.applied || p.ours.applied <= p.ours.snap.Index {
@@ -56,6 +57,7 @@ func (w *simulation) lag(p *pair) {
 	w.compact(leader)
 }
 
+// reportSnapshotLost tells both halves of m's sender that m will not arrive, if m is a snapshot.
 func (w *simulation) reportSnapshotLost(m *message) {
 	if m.typ != wire.MsgSnapshot {
 		return

@@ -11,25 +11,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// deliver gives message m to both halves of its receiver.
-func (w *simulation) deliver(f inFlightMessage) {
-	p := w.nodes[f.to]
-	nonMember := f.typ == wire.MsgSnapshot && !f.snap.Membership.Contains(f.to)
+// This file gives each kind of input (a stimulus) to both halves of a pair: our core and the
+// reference, etcd's raft. Where our core behaves differently on purpose (a departure), the harness
+// checks that it was right to, counts the departure, and brings the reference into the same state.
+
+// deliver gives a message from the network to both halves of its receiver.
+func (w *simulation) deliver(inFlight inFlightMessage) {
+	p := w.nodes[inFlight.to]
+	nonMember := inFlight.typ == wire.MsgSnapshot && !inFlight.snap.Membership.Contains(inFlight.to)
 	if nonMember {
 		w.countDeparture(depSnapshotOfOthers)
 	}
 	if !p.alive || nonMember {
-		w.reportSnapshotLost(&f.message)
+		w.reportSnapshotLost(&inFlight.message)
 		return
 	}
 
-	w.action = "deliver " + typeNames[f.typ]
+	w.action = "deliver " + typeNames[inFlight.typ]
 	if w.trace != nil {
-		w.action = "deliver " + f.String()
+		w.action = "deliver " + inFlight.String()
 		w.tracef("%5d %s\n", w.steps, w.action)
 	}
 
-	m := &f.message
+	m := &inFlight.message
 	if m.typ == wire.MsgTimeoutNow {
 		w.equalizeApplied(p)
 	}
@@ -38,14 +42,13 @@ func (w *simulation) deliver(f inFlightMessage) {
 		if (m.typ == wire.MsgVote || m.typ == wire.MsgSnapshot) && m.term < p.now.term {
 			p.expectTermNotice(m.from)
 		}
-		if p.now.role == raft.Leader &&
-			m.term == p.now.term &&
-			(m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply) {
+		isReply := m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply
+		if p.now.role == raft.Leader && m.term == p.now.term && isReply {
 			p.heard[m.from] = 0
 		}
 
 		p.recordReadMessage(m)
-		must(p.ours.core.Step(m.toOurs(w.context(m), f.commit)))
+		must(p.ours.core.Step(m.toOurs(w.context(m), inFlight.commit)))
 		if m.typ == wire.MsgSnapshot && p.ours.install(m.snap) {
 			w.total.installs++
 		}
@@ -59,7 +62,8 @@ func (w *simulation) deliver(f inFlightMessage) {
 	}
 }
 
-// context is our number of a forwarded read, or the incarnation that an answer is for.
+// context returns the Context that our core expects in m: its own number of a forwarded read, or,
+// in an append reply, the follower's incarnation.
 func (w *simulation) context(m *message) uint64 {
 	switch m.typ {
 	case wire.MsgReadIndex:
@@ -67,8 +71,8 @@ func (w *simulation) context(m *message) uint64 {
 	case wire.MsgReadIndexReply:
 		return w.nodes[m.to].numbers[m.read]
 	case wire.MsgAppendReply:
-		// Replicas are never rebuilt here, so an answer counts whatever the follower's incarnation
-		// is, as in the reference.
+		// Replicas are never rebuilt here, so give every reply the incarnation that the leader
+		// expects. The reference accepts every reply too.
 		for _, f := range w.nodes[m.to].ours.core.Status().Followers {
 			if f.Node == m.from {
 				return f.Life
@@ -78,8 +82,8 @@ func (w *simulation) context(m *message) uint64 {
 	return 0
 }
 
-// deliverTheirs gives the reference m as it has to read it, so that the departures have no
-// consequences.
+// deliverTheirs gives m to the reference. Where our core ignores m, or a part of it, on purpose,
+// the message is withheld or trimmed so that the reference ends in the same state.
 func (w *simulation) deliverTheirs(p *pair, m *message) {
 	s := &p.now
 	switch {
@@ -111,8 +115,8 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	p.theirs.step(m.toTheirs())
 }
 
-// heartbeatCommit is what a heartbeat may move the commit index to: what is known to equal the
-// leader's log.
+// heartbeatCommit returns the commit index that heartbeat m may give p, which is limited to the
+// part of the log known to equal the leader's. It also checks that our core has kept that limit.
 func (w *simulation) heartbeatCommit(p *pair, m *message) wire.Index {
 	s, verified := &p.now, p.verified
 	if m.term > s.term || s.lead != m.from {
@@ -158,8 +162,8 @@ func (w *simulation) tick(p *pair) {
 	})
 }
 
-// campaign lets p campaign. While its disk is busy one half may have applied what the other has
-// not; then it has to wait.
+// campaign lets p campaign. While writes are pending, one half may have applied more than the
+// other, so those writes are completed first.
 func (w *simulation) campaign(p *pair) {
 	w.equalizeApplied(p)
 	w.describe("campaign %d", p.id)
@@ -182,7 +186,7 @@ func (w *simulation) describe(format string, args ...any) {
 	w.tracef("%5d %s\n", w.steps, w.action)
 }
 
-// propose asks p to append data that nobody proposed before.
+// propose asks p to append an entry with unique data.
 func (w *simulation) propose(p *pair) {
 	w.data++
 	data := binary.BigEndian.AppendUint32(make([]byte, 0, 4), uint32(w.data))
@@ -196,7 +200,7 @@ func (w *simulation) propose(p *pair) {
 	})
 }
 
-// change asks p to change the membership. The reference is asked only for what ours accepts.
+// change asks p to change the membership. The reference is asked only if our core accepts.
 func (w *simulation) change(p *pair, set wire.ChangeSet) {
 	w.sync(p, all)
 	w.describe("change %v (base %d, %v) asked of %d", set.Changes, set.Base, set.SetBase, p.id)
@@ -250,9 +254,10 @@ func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	})
 }
 
-// applyCommitHint tells the reference what ours has learned from the commit hint in an election
-// message, if that was right. It reports whether the message itself is not to be delivered: the
-// vote is won, but ours knows now that it must not campaign.
+// applyCommitHint passes on to the reference the commit index that our core has learned from
+// election message m, after checking it. It reports whether m must be withheld from the reference.
+// That is the case if m grants a vote, but the new commit index has made our core give up the
+// election.
 func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 	if m.commitHint == 0 {
 		return false
@@ -277,8 +282,8 @@ func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 	return true
 }
 
-// loseElection lets the reference lose the election that it holds: all who have not
-// answered refuse.
+// loseElection makes the reference lose its current election, by giving it a refusal from every
+// other voter.
 func (w *simulation) loseElection(p *pair) {
 	for _, n := range p.now.voting().list() {
 		s := p.theirs.state()
@@ -302,7 +307,7 @@ func (w *simulation) loseElection(p *pair) {
 	}
 }
 
-// recount makes the reference count the votes that it has again.
+// recount makes the reference count its votes again, by repeating its vote for itself.
 func (w *simulation) recount(p *pair) {
 	s := p.theirs.state()
 	m := &pb.Message{
@@ -318,36 +323,40 @@ func (w *simulation) recount(p *pair) {
 	p.theirs.step(m)
 }
 
-// alignState brings the reference in line where ours departs from it on purpose and a state follows
-// from that.
-func (w *simulation) alignState(p *pair, c *stimulus) {
+// alignState brings the reference into our core's state after a departure that changes the role or
+// ends a transfer of leadership.
+func (w *simulation) alignState(p *pair, stim *stimulus) {
 	was := &p.before
 	theirs := p.theirs.state()
 	switch {
-	case c.kind == doTick && leads(was) && !leads(&p.now) && leads(&theirs):
+	case stim.kind == doTick && leads(was) && !leads(&p.now) && leads(&theirs):
 		w.alignQuorumClock(p)
 	case p.now.role == raft.Follower &&
 		theirs.role == raft.PreCandidate &&
-		c.kind == doDeliver &&
-		c.m.typ == wire.MsgVote &&
-		p.now.vote == c.m.from &&
+		stim.kind == doDeliver &&
+		stim.m.typ == wire.MsgVote &&
+		p.now.vote == stim.m.from &&
 		p.now.term == theirs.term:
+		// Ours gave up its pre-election when it voted for another node.
 		w.countDeparture(depPreCandidateYields)
 		w.loseElection(p)
 	case p.now.role == raft.Follower &&
 		theirs.role != raft.Follower &&
 		!p.now.voting().has(p.id) &&
 		was.voting().has(p.id):
+		// Ours gave up its election when it ceased to be a voter.
 		w.countDeparture(depRemovedYields)
 		w.loseElection(p)
 	case !was.sameVoters(&p.now) && was.role != raft.Follower && p.now.role != theirs.role && !leads(&theirs):
+		// Ours counted its votes again when the voters changed.
 		w.countDeparture(depCountAtChange)
 		w.recount(p)
 	case leads(was) &&
 		was.transferee != 0 &&
 		p.now.transferee == 0 &&
 		theirs.transferee == was.transferee &&
-		transferCannotSucceed(p, c, was.transferee):
+		transferCannotSucceed(p, stim, was.transferee):
+		// Ours abandoned a transfer. A transfer to itself makes the reference do the same.
 		w.countDeparture(depTransferDeclined)
 		p.theirs.node.TransferLeader(uint64(p.id))
 	default:
@@ -356,7 +365,8 @@ func (w *simulation) alignState(p *pair, c *stimulus) {
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
 }
 
-// alignQuorumClock makes the reference step down as ours did, if ours was right.
+// alignQuorumClock checks that our leader was right to step down for lack of a quorum, and makes
+// the reference step down too.
 func (w *simulation) alignQuorumClock(p *pair) {
 	heard := nodeSet(1) << p.id
 	for n := range wire.NodeID(maxNodes + 1) {
@@ -373,7 +383,7 @@ func (w *simulation) alignQuorumClock(p *pair) {
 	}
 
 	w.countDeparture(depQuorumClock)
-	// the name of the reference's own append thread, which may send local messages
+	// This is the id of the reference's own append thread, which may send local messages.
 	local := ^uint64(0)
 	for range 2 {
 		p.theirs.step(&pb.Message{Type: pb.MsgCheckQuorum.Enum(), From: new(local)})
@@ -407,8 +417,8 @@ func (w *simulation) alignLeave(p *pair) {
 
 // transferCannotSucceed reports whether a transfer to n cannot succeed: n declines, cannot be
 // reached, or needs a snapshot.
-func transferCannotSucceed(p *pair, c *stimulus, n wire.NodeID) bool {
-	if c.kind == doUnreachable || c.kind == doDeliver && c.m.reject {
+func transferCannotSucceed(p *pair, stim *stimulus, n wire.NodeID) bool {
+	if stim.kind == doUnreachable || stim.kind == doDeliver && stim.m.reject {
 		return true
 	}
 	for _, f := range p.ours.core.Status().Followers {

@@ -14,16 +14,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// theirs is one RawNode of the reference with its disk, driven by asynchronous storage writes,
-// which is the way our core works. It is also the RawNode's Storage.
+// theirs is one RawNode of the reference, etcd's raft, with its simulated disk. It uses
+// asynchronous storage writes, since our core works that way. It is also the RawNode's Storage.
 type theirs struct {
 	replicaLog
 	id      wire.NodeID
 	node    *etcd.RawNode
-	disk    []*pb.Entry // the durable log as the reference wants it back
+	disk    []*pb.Entry // the durable log, in the reference's types
 	conf    *pb.ConfState
 	applied wire.Index
-	// confBefore goes with replicaLog.before.
+	// confBefore is the membership at replicaLog.before, to which a crash goes back.
 	confBefore     *pb.ConfState
 	pending        []theirWrite
 	countDeparture func(departure)
@@ -33,9 +33,9 @@ type theirs struct {
 type theirWrite struct {
 	stepNum int
 	message *pb.Message
-	entries []wire.Entry // the same in our types
-	// held are requests for votes: we let them leave when the vote for oneself is durable
-	// (departure vote-request-held).
+	entries []wire.Entry // the message's entries, in our types
+	// held are vote requests that wait for this write, as ours wait until the candidate's own vote
+	// is durable (departure vote-request-held).
 	held []*pb.Message
 }
 
@@ -85,7 +85,7 @@ func (t *theirs) crash() {
 	t.pending = nil
 }
 
-// InitialState is etcd.Storage, like the methods after it.
+// InitialState returns the durable state. With the five methods below it implements etcd.Storage.
 func (t *theirs) InitialState() (*pb.HardState, *pb.ConfState, error) {
 	h := &pb.HardState{
 		Term:   new(uint64(t.hard.Term)),
@@ -117,10 +117,10 @@ func (t *theirs) Term(i uint64) (uint64, error) {
 	return uint64(termAt(t.durable, wire.Index(i))), nil
 }
 
-// LastIndex and FirstIndex bound the durable log.
+// LastIndex returns the last index of the durable log.
 func (t *theirs) LastIndex() (uint64, error) { return uint64(len(t.durable)), nil }
 
-// FirstIndex is where it begins.
+// FirstIndex returns the first index of the durable log.
 func (t *theirs) FirstIndex() (uint64, error) { return uint64(t.first), nil }
 
 // Snapshot returns the newest snapshot stored.
@@ -131,7 +131,7 @@ func (t *theirs) Snapshot() (*pb.Snapshot, error) {
 	return snapshotToTheirs(&t.snap), nil
 }
 
-// drain takes all that the node has ready.
+// drain handles every Ready of the node, and collects its messages and read results in out.
 func (t *theirs) drain(stepNum int, out *output) {
 	for t.node.HasReady() {
 		rd := t.node.Ready()
@@ -159,7 +159,7 @@ func (t *theirs) drain(stepNum int, out *output) {
 	}
 }
 
-// send hands out a message. One to the node itself is delivered at once.
+// send adds a message to out. A message to the node itself is delivered immediately.
 func (t *theirs) send(m *pb.Message, out *output) {
 	if m.GetTo() == uint64(t.id) {
 		t.step(m)
@@ -168,7 +168,7 @@ func (t *theirs) send(m *pb.Message, out *output) {
 	out.messages = append(out.messages, fromTheirs(m))
 }
 
-// hold keeps requests for votes until everything handed out is durable.
+// hold delays vote requests until all pending writes are durable.
 func (t *theirs) hold(votes []*pb.Message, out *output) {
 	if n := len(t.pending); n > 0 {
 		t.pending[n-1].held = append(t.pending[n-1].held, votes...)
@@ -182,8 +182,8 @@ func (t *theirs) hold(votes []*pb.Message, out *output) {
 	}
 }
 
-// write handles a MsgStorageAppend. Pre-votes, the own among them, promise nothing and wait for no
-// disk (departure pre-vote-not-held).
+// write handles a MsgStorageAppend. Replies to pre-votes, including the node's own, promise
+// nothing, so they are sent without waiting for the disk.
 func (t *theirs) write(stepNum int, m *pb.Message, out *output) {
 	if s := m.GetSnapshot(); s != nil {
 		snap := snapshotFromTheirs(s)
@@ -220,9 +220,9 @@ func (t *theirs) apply(m *pb.Message) {
 	}
 }
 
-// applyChange makes a change take effect. The reference enters a joint configuration for every set
-// of more than one change; where one voter moves at most we do without (departure simple-set), so
-// it is given the changes one by one.
+// applyChange makes a membership change take effect. The reference enters a joint configuration for
+// every set of several changes. Our core does not if at most one voter moves (departure
+// simple-set), so the reference is given such changes one by one.
 func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 	changes := cc.GetChanges()
 	moved := 0
@@ -258,13 +258,13 @@ func (t *theirs) sync(stepNum int, out *output) {
 		if s := w.message.GetSnapshot(); s != nil {
 			snap := snapshotFromTheirs(s)
 			t.replicaLog.finishReset(&snap)
-			t.disk = make([]*pb.Entry, snap.Index) // what lies below is never read
+			t.disk = make([]*pb.Entry, snap.Index) // entries below the snapshot are never read
 		}
 		if len(w.entries) > 0 {
 			t.durable = put(t.durable, w.entries)
 			keep := int(w.entries[0].Index) - 1
 			if keep < len(t.disk) {
-				// a new array: what was handed out of the old one must not change
+				// Force a new array, because slices that Entries has returned must not change.
 				t.disk = t.disk[:keep:keep]
 			}
 			t.disk = append(t.disk, w.message.GetEntries()...)
@@ -275,8 +275,8 @@ func (t *theirs) sync(stepNum int, out *output) {
 	}
 }
 
-// step gives the node a message. Answers of nodes that it does not know are refused, as ours are
-// ignored.
+// step gives the node a message. The reference refuses replies from unknown nodes, which our core
+// ignores, so that error is expected.
 func (t *theirs) step(m *pb.Message) {
 	if err := t.node.Step(m); err != nil && err != etcd.ErrStepPeerNotFound {
 		panic(fmt.Errorf("the reference refuses %s: %w", m, err))
@@ -299,8 +299,10 @@ func (t *theirs) state() state {
 		applied:    t.applied,
 		transferee: wire.NodeID(b.LeadTransferee),
 	}
-	s.voters, s.learners = setOf(t.conf.GetVoters()), setOf(t.conf.GetLearners())
-	s.outgoing, s.demoted = setOf(t.conf.GetVotersOutgoing()), setOf(t.conf.GetLearnersNext())
+	s.voters = setOf(t.conf.GetVoters())
+	s.learners = setOf(t.conf.GetLearners())
+	s.outgoing = setOf(t.conf.GetVotersOutgoing())
+	s.demoted = setOf(t.conf.GetLearnersNext())
 	if s.role == raft.Leader {
 		t.node.WithProgress(func(id uint64, _ etcd.ProgressType, pr tracker.Progress) {
 			if id == uint64(t.id) {

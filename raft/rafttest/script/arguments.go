@@ -19,7 +19,7 @@ type Arg struct {
 // arguments are the arguments of one command.
 type arguments []Arg
 
-// words returns the arguments without values, flags of the output level left out.
+// words returns the arguments that have no values, except the flags that set the output level.
 func (a arguments) words() []string {
 	var w []string
 	for _, arg := range a {
@@ -53,8 +53,8 @@ func (a arguments) text(key, def string) string {
 	return def
 }
 
-// number returns the value of key, or def; a value that is no number panics into the
-// transcript's output.
+// number returns the value of key, or def. It panics if the value is not a number, and the panic
+// shows in the transcript's output.
 func (a arguments) number(key string, def uint64) uint64 {
 	v, ok := a.values(key)
 	if !ok {
@@ -102,8 +102,8 @@ func parseNumber(s string) uint64 {
 	return n
 }
 
-// matcher returns the test that a selection of packets passes: words like 1->2, and from, to, type,
-// term, index, id.
+// matcher returns a predicate for the packets that the arguments select. A selection consists of
+// words like 1->2, and of the keys from, to, type, term, index, id and context.
 func (a arguments) matcher() func(*packet) bool {
 	return func(p *packet) bool {
 		m := &p.m
@@ -124,8 +124,8 @@ func (a arguments) is(key string, v uint64) bool {
 	return !ok || slices.Contains(vals, strconv.FormatUint(v, 10))
 }
 
-// changes returns the set of changes in words: kind, node, kind, node; "if" and an index name
-// its base.
+// changes parses a set of membership changes from pairs of words, such as "promote 4 remove 2". The
+// pair "if INDEX" sets the base, the index of the membership for which the set is meant.
 func changes(words []string) (wire.ChangeSet, error) {
 	var set wire.ChangeSet
 	for i := 0; i+1 < len(words); i += 2 {
@@ -143,20 +143,26 @@ func changes(words []string) (wire.ChangeSet, error) {
 	return set, nil
 }
 
-// message builds a message by hand; what is not given is zero, the group is the right one.
+// message builds a forged message from the arguments. Fields that are not given are zero, except
+// the group, which is the cluster's.
 func (a arguments) message() wire.Message {
 	m := wire.Message{
-		Type: rafttest.MessageNamed(a.text("type", "")), Reject: a.flag("reject"),
-		Group: wire.GroupID(a.number("group", uint64(rafttest.Group))),
-		From:  wire.NodeID(a.number("from", 0)), To: wire.NodeID(a.number("to", 0)),
-		Term: wire.Term(a.number("term", 0)), LogTerm: wire.Term(a.number("logterm", 0)),
-		Index: wire.Index(a.number("index", 0)), Commit: wire.Index(a.number("commit", 0)),
-		Hint: wire.Index(a.number("hint", 0)), HintTerm: wire.Term(a.number("hintterm", 0)),
-		Context: a.number("context", 0),
+		Type:     rafttest.MessageNamed(a.text("type", "")),
+		Reject:   a.flag("reject"),
+		Group:    wire.GroupID(a.number("group", uint64(rafttest.Group))),
+		From:     wire.NodeID(a.number("from", 0)),
+		To:       wire.NodeID(a.number("to", 0)),
+		Term:     wire.Term(a.number("term", 0)),
+		LogTerm:  wire.Term(a.number("logterm", 0)),
+		Index:    wire.Index(a.number("index", 0)),
+		Commit:   wire.Index(a.number("commit", 0)),
+		Hint:     wire.Index(a.number("hint", 0)),
+		HintTerm: wire.Term(a.number("hintterm", 0)),
+		Context:  a.number("context", 0),
 	}
 	entries, _ := a.values("entries")
 	for _, text := range entries {
-		// index@term:data, or index@term:+kind/node/kind/node for a change (see changes)
+		// An entry is index@term:data, or index@term:+kind/node/kind/node for a membership change.
 		position, data, _ := strings.Cut(text, ":")
 		index, term, _ := strings.Cut(position, "@")
 		e := wire.Entry{

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// command is one word of the transcripts' language.
+// command is one command of the transcripts' language, with its default level of output.
 type command struct {
 	run   func(*Script, arguments)
 	shows level
@@ -20,45 +20,48 @@ type command struct {
 // commands is the language. N, M are node ids; a selection is any of: N->M from=N to=M type=append
 // term=T index=I context=C id=P n=COUNT, and means all packets when empty.
 //
-//	nodes 3 [voters=(1,2)] [learners=(3)] [disk=auto] [election=10] [heartbeat=1] [max-append=B]
-//	        [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT]     a cluster of nodes 1 to 3
-//	join N                a node with an empty log and the membership the cluster was born with
-//	tick N [COUNT]        ticks; "tick all" goes round
+//	nodes 3 [voters=(1,2)] [learners=(3)] [disk=auto] [election=10] [heartbeat=1]
+//	        [max-append=B] [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT]
+//	                      makes a cluster of nodes 1 to 3
+//	join N                adds a node with an empty log and the cluster's initial membership
+//	tick N [COUNT]        ticks N; "tick all" ticks every node in turn
 //	timeout N             ticks N until it campaigns
 //	campaign N            has N start an election
 //	lead N                gone, campaign N, settle, without output
-//	elect N by=(M,...)    gone, campaign N, and only N and M exchange requests and votes; what N sends as leader
-//	                      stays in the network
+//	elect N by=(M,...)    gone, campaign N, and only N and M exchange requests and votes;
+//	                      what N sends as leader stays in the network
 //	propose N DATA        or: propose N size=BYTES [count=COUNT]
-//	change N KIND M       KIND is add-learner, promote, remove or demote; several in one set: "change N promote 4 remove 2";
-//	                      "if INDEX" besides names the membership that it is meant for
-//	read N CONTEXT
-//	transfer N M
+//	change N KIND M       KIND is add-learner, promote, remove or demote; several form one set,
+//	                      as in "change N promote 4 remove 2"; an added "if INDEX" names the
+//	                      membership for which the set is meant
+//	read N CONTEXT        asks N for a read index
+//	transfer N M          asks N to hand leadership to M
 //	sleep N               N's group goes to sleep, if N leads it and may
 //	wake N, lost N M      N wakes up; N hears that M has been silent for long
 //	unreachable N M       a send of N to M failed
-//	gone N M              N is told that M has stopped on purpose; "gone" alone: everybody is told so of the
-//	                      leader it knows, as if no leader had been heard from lately
+//	gone N M              N is told that M has stopped on purpose; "gone" alone tells every node
+//	                      so of its leader, as if no leader had been heard from lately
 //	deliver/drop/dup/hold/release SELECTION
-//	net                   what is in the network
+//	net                   shows the packets in the network
 //	step type=... from=N to=M ...   hands over a forged message
 //	cut N M | cut N | cut N->M ; heal
-//	settle                deliver, persist and apply until nothing moves
+//	settle                delivers, persists and applies until nothing moves
 //	persist N [COUNT]     makes queued writes durable and tells the core
 //	sync N, notify N      the two halves of persist
-//	disk N auto|manual    whether N persists at once
-//	break N, repair N     reads of N's disk fail
+//	disk N auto|manual    sets whether N persists immediately
+//	break N, repair N     reads of N's disk fail, or work again
 //	apply N auto|manual|COUNT
 //	snapshot N            N stores a snapshot of what it has applied
-//	compact N INDEX       N's log discards entries up to INDEX, after "snapshot N" if none reaches that far
-//	send N M              N sends its newest snapshot to M: it is in transit then
-//	receive M [keep]      the first one in transit to M arrives (and comes once more)
-//	lose M                it does not
-//	begin M, installed M, abandon M     M's machine installs what arrived
+//	compact N INDEX       N's log discards entries up to INDEX, after "snapshot N" if no
+//	                      snapshot reaches that far
+//	send N M              N sends its newest snapshot to M; the snapshot is then in transit
+//	receive M [keep]      the first snapshot in transit to M arrives (keep: it will arrive again)
+//	lose M                the first snapshot in transit to M is lost
+//	begin M, installed M, abandon M     the steps by which M installs the snapshot that arrived
 //	install M             begin and installed
 //	report N M progress|sent|failed     N gets a report on its transfer to M
 //	crash N, restart N [finish]         finish: the log moves to what the machine had installed
-//	violated              the run has broken an invariant, and that was what this transcript wants to see
+//	violated              expects that the run has broken an invariant
 //	status [N], log [N], machine N
 //
 // quiet, brief or full after any command says how much it shows.
@@ -247,9 +250,8 @@ func (s *Script) cmdPropose(a arguments) {
 		} else {
 			data = []byte(a.word(1))
 		}
-		if !s.propose(n, s.level != quiet, func(c *raft.Core) (wire.Index, wire.Term, error) {
-			return c.Propose(data)
-		}) {
+		ask := func(c *raft.Core) (wire.Index, wire.Term, error) { return c.Propose(data) }
+		if !s.propose(n, s.level != quiet, ask) {
 			return
 		}
 	}

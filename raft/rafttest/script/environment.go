@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands that control the environment of the cores: network, disks, state machines, and
-// inspection.
+// This file has the commands that control the cores' environment (network, disks and state
+// machines), and those that show their state. commands.go gives the syntax of each.
 
 // selected takes the packets of a selection out of the network.
 func (s *Script) selected(a arguments) []packet {

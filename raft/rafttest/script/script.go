@@ -135,8 +135,8 @@ func abridge(text string) string {
 	return b.String()
 }
 
-// Violation returns the first broken invariant of the script so far that it did not ask for,
-// or nil.
+// Violation returns the first broken invariant, or nil if there is none or the transcript
+// expects it.
 func (s *Script) Violation() error {
 	if s.cluster == nil || s.expected {
 		return nil
@@ -170,8 +170,9 @@ func (s *Script) show(e *rafttest.Event) {
 		rafttest.EventNeed, rafttest.EventSnapshot, rafttest.EventInstall, rafttest.EventInstalled,
 		rafttest.EventAbandoned,
 		rafttest.EventAsleep, rafttest.EventAwake:
+		// These show at both brief and full.
 	case rafttest.EventRead:
-		return // the command itself says it
+		return // the transcript already shows the command
 	default:
 		if s.level != full {
 			return
@@ -179,14 +180,16 @@ func (s *Script) show(e *rafttest.Event) {
 	}
 
 	r := s.cluster.Model().Replica(e.Node)
-	if e.Kind == rafttest.EventApply && e.Entry.Kind != wire.EntryData ||
-		e.Kind == rafttest.EventState && r.Was == r.Now {
-		return // it shows in the applied index and the membership
+	appliesNoData := e.Kind == rafttest.EventApply && e.Entry.Kind != wire.EntryData
+	sameState := e.Kind == rafttest.EventState && r.Was == r.Now
+	if appliesNoData || sameState {
+		return // the applied index or the membership shows this already
 	}
 	fmt.Fprintln(&s.out, e.String())
 }
 
-// runAutomatic persists and applies on every node that does so by itself.
+// runAutomatic persists and applies on every node that is set to do so automatically, and reports
+// whether anything happened.
 func (s *Script) runAutomatic() bool {
 	moved := false
 	for busy := true; busy && s.cluster.Err() == nil; {
@@ -204,8 +207,8 @@ func (s *Script) runAutomatic() bool {
 	return moved
 }
 
-// settle delivers, persists and applies until nothing is left to do but what is held back or
-// cut off.
+// settle delivers, persists and applies until nothing more happens. Held packets stay in the
+// network.
 func (s *Script) settle() {
 	for range settleLimit {
 		moved := s.runAutomatic()
@@ -237,7 +240,7 @@ func (s *Script) takePackets(match func(*packet) bool) []packet {
 	return chosen
 }
 
-// deliver hands packets over, those of cut links are lost.
+// deliver hands packets to their receivers, and drops those on cut links. It returns their number.
 func (s *Script) deliver(packets []packet) int {
 	for i := range packets {
 		m := packets[i].m

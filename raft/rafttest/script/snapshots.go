@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands of hosts that make, carry and install snapshots.
+// This file has the commands that do a host's work of making, carrying and installing snapshots.
+// commands.go gives the syntax of each.
 
 func (s *Script) cmdSnapshot(a arguments) {
 	_, err := s.cluster.TakeSnapshot(a.node(0))
@@ -41,7 +42,7 @@ func (s *Script) cmdSend(a arguments) {
 	s.transit = append(s.transit, t)
 }
 
-// take takes the first snapshot to n out of those in transit.
+// take removes and returns the first snapshot that is in transit to n.
 func (s *Script) take(n wire.NodeID) (rafttest.Transfer, error) {
 	at := slices.IndexFunc(s.transit, func(t rafttest.Transfer) bool { return t.Message.To == n })
 	if at < 0 {

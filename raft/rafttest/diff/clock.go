@@ -59,10 +59,11 @@ func (w *simulation) alignClock(p *pair, stim *stimulus) {
 	}
 
 	before := &p.before
+	resetByTick := *theirs == 0 && stim.kind == doTick
 	switch {
 	case stim.kind == doRestart:
 		w.countDeparture(depSoleVoterClock)
-	case stim.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, *theirs == 0 && stim.kind == doTick:
+	case stim.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, resetByTick:
 		w.countDeparture(depElectionClock)
 	default:
 		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirs)

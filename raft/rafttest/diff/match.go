@@ -17,7 +17,8 @@ func (w *simulation) compareMessages(p *pair, stim *stimulus) {
 	if stim.kind == doDeliver && stim.m.typ == wire.MsgAppend {
 		p.verifyAppend(stim.m)
 	}
-	if stim.kind == doDeliver && stim.m.typ == wire.MsgSnapshot && stim.m.term == p.now.term && p.now.lead == stim.m.from {
+	gotSnapshot := stim.kind == doDeliver && stim.m.typ == wire.MsgSnapshot
+	if gotSnapshot && stim.m.term == p.now.term && p.now.lead == stim.m.from {
 		p.verified = max(p.verified, stim.m.index)
 	}
 

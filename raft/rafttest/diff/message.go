@@ -241,7 +241,8 @@ func fromTheirs(m *pb.Message) message {
 		common.index, common.logTerm = common.snap.Index, common.snap.Term
 	case wire.MsgAppendReply:
 		if common.reject {
-			common.hint, common.hintTerm = wire.Index(m.GetRejectHint()), wire.Term(m.GetLogTerm())
+			common.hint = wire.Index(m.GetRejectHint())
+			common.hintTerm = wire.Term(m.GetLogTerm())
 		}
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
 		if ctx := m.GetContext(); len(ctx) > 0 {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxTries is how often an operation is tried: then its outcome stays unknown and the client
-	// begins a new session.
+	// maxTries is how often an operation is tried. After that its outcome stays unknown, and the
+	// client begins a new session.
 	maxTries = 60
 	// callTimeout bounds one try.
 	callTimeout = 4 * time.Second
@@ -26,22 +26,26 @@ const (
 // errDeadline is the error of a request that timed out.
 var errDeadline = errors.New("deadline")
 
-// client is one client of one group: one operation after the other, each repeated until its outcome
-// is known. The client of group 0 is the operator.
+// client is a simulated client of one group. It runs one operation at a time, and retries it until
+// its outcome is known. The client of group 0 is the operator.
+//
+// An operation passes through these methods of Sim: beginOperation draws it, send makes a try,
+// request gives the try to a host's engine, served takes the engine's answer, and answer receives
+// it at the client, which then retries or calls succeed.
 type client struct {
 	id      int
 	group   wire.GroupID
-	home    wire.NodeID
+	home    wire.NodeID // the node to which it sends requests
 	session *session
 	op      *operation // under way, nil for none
-	final   bool       // the operation after the healing has succeeded
+	final   bool       // its last operation, begun after the faults ended, has succeeded
 }
 
 // session numbers the writes of one client, or of two that write concurrently.
 type session struct {
 	id   kv.SessionID // NoSession before it is opened
 	last kv.Sequence
-	open []kv.Sequence // under way, rising
+	open []kv.Sequence // the writes in progress, in rising order
 }
 
 // next numbers one more write.
@@ -68,7 +72,8 @@ const (
 
 var opNames = [...]string{"open", "put", "delete", "read", "stale read", "administer", "follow"}
 
-// operation is what a client wants done once.
+// operation is one read or write of a client. It may take several tries, but must take effect at
+// most once.
 type operation struct {
 	id      int
 	kind    opKind
@@ -81,7 +86,7 @@ type operation struct {
 	// floor is the latest revision of key that any client had seen when the operation began.
 	floor kv.Revision
 	tries int
-	final bool
+	final bool // begun after the faults ended, to prove that the group works
 }
 
 // try is one request for an operation.
@@ -91,11 +96,11 @@ type try struct {
 	number  int
 	h       *host
 	command []byte
-	floor   kv.Revision // when it was sent
-	current func() bool // whether no recovery has given up history since then
-	caller  *int
+	floor   kv.Revision     // as operation.floor, but when the try was sent
+	current func() bool     // false once a recovery has discarded history since the try was sent
+	caller  *int            // its key in check.Callers
 	call    *multiraft.Call // while the engine works on it
-	over    bool            // the client has gone on
+	over    bool            // the client has stopped waiting
 	done    bool            // the host has answered
 	result  multiraft.Result
 	err     error
@@ -114,12 +119,14 @@ func (s *Sim) openClients() {
 			c.group = wire.GroupID((id-1)%s.plan.Groups + 1)
 		}
 		s.switchNode(c)
-		c.session = (&session{})
+		c.session = &session{}
+		// Some clients share the session of an earlier client of the same group.
 		if id > s.plan.Groups && chance(s.rng, 400) {
 			c.session = s.clients[id-s.plan.Groups].session
 		}
 		s.clients = append(s.clients, c)
 	}
+	// Each group that may be created or imported later gets one client.
 	for g := wire.GroupID(s.plan.Groups + 1); g < s.plan.groups(); g++ {
 		s.clients = append(s.clients, &client{
 			id:      len(s.clients),
@@ -130,10 +137,11 @@ func (s *Sim) openClients() {
 	}
 }
 
-// switchNode sends a client to another member, now and then to any node.
+// switchNode points a client at a random member of its group, or sometimes at any node.
 func (s *Sim) switchNode(c *client) {
 	members := s.memberships[c.group].Members()
-	if len(members) == 0 || (s.plan.ChangeInterval > 0 || s.plan.Managed) && chance(s.rng, s.rate(50)) {
+	membersChange := s.plan.ChangeInterval > 0 || s.plan.Managed
+	if len(members) == 0 || membersChange && chance(s.rng, s.rate(50)) {
 		members = ids(s.hosts)
 	}
 	c.home = pick(s.rng, members...)
@@ -190,7 +198,7 @@ func (s *Sim) beginOperation(c *client) {
 		return
 	}
 	if s.groupStates[c.group] != groupLive {
-		return // startClients wakes it
+		return // startClients starts it once the group exists
 	}
 
 	s.operations++
@@ -234,7 +242,7 @@ func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Key
 
 // drawAdminCommand draws a metadata command.
 func (s *Sim) drawAdminCommand() []byte {
-	if s.plan.Lost > 0 { // a drain would leave the data groups too few voters to survive it
+	if s.plan.Lost > 0 { // after a drain, data groups would have too few voters for the disaster
 		return catalog.MoveNode{ID: 1, Addr: fmt.Sprint("node1:", s.rng.IntN(1000))}.Append(nil)
 	}
 	if s.plan.Managed {
@@ -247,7 +255,7 @@ func (s *Sim) drawAdminCommand() []byte {
 	return catalog.SetNodeState{ID: id, State: catalog.NodeActive}.Append(nil)
 }
 
-// try sends the client's operation once more, now and then to two nodes at once.
+// try sends the client's operation, sometimes to two nodes at the same time.
 func (s *Sim) try(c *client) {
 	s.send(c)
 	if chance(s.rng, s.rate(20)) && c.op.kind <= opDelete {
@@ -256,6 +264,8 @@ func (s *Sim) try(c *client) {
 	}
 }
 
+// send builds the command for the client's operation, and schedules its arrival at the client's
+// node and its timeout.
 func (s *Sim) send(c *client) {
 	op := c.op
 	op.tries++
@@ -311,10 +321,10 @@ func attemptOf(v []byte) (check.Attempt, error) {
 	return check.Attempt{Op: op, Number: try}, err
 }
 
-// request hands a try to the engine of its host.
+// request hands a try to the engine of its host, and arranges for served to get the answer.
 func (s *Sim) request(h *host, t *try) {
 	if !h.up || t.c.group != wire.MetadataGroup && h.forked(t.c.group) {
-		s.after(s.clientDelay(), func() { s.answer(t) }) // refused: nothing was sent
+		s.after(s.clientDelay(), func() { s.answer(t) }) // the connection is refused
 		return
 	}
 
@@ -366,7 +376,9 @@ func (s *Sim) request(h *host, t *try) {
 // served checks the engine's answer and sends it to the client.
 func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.failIf("callers", s.checks.callers.Answered(t.caller))
-	t.call, t.done, t.result, t.err = nil, true, r, err
+	t.call = nil
+	t.done = true
+	t.result, t.err = r, err
 	h.tries = without(h.tries, t)
 	code := wire.CodeOf(err)
 	s.trace.words(uint64(t.op.id), uint64(t.number), uint64(code), uint64(r.Index), uint64(r.Term))
@@ -375,7 +387,9 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	case err != nil && code == 0:
 		s.failIf("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
 	case t.op.kind == opRead || t.op.kind == opStale || t.op.kind == opFollow:
+		// Reads are checked when the answer reaches the client.
 	case h.forked(t.c.group), !t.current():
+		// The answer belongs to a history that a recovery has discarded.
 	case err == nil:
 		s.failIf("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
 		s.failIf("imports", s.checks.imports.Acknowledged(t.c.group))
@@ -432,8 +446,8 @@ func (s *Sim) answer(t *try) {
 	})
 }
 
-// abandon gives up on an operation with an unknown outcome, and replaces its session, whose state
-// is now unknown too.
+// abandon gives up on an operation with an unknown outcome. It replaces the session, whose state is
+// unknown too, in every client that shares it.
 func (s *Sim) abandon(c *client) {
 	fresh, old := &session{}, c.op.session
 	for _, o := range s.clients {
@@ -468,7 +482,7 @@ func (s *Sim) succeed(t *try) {
 	op.session.open = without(op.session.open, op.seq)
 	switch {
 	case op.kind == opOpen:
-		if op.session.id == kv.NoSession { // else the other one was quicker
+		if op.session.id == kv.NoSession { // else a client that shares the session has opened it
 			op.session.id = r.Session
 		}
 	case r.Status == kv.StatusOK:

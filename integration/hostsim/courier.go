@@ -14,9 +14,10 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// Simulated hosts run the product's courier. Its blocking calls run as coroutines: one at a time,
-// and only when the event queue resumes them, so the seed still determines the run. The streams are
-// imitated (stream.go). Pacing and deadlines are off, because they follow the real clock.
+// Simulated hosts run the product's courier, which sends and receives snapshots. Its goroutines run
+// as coroutines: one at a time, and only when the event queue resumes them, so the seed still
+// determines the run. The streams are imitated (stream.go). Pacing and deadlines are off, because
+// they follow the real clock.
 
 // hostCourier is the courier of one incarnation of a host.
 type hostCourier struct {
@@ -33,8 +34,8 @@ type routine struct {
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
-	// stale is set once the routine has read a frame that the fence must refuse. To carry on after
-	// that is a violation.
+	// stale is set once the routine has read a frame from an old epoch, which the epoch fence must
+	// refuse. It is a violation if the routine carries on after that.
 	stale error
 }
 
@@ -106,8 +107,8 @@ func (c *hostCourier) block(ready func() bool) bool {
 	return !c.dead
 }
 
-// await calls start within d, outside the routine, and blocks until start's callback has
-// been called.
+// await calls start after a random delay of at most d, outside the routine. It blocks the routine
+// until start calls done, and returns done's error.
 func (c *hostCourier) await(d time.Duration, start func(done func(error))) (err error) {
 	if c.dead {
 		return errStream
@@ -145,12 +146,14 @@ func (p *courierPort) Send(ctx context.Context, m wire.Message, minTime wire.Ind
 	})
 }
 
+// offer implements courier.Config.Offer: it asks the engine whether it wants a snapshot.
 func (c *hostCourier) offer(_ context.Context, m wire.Message) error {
 	return c.await(0, func(then func(error)) {
 		c.s.callEngine(c.h, "offer", func(done func(error)) { c.h.stepper.OfferSnapshot(m, done) }, then)
 	})
 }
 
+// install implements courier.Config.Install. Sometimes the host crashes instead.
 func (c *hostCourier) install(_ context.Context, g wire.GroupID, at wire.Snapshot) error {
 	s, h := c.s, c.h
 	return c.await(s.plan.TurnMax, func(then func(error)) {
@@ -202,14 +205,16 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	case errors.As(err, new(*epoch.StaleError)):
 		s.stats.Refused++
 	case errors.Is(err, snapshotstream.ErrOvertaken), errors.As(err, new(*fileutil.LowSpaceError)):
+	// These are expected, and not counted.
 	case errors.Is(err, errStream), errors.Is(err, io.EOF):
+		// The connection or the sender has ended.
 	default:
 		s.failIf("courier", err)
 	}
 }
 
-// callEngine makes a request of the engine of h, checks that it is answered exactly once, and
-// schedules then with the answer.
+// callEngine makes a request of h's engine, checks that it is answered exactly once, and passes the
+// answer to the callback then in a task of its own.
 func (s *Sim) callEngine(h *host, what string, ask func(done func(error)), then func(error)) {
 	answered := s.expect(h, what)
 	ask(func(err error) {

@@ -13,11 +13,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// disaster is the loss of Plan.Lost voters of group 0. Each data group keeps at least one replica.
+// disaster is the permanent loss of Plan.Lost voters of group 0, and the recovery from it. Each
+// data group keeps at least one replica.
 //
-// The lost nodes are only cut off. They continue the groups of which they are the majority, and are
-// reachable again as soon as all survivors have shut them out. Meanwhile two operators run the
-// recovery, and the other faults of the plan interrupt it.
+// The lost nodes are not stopped but only partitioned away, which is the harder case: they keep
+// running every group in which they have a majority. The partition ends as soon as all survivors
+// have shut them out, that is, refuse their connections. Meanwhile two operators run the recovery
+// concurrently, and the plan's other faults interrupt it.
+//
+// awaitDisaster begins the disaster, operateRecovery repeats until all groups are back, and
+// endDisaster switches the lost nodes off.
 type disaster struct {
 	gone []wire.NodeID
 	// partitioned says that the network separates the lost nodes from the others.
@@ -76,17 +81,20 @@ func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
 // node n.
 func (h *host) isCutOffFrom(n wire.NodeID) bool {
 	d := &h.s.disaster
-	return d.partitioned && h.lost() != slices.Contains(d.gone, n) ||
-		slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
+	acrossPartition := d.partitioned && h.lost() != slices.Contains(d.gone, n)
+	shutOut := slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
+	return acrossPartition || shutOut
 }
 
-// awaitDisaster makes learners of the bootstrap nodes beyond the fifth. It starts the disaster once
-// a keyspace has some history.
+// awaitDisaster polls until the cluster is ready, and then starts the disaster. The cluster is
+// ready when group 0 has at most five voters (the other nodes are made learners), all groups have
+// their members, and the keyspace, if any, has some history.
 func (s *Sim) awaitDisaster() {
-	m, v := s.memberships[wire.MetadataGroup], s.newestCatalog()
+	members := s.memberships[wire.MetadataGroup]
+	view := s.newestCatalog()
 	tooEarly := s.keyspace != nil && s.keyspace.revisions.Now() < 20 && s.now < s.plan.Length/4
-	meta, _ := v.FindGroup(wire.MetadataGroup)
-	if len(m.Voters) > 5 || !s.settled(v) || tooEarly {
+	meta, _ := view.FindGroup(wire.MetadataGroup)
+	if len(members.Voters) > 5 || !s.settled(view) || tooEarly {
 		if h, all := s.randomReadyMember(), ids(s.hosts); h != nil && len(meta.Voters) > 5 {
 			s.propose(h, catalog.PlaceGroup{Voters: all[:5], Learners: all[5:]}, func(catalog.Result, error) {})
 		}
@@ -97,8 +105,8 @@ func (s *Sim) awaitDisaster() {
 	d := &s.disaster
 	for d.gone == nil || !s.disasterFits() {
 		d.gone = nil
-		for _, i := range s.rng.Perm(len(m.Voters))[:s.plan.Lost] {
-			d.gone = append(d.gone, m.Voters[i])
+		for _, i := range s.rng.Perm(len(members.Voters))[:s.plan.Lost] {
+			d.gone = append(d.gone, members.Voters[i])
 		}
 	}
 
@@ -112,8 +120,8 @@ func (s *Sim) awaitDisaster() {
 	}
 }
 
-// disasterFits reports whether each data group keeps a replica, and one loses its majority if the
-// plan has a keyspace.
+// disasterFits reports whether the drawn nodes leave each data group a replica. If the plan has a
+// keyspace, some data group must also lose its majority.
 func (s *Sim) disasterFits() bool {
 	fits := !s.plan.Keyspace
 	for _, m := range s.memberships[1 : s.plan.Groups+1] {
@@ -137,27 +145,29 @@ func (s *Sim) partition(partitioned bool) {
 
 func (s *Sim) survivors() []*host { return slices.DeleteFunc(slices.Clone(s.hosts), (*host).lost) }
 
-// continueInMinority has the lost nodes use up terms, epochs and a group's id.
+// continueInMinority keeps the lost nodes busy, so that they use up terms, epochs and a group id
+// which the survivors must not use again.
 func (s *Sim) continueInMinority() {
 	if s.disaster.over {
 		return
 	}
 	if h := s.hosts[pick(s.rng, s.disaster.gone...)-1]; h.up && !h.paused() {
-		s.propose(
-			h,
-			catalog.CreateGroup{ID: s.plan.groups() - 1, Voters: ids(s.survivors())},
-			func(catalog.Result, error) {},
-		)
+		create := catalog.CreateGroup{ID: s.plan.groups() - 1, Voters: ids(s.survivors())}
+		s.propose(h, create, func(catalog.Result, error) {})
 		s.transfer(h)
 	}
 	s.after(s.plan.Election, s.continueInMinority)
 }
 
-// survivor returns the part of h in a recovery.
+// survivor returns the product's recovery.Survivor for h, which serves the calls of a recovery.
 func (h *host) survivor() *recovery.Survivor {
 	return &recovery.Survivor{
-		Engine: h.engine(), Log: h.disk, Fence: h.fence, Gone: h.shutOut,
-		View: func() *catalog.View { return &h.catalog }, Starting: func() bool { return false },
+		Engine:   h.engine(),
+		Log:      h.disk,
+		Fence:    h.fence,
+		Gone:     h.shutOut,
+		View:     func() *catalog.View { return &h.catalog },
+		Starting: func() bool { return false },
 		Store: func(gone []wire.NodeID) error {
 			h.shutOut = gone
 			return nil
@@ -173,8 +183,8 @@ func (h *host) survivor() *recovery.Survivor {
 	}
 }
 
-// operateRecovery is one round of the command, which an operator repeats after every refusal. Its
-// calls are late or lost.
+// operateRecovery is one attempt of the recovery command, which the operator repeats until it
+// succeeds. Its calls to the survivors may be late or lost.
 func (s *Sim) operateRecovery() {
 	d := &s.disaster
 	if d.recovered {
@@ -194,8 +204,8 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
-// callSurvivor is a call of the recovery. Now and then a survivor crashes soon after it, so that
-// every step is interrupted.
+// callSurvivor runs do on node n after a delay, unless the call is lost. Sometimes a survivor
+// crashes soon afterwards, so that every step of the recovery gets interrupted in some run.
 func (s *Sim) callSurvivor(n wire.NodeID, do func(*host) error) {
 	h := s.hosts[n-1]
 	if !chance(s.rng, 700) {
@@ -232,7 +242,7 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 		s.partition(false)
 	}
 	if step.Leader != wire.NoNode {
-		if chance(s.rng, 300) { // as after reports that are out of date
+		if chance(s.rng, 300) { // as if chosen from outdated reports
 			step.Leader = pick(s.rng, step.Order.Survivors...)
 		}
 		s.callSurvivor(step.Leader, func(h *host) error { return h.survivor().Lead(step.Order) })
@@ -287,8 +297,8 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	return history.back
 }
 
-// forgetLostHistory has the checkers drop what no survivor has applied. They still check the
-// recovery against everything else.
+// forgetLostHistory makes the checkers forget the entries of group 0 that no survivor has applied,
+// since the recovery may lose those. It must keep everything else.
 func (s *Sim) forgetLostHistory() {
 	var applied wire.Index
 	var highest epoch.Epoch
@@ -304,8 +314,8 @@ func (s *Sim) forgetLostHistory() {
 	s.checks.epochs.Forget(highest)
 }
 
-// endDisaster checks that the survivors use no number that the lost nodes have used, and switches
-// those off.
+// endDisaster switches the lost nodes off, and checks that the recovery has skipped every epoch and
+// group id that they have used.
 func (s *Sim) endDisaster() {
 	r := s.newestCatalog().Recovery()
 	for _, n := range s.disaster.gone {

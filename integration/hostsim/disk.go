@@ -23,11 +23,11 @@ type disk struct {
 	failing bool
 	// commits counts the commits that are known to be durable, as logstore.Store.Commits does.
 	commits uint64
-	// starts is the record of starts as it was last saved.
+	// starts is the encoded starts.Record, as it was last saved.
 	starts []byte
 	// journal is nil before the first commit of a process.
 	journal *journalled
-	// outcome is that of the injected failure.
+	// outcome says whether the commit that is made to fail reaches the disk anyway.
 	outcome logstoretest.Fate
 }
 
@@ -52,7 +52,8 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 		}
 	}
 
-	// before: a later update of the same batch may supersede what an earlier one follows
+	// Check log matching before the write, because a later update in the batch may replace the
+	// entry that an earlier update follows.
 	for i := range batch {
 		if u := &batch[i]; len(u.Entries) > 0 {
 			d.h.s.failIf("logs", d.h.s.checks.logs.Stored(d.h.id, u.Group, d.termBefore(batch[:i], u), u.Entries))
@@ -108,7 +109,7 @@ func (d *disk) termBefore(earlier []wire.LogUpdate, u *wire.LogUpdate) wire.Term
 			return earlier[i].ResetTerm
 		}
 	}
-	term, _ := d.Term(u.Group, at) // 0 before the first
+	term, _ := d.Term(u.Group, at) // 0 before the first entry
 	return term
 }
 

@@ -28,7 +28,7 @@
 // Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted.
 // Snapshots are corrupted on disk, are damaged in transit and meet full disks. Zones crash and
 // change, dead nodes are replaced, and a synthetic load moves replicas (placement.go). Peers learn
-// of most crashes at once, and now and then wrongly consider a live node dead (link.go). Only one
+// of most crashes quickly, and now and then wrongly consider a live node dead (link.go). Only one
 // disk is lost at a time, and only when every group can survive that. With DrawDisaster, group 0
 // loses its majority and package recovery brings it back. With DrawDataDisaster it does the same
 // for a keyspace and a group of kv. Its decisions and the survivors' parts are the product's, and
@@ -47,15 +47,15 @@
 //	sim.go, tasks.go, trace.go               a run, its scheduled tasks, and its trace and counts
 //	plan.go, membership.go                   what a seed draws
 //	faults.go, healing.go                    injecting faults; checking that the cluster heals
-//	host.go, steward.go, sleep.go            a node's process, its steward, and the checks of sleeping groups
+//	host.go, steward.go, sleep.go            a process, its steward, and its sleeping groups
 //	disk.go, journal.go                      the log store
-//	machine.go, state.go, snapshots.go       the state machines and their snapshots; package snapdisk stores those
+//	machine.go, state.go, snapshots.go       state machines; their snapshots, kept in snapdisk
 //	link.go, frame.go, forward.go            connections, frames and forwarded requests
 //	courier.go, stream.go                    snapshot transfers
 //	client.go, operator.go                   clients of kv; the operator's commands
 //	keyspace.go, keyclient.go, keywatch.go   a keyspace, its clients and its watchers
 //	joining.go, placement.go                 joins; zones, dead nodes and load
-//	imports.go, importing.go                 the plan and the checks of imports; the steps of one import
+//	imports.go, importing.go                 the plan and checks of imports; one import's steps
 //	loss.go, revert.go                       lost disks, and disks that go back in time
-//	disaster.go, fork.go                     lost majorities and their recovery; what a recovered data group must keep
+//	disaster.go, fork.go                     lost majorities; what their recovery must keep
 package hostsim

@@ -75,8 +75,8 @@ func (s *Sim) boostLoad() {
 	}
 }
 
-// probeRead reads a key at a host, of a group that it leads or believes to lead if there is one.
-// The answer must not be stale.
+// probeRead reads a random key at h, and checks that the answer is not stale. It prefers a group
+// that h believes it leads, since a deposed leader is the likeliest to answer wrongly.
 func (s *Sim) probeRead(h *host) {
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
 	for led := range s.plan.groups() - 1 {
@@ -107,7 +107,7 @@ func (s *Sim) probeRead(h *host) {
 	})
 }
 
-// randomHost draws a random host. Every other time, it is one that leads a group.
+// randomHost draws a random host. Half of the time it tries for the leader of a random group.
 func (s *Sim) randomHost() *host {
 	if chance(s.rng, 500) {
 		g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
@@ -120,7 +120,7 @@ func (s *Sim) randomHost() *host {
 	return pick(s.rng, s.hosts...)
 }
 
-// crashSome crashes one node, now and then all of them at once.
+// crashSome crashes one node, or sometimes all nodes together.
 func (s *Sim) crashSome() {
 	victims := []*host{s.randomHost()}
 	if chance(s.rng, 80) {
@@ -140,7 +140,7 @@ func (s *Sim) pause(h *host) {
 	s.stats.Pauses++
 	s.traceAndHash("node %d is paused for %v", h.id, d)
 	h.pausedTo = s.now + d
-	if chance(s.rng, 700) { // a read is the first thing it sees on waking
+	if chance(s.rng, 700) { // make a read the first thing it sees on resuming
 		h.afterInEngine(d, func() { s.probeRead(h) })
 	}
 	h.after(d, func() {
@@ -150,7 +150,7 @@ func (s *Sim) pause(h *host) {
 	s.reviewLinks(h)
 }
 
-// cut draws a partition, unless there is one.
+// cut partitions the network in a random way for a random time, unless it is partitioned already.
 func (s *Sim) cut() {
 	if s.isCut() {
 		return
@@ -194,7 +194,8 @@ func (s *Sim) isCut() bool {
 	})
 }
 
-// sever cuts the links from as to bs, and those back.
+// sever cuts the links between two sets of hosts: from as to bs if there is set, and from bs to as
+// if back is.
 func (s *Sim) sever(as, bs []*host, there, back bool) {
 	for _, a := range as {
 		for _, b := range bs {
@@ -233,7 +234,7 @@ func (s *Sim) injectDiskFault(h *host) {
 	}
 	s.stats.DiskFaults++
 	switch s.rng.IntN(5) {
-	case 0:
+	case 0: // the log's next commit fails
 		fate := logstoretest.Lost
 		if chance(s.rng, 500) {
 			fate = logstoretest.Kept
@@ -241,7 +242,7 @@ func (s *Sim) injectDiskFault(h *host) {
 		s.traceAndHash("node %d: the next commit fails, outcome %d", h.id, fate)
 		h.disk.failing = true
 		h.disk.FailNext(errIO, fate)
-	case 1:
+	case 1: // the disk is full for a while
 		h.disk.full, h.disk.noReserve = true, chance(s.rng, 300)
 		d := between(s.rng, time.Millisecond, 30*time.Second)
 		s.traceAndHash("node %d: the disk is full for %v, tight %t", h.id, d, h.disk.noReserve)
@@ -249,16 +250,16 @@ func (s *Sim) injectDiskFault(h *host) {
 			s.traceAndHash("node %d has space again", h.id)
 			h.disk.full = false
 		})
-	case 2:
+	case 2: // the log's next commit hangs
 		h.hung = between(s.rng, s.plan.Election/2, 10*s.plan.Election)
 		s.traceAndHash("node %d: the next commit takes %v", h.id, h.hung)
-	case 3:
+	case 3: // the catalog's next transaction fails
 		h.catalogOutcome = outcomeLost
 		if chance(s.rng, 500) {
 			h.catalogOutcome = outcomeKept
 		}
 		s.traceAndHash("node %d: the catalog's next transaction fails, outcome %d", h.id, h.catalogOutcome)
-	case 4:
+	case 4: // a state machine fails
 		m := h.machines[1+s.rng.IntN(int(s.plan.groups())-1)]
 		if m != nil {
 			m.fails = true
@@ -284,8 +285,8 @@ func (s *Sim) transfer(h *host) {
 	})
 }
 
-// expect records a request at h that comes from no client. Unless the process dies, answered must
-// be called exactly once.
+// expect records a request at h that does not come from a client. Unless the process dies, answered
+// must be called exactly once.
 func (s *Sim) expect(h *host, what string) (answered func()) {
 	caller := s.checks.callers.Requested(func() string {
 		return fmt.Sprintf("%s on node %d", what, h.id)
@@ -294,8 +295,8 @@ func (s *Sim) expect(h *host, what string) (answered func()) {
 	return func() { s.failIf("callers", s.checks.callers.Answered(caller)) }
 }
 
-// adminRequest makes a request that comes from no client, with a timeout, and checks that it is
-// answered once.
+// adminRequest makes a request that does not come from a client, with a timeout, and checks that it
+// is answered once.
 func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *multiraft.Call) {
 	answered := s.expect(h, what)
 	call := ask(func(err error) {
@@ -306,8 +307,8 @@ func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *mul
 	s.scheduleDueWork(h)
 }
 
-// change asks a host for a change of a data group's membership, sensible or not: one node, or an
-// exchange of several.
+// change asks a host to change a data group's membership by one to three random nodes. The change
+// need not be sensible.
 func (s *Sim) change(h *host) {
 	if !h.up || h.paused() {
 		return

@@ -11,18 +11,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstRescueTerm is below the term of every rescue, and above any that ordinary elections reach in
-// a run.
+// firstRescueTerm tells the terms of rescue elections from ordinary ones. A rescue election is the
+// one by which a recovery lets the survivors lead a group that has lost its majority. Its term is
+// above this value, which ordinary elections never reach in a run.
 const firstRescueTerm = 1 << 19
 
-// dataHistory is what a disaster knows of one data group.
+// dataHistory follows one data group through a disaster (see disaster.go).
 //
-// The lost nodes may be its majority. They then serve clients, and the checkers follow them, until
-// a survivor wins a rescue election. At that moment the history forks: the checkers go back to what
-// the winner has, and ignore the lost nodes from then on.
+// The lost nodes may be the group's majority. They then keep serving clients, and the checkers
+// follow them, until a survivor wins a rescue election. At that moment the history forks: the
+// checkers go back to the winner's log, and ignore the lost nodes from then on.
+//
+// A rescued keyspace must begin with a bump, a command that raises its revision above all that the
+// lost nodes may have given to clients.
 type dataHistory struct {
-	// commands are those that the checkers know, so that their models can be built again
-	// from fewer.
+	// commands are the commands reported to the checkers before the fork. At the fork, the
+	// checkers' models are rebuilt from those that the winner has.
 	commands []recorded
 	forked   bool
 	// givenOut is the highest revision of a keyspace that the lost nodes had reached at the fork.
@@ -33,21 +37,21 @@ type dataHistory struct {
 	back bool
 }
 
-// forked reports whether h has a history of group g of its own, which the checkers must not compare
-// with the others.
+// forked reports whether h is a lost node whose history of group g has parted from the survivors'.
+// The checkers must not compare it with theirs.
 func (h *host) forked(g wire.GroupID) bool {
 	return h.lost() && (g == wire.MetadataGroup || h.s.disaster.groups[g].forked)
 }
 
-// sameHistory returns a function that reports whether the history of g has not forked since this
-// call. An answer to a request from before the fork may show what was given up.
+// sameHistory returns a function that reports whether g's history has not forked since this call.
+// The answer to a request from before the fork may show writes that the recovery has discarded.
 func (s *Sim) sameHistory(g wire.GroupID) func() bool {
 	was := s.disaster.groups[g].forked
 	return func() bool { return s.disaster.groups[g].forked == was }
 }
 
-// recordForDisaster keeps a command for a later fork. After the fork, it checks those of a
-// keyspace.
+// recordForDisaster keeps a command for a later fork. After the fork it checks the commands of a
+// keyspace instead.
 func (s *Sim) recordForDisaster(g wire.GroupID, c recorded) {
 	switch history := &s.disaster.groups[g]; {
 	case s.plan.Lost == 0:
@@ -60,8 +64,8 @@ func (s *Sim) recordForDisaster(g wire.GroupID, c recorded) {
 	}
 }
 
-// checkBumped checks a command of the survivors' own terms. The first must be the bump, and none
-// may leave a revision of the lost nodes.
+// checkBumped checks a keyspace's command from the rescue term or later. The first such command
+// must be the bump, and each must leave the revision above the highest that the lost nodes reached.
 func (s *Sim) checkBumped(history *dataHistory, c *recorded) error {
 	isBump := mvccwire.Op(c.Data[0]) == mvccwire.OpRecover
 	if !isBump && !history.bumped {
@@ -78,7 +82,8 @@ func (s *Sim) checkBumped(history *dataHistory, c *recorded) error {
 	return nil
 }
 
-// holds returns what the log of group g has on the disk of h.
+// holds returns a function that reports whether h's log of group g has a given entry. Compacted
+// entries count as present.
 func (h *host) holds(g wire.GroupID) check.Holds {
 	return func(i wire.Index, want wire.Term) bool {
 		term, err := h.disk.Term(g, i)
@@ -86,9 +91,9 @@ func (h *host) holds(g wire.GroupID) check.Holds {
 	}
 }
 
-// forkIfRescued forks the history of a data group when h is the first to win a rescue election. It
-// must have all that any survivor has. The checkers then demand of every later leader and machine
-// that they keep this.
+// forkIfRescued forks the history of a data group if h is the first to win a rescue election. The
+// winner must have every committed entry that any survivor has. The checkers then require every
+// later leader and machine to keep those entries.
 func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	history := &s.disaster.groups[g]
 	if g == wire.MetadataGroup || term < firstRescueTerm || history.forked {
@@ -114,16 +119,17 @@ func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	s.checks.snapshots.Forget(g, h.holds(g))
 	s.rebuildModels(g, commands)
 	for _, c := range s.clients {
-		if c.group == g { // its session may be lost, and with it the outcome of its operation
+		if c.group == g { // the client's session and pending operation may be lost
 			c.op, c.session, c.final = nil, &session{}, false
 			s.scheduleNext(c)
 		}
 	}
 }
 
-// rebuildModels makes the models of group g those of the commands.
+// rebuildModels resets the checkers' models of group g, and replays the commands into them.
 func (s *Sim) rebuildModels(g wire.GroupID, commands []recorded) {
-	stats, k := s.stats, s.keyspace
+	stats := s.stats // restored below, because the replay must not count
+	k := s.keyspace
 	s.checks.sessions[g], s.checks.registers[g] = check.Sessions{}, check.Registers{}
 	if s.isKeyspace(g) {
 		s.disaster.groups[g].givenOut = k.revisions.Now()

@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forward is a request from one host to another. Its frames point to it.
+// forward is a request that one host has forwarded to another, such as a proposal for the leader.
+// The frames of the request, its reply and its cancellation all point to it.
 type forward struct {
 	s             *Sim
 	id            int
@@ -42,7 +43,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 	return func() { f.cancel(l) }
 }
 
-// complete notifies the caller, if it waits.
+// complete gives the reply to the caller, if the caller is still waiting.
 func (f *forward) complete(reply []byte, err error) {
 	f.from.runIn(f.incarnation, func() {
 		if done := f.done; done != nil {
@@ -79,7 +80,7 @@ func without[T comparable](list []T, x T) []T {
 	return slices.DeleteFunc(list, func(o T) bool { return o == x })
 }
 
-// forgetForwards drops what a process that died had asked for or was serving.
+// forgetForwards drops the callbacks of the requests that a dead process had made or was serving.
 func (s *Sim) forgetForwards(h *host) {
 	for _, l := range h.links {
 		for _, f := range l.forwards {
@@ -108,8 +109,8 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 	}
 }
 
-// serve hands a request to the engine. A request needs authority, so its sender must have applied
-// the current epoch.
+// serve hands a forwarded request to h's engine, and sends the reply. The epoch fence admits a
+// request only if its sender has applied the current epoch.
 func (s *Sim) serve(h *host, in *frame) {
 	f, conn := in.forward, in.conn
 	l := in.link
@@ -145,7 +146,7 @@ func (s *Sim) serve(h *host, in *frame) {
 // roundTripped returns err after a round trip through the wire encoding.
 func roundTripped(err error) *wire.Error {
 	e := &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
-	if w, ok := err.(*wire.Error); ok { // the engine's are
+	if w, ok := err.(*wire.Error); ok { // true of the engine's errors
 		e = w
 	}
 	return wire.ReadError(wire.NewReader(wire.AppendError(nil, e)))

@@ -37,7 +37,11 @@ const (
 	lanes
 )
 
-// frame is one write from host to host. It gets its epoch stamp when it is written, not when it
+// frame is one write on a simulated connection between two hosts. Sim.write stamps and sends it,
+// and Sim.arrive delivers it.
+//
+// The stamp holds the sender's epochs, by which the receiver's fence refuses frames of a sender
+// that is out of date. As in the product, a frame is stamped when it is written, not when it
 // is queued.
 type frame struct {
 	from, to *host
@@ -45,16 +49,17 @@ type frame struct {
 	lane     int
 	link     *link
 	conn     int // the number of the connection
-	// generation is that of the data directory it comes from.
+	// generation identifies the sender's data directory.
 	generation   wire.Generation
 	registration wire.Registration
-	// start is the sender's process, with its commits when the frame was made.
+	// start identifies the sender's process, and has its count of log commits when the frame
+	// was made.
 	start   wire.Start
 	stamp   epoch.Stamp
 	msgs    []wire.Message
-	refused *frame   // what a notice refuses
-	forward *forward // of requests, replies and cancels
-	packet  *packet  // of a transfer
+	refused *frame   // for frameRefused: the frame that was refused
+	forward *forward // for requests, replies and cancels
+	packet  *packet  // for framePacket: a part of a snapshot transfer
 	body    []byte
 	err     error
 }
@@ -62,13 +67,13 @@ type frame struct {
 // port is the transport of one process.
 type port struct{ h *host }
 
-// Why requests end early.
+// errWait is returned by Forward, and errGone ends a forwarded request whose caller has left.
 var (
 	errWait = errors.New("a stepped engine must not wait for its transport")
 	errGone = errors.New("the caller is gone")
 )
 
-// Forward is never called.
+// Forward is never called, because a stepped engine uses the non-blocking forward instead.
 func (p *port) Forward(context.Context, wire.NodeID, []byte) ([]byte, error) { return nil, errWait }
 
 // Send implements multiraft.Transport: one frame for the turn's messages to one peer on one lane.
@@ -121,7 +126,7 @@ func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *fr
 
 // write stamps a frame and sends it. The network may lose or duplicate it.
 func (s *Sim) write(h *host, f *frame) {
-	if f.conn != f.link.conn { // its lane has ended
+	if f.conn != f.link.conn { // its connection has ended
 		return
 	}
 	f.stamp = h.fence.Stamp()
@@ -149,10 +154,10 @@ func (s *Sim) write(h *host, f *frame) {
 
 	s.tracef("send %v", f)
 	if f.kind == frameMessages && chance(s.rng, s.rate(p.Duplicates)) {
-		g := s.newFrame(h, f.to.id, f.kind, f.lane)
-		g.stamp = f.stamp
-		g.msgs = append(g.msgs, f.msgs...)
-		s.scheduleArrival(g)
+		duplicate := s.newFrame(h, f.to.id, f.kind, f.lane)
+		duplicate.stamp = f.stamp
+		duplicate.msgs = append(duplicate.msgs, f.msgs...)
+		s.scheduleArrival(duplicate)
 	}
 	s.scheduleArrival(f)
 }
@@ -176,18 +181,20 @@ func (s *Sim) scheduleArrival(f *frame) {
 func (s *Sim) arrive(h *host, f *frame) {
 	l := f.link
 	cut := l.cut[l.side(f.from)]
+	// Only Raft messages in an unordered run can outlive their connection.
+	connEnded := f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages)
 	switch {
-	case !h.up || f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages) || cut && f.kind == frameMessages:
+	case !h.up || connEnded || cut && f.kind == frameMessages:
 		s.stats.Lost++
 		s.tracef("lost %v", f)
 		return
-	case cut: // a stream repeats what was lost for as long as its connection is open
+	case cut: // a stream retransmits for as long as its connection is open
 		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() {
 			s.arrive(h, f)
 		})
 		return
 	case !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration:
-		// the connection is about to be closed
+		// The sender is not accepted, so the connection is about to be closed.
 		s.stats.WrongGeneration++
 		s.tracef("%d disowns %v", h.id, f)
 		return
@@ -213,8 +220,8 @@ func (s *Sim) arrive(h *host, f *frame) {
 		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
 	case frameRefused:
-		// h has learned the new epoch from the stamp. Forwards are sent again; Raft repeats its own
-		// messages.
+		// h has learned the new epoch from the notice's stamp. Send a refused forward again. Raft
+		// repeats its own messages.
 		if f.refused.lane == laneForward {
 			s.write(h, f.refused)
 		}
@@ -239,7 +246,7 @@ func (s *Sim) refuse(h *host, f *frame, err error) {
 	if f.conn != f.link.conn || f.kind == frameRefused || f.kind == frameGoodbye {
 		return
 	}
-	n := s.newFrame(h, f.from.id, frameRefused, laneControl)
-	n.refused = f
-	s.write(h, n)
+	notice := s.newFrame(h, f.from.id, frameRefused, laneControl)
+	notice.refused = f
+	s.write(h, notice)
 }

@@ -22,21 +22,23 @@ const (
 	// pause has ended.
 	healTimeouts = 60
 	healTime     = time.Minute
-	// placementTime comes on top where nodes have to join or to leave, and groups to move.
+	// placementTime is added to the limit in runs where nodes join or leave and groups move.
 	placementTime = 2 * time.Minute
 )
 
-// healing is the end of a round: no more faults, and the cluster must become stable.
+// healing is the last phase of a round. The faults have stopped, and the cluster must become stable
+// before the time limit. Sim.probe checks that periodically.
 type healing struct {
 	begun, done bool
 	limit       time.Duration
-	// stableSince is when the cluster had healed, and stable has its leaders and terms at
-	// that time.
+	// stableSince is when the cluster was first seen healed. stable describes its leaders, terms
+	// and members at that time; any change of them restarts the wait.
 	stableSince time.Duration
 	stable      string
 }
 
-// beginHealing ends all faults. Pauses end by themselves, full disks too.
+// beginHealing stops the faults, repairs links and disks, starts all members, and sets the time
+// limit. Pauses are left to run out.
 func (s *Sim) beginHealing() {
 	s.traceAndHash("no more faults")
 	s.heal.begun = true
@@ -101,7 +103,7 @@ func (s *Sim) probe() {
 	}
 }
 
-// whyNotHealed returns what is still wrong, "" when nothing is.
+// whyNotHealed returns the first reason why the cluster is not healed yet, or "" if it is.
 func (s *Sim) whyNotHealed() string {
 	if s.plan.Lost > 0 && !s.disaster.over {
 		return "the recovery has not ended"
@@ -139,8 +141,8 @@ func (s *Sim) whyNotHealed() string {
 		}
 	}
 
-	for _, whyNotHealed := range []func() string{s.placementProblem, s.keyspaceUnhealed, s.stateDifference} {
-		if why := whyNotHealed(); why != "" {
+	for _, problem := range []func() string{s.placementProblem, s.keyspaceUnhealed, s.stateDifference} {
+		if why := problem(); why != "" {
 			return why
 		}
 	}
@@ -153,12 +155,13 @@ func (s *Sim) whyNotHealed() string {
 	return s.awakeMember()
 }
 
-// placementProblem returns what is not where it is wanted, "" when everything is.
+// placementProblem describes a replica or snapshot that is not where the catalog wants it, or
+// returns "".
 func (s *Sim) placementProblem() string {
 	if !s.plan.Managed {
 		return ""
 	}
-	// a node that was removed by force may not know it
+	// Use the newest catalog, because a node that was removed by force may not know of its removal.
 	v := *s.newestCatalog()
 	replicas := map[wire.NodeID][]wire.GroupID{}
 	for _, h := range s.remainingMembers() {
@@ -221,7 +224,8 @@ func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why strin
 	return all, ""
 }
 
-// stateDifference compares the machines; it is called when all have applied the same.
+// stateDifference compares the state machines, once all replicas have applied the same entries. A
+// difference fails the run. The result is not "" if a node has yet to apply the latest epoch.
 func (s *Sim) stateDifference() string {
 	first := s.remainingMembers()[0]
 	meta := first.status(wire.MetadataGroup)
@@ -241,11 +245,12 @@ func (s *Sim) stateDifference() string {
 			}
 			s.checkImportedValue(m)
 			other := s.hosts[members[0]-1].machines[g]
-			if m.count != s.checks.machines.Count(wire.GroupID(g)) ||
-				m != other && s.heal.stableSince == 0 && m.hash() != other.hash() {
+			want := s.checks.machines.Count(wire.GroupID(g))
+			// Hashing is slow, so do it only when the cluster first looks healed.
+			compareHashes := m != other && s.heal.stableSince == 0
+			if m.count != want || compareHashes && m.hash() != other.hash() {
 				s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d",
-					h.id, other.h.id, g, m.count, other.count,
-					s.checks.machines.Count(wire.GroupID(g))))
+					h.id, other.h.id, g, m.count, other.count, want))
 			}
 		}
 	}

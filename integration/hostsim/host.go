@@ -21,11 +21,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// host is one node: what survives a crash, and a process while it runs.
+// host is one simulated node. Its directory survives a crash, and its process does not.
+//
+// The host runs the product's engine without goroutines, through a multiraft.Stepper. After every
+// call into the engine, scheduleDueWork asks which work is due (a turn, a commit, an apply or a
+// snapshot), and schedules each as a task with a random delay.
 type host struct {
 	s    *Sim
 	id   wire.NodeID
-	tick time.Duration // of its clock
+	tick time.Duration // the time between two ticks of its skewed clock
 
 	links []*link // to each other host
 
@@ -33,11 +37,11 @@ type host struct {
 	// known is the epoch of the catalog as of its last transaction with a known outcome.
 	known epoch.Epoch
 	stage stage
-	// staleDir is a lost data directory. While onStaleDir is set, the node runs from the lost one
-	// and staleDir holds the new one.
+	// staleDir is a data directory that the node has lost and replaced. While onStaleDir is set,
+	// the node runs from the lost directory, and staleDir holds the new one.
 	staleDir   *directory
 	onStaleDir bool
-	// reverted says that the directory is an older image of itself.
+	// reverted says that the directory was replaced by an older copy of itself.
 	reverted bool
 
 	// incarnation counts starts; tasks of an earlier incarnation are stale.
@@ -69,10 +73,10 @@ type process struct {
 	corruptOnCrash bool // the next crash damages a snapshot
 	ready          bool
 	stopping       bool
-	failed         bool // its log has halted, or a group quarantined
+	failed         bool // its log has halted, or a group is quarantined
 	// catalogOutcome applies to the catalog's next transaction.
 	catalogOutcome catalogOutcome
-	hung           time.Duration
+	hung           time.Duration // if set, how long the log's next commit takes
 	steward        stewardState
 	sleep          sleepWatch
 }
@@ -108,17 +112,18 @@ func (h *host) fakesSyncs() bool {
 // newHost makes a host with the data directory of a newly bootstrapped cluster.
 func (s *Sim) newHost(id wire.NodeID) *host {
 	h := &host{s: s, id: id, tick: s.plan.Heartbeat}
-	if k := int64(s.plan.Skew); k > 0 {
-		h.tick += s.plan.Heartbeat * time.Duration(s.rng.Int64N(2*k+1)-k) / 100
+	if skew := int64(s.plan.Skew); skew > 0 {
+		h.tick += s.plan.Heartbeat * time.Duration(s.rng.Int64N(2*skew+1)-skew) / 100
 	}
 
-	m := logstoretest.NewMemory()
-	var initialCatalog []wire.LogUpdate
-	// in unmanaged runs, possible future members start with an empty log
+	store := logstoretest.NewMemory()
+	var initialLogs []wire.LogUpdate
+	// In unmanaged runs with changes of membership, every node starts with an empty log of each
+	// group, since it may become a member.
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		voters := s.plan.voters(g)
 		if s.plan.ChangeInterval > 0 && !s.plan.Managed || slices.Contains(voters, id) {
-			initialCatalog = append(initialCatalog, wire.LogUpdate{
+			initialLogs = append(initialLogs, wire.LogUpdate{
 				Group:      g,
 				Create:     true,
 				Membership: wire.Membership{Voters: voters},
@@ -126,12 +131,14 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 		}
 	}
 
-	s.failIf("disk", m.Commit(initialCatalog))
-	h.disk = newDisk(h, m)
+	s.failIf("disk", store.Commit(initialLogs))
+	h.disk = newDisk(h, store)
 	if h.fakesSyncs() {
-		m.HoldSyncs()
+		store.HoldSyncs()
 	}
-	h.snapDisk, h.catalog, h.persisted = snapdisk.New(), s.initialCatalog(id), make([]persistedState, s.plan.groups())
+	h.snapDisk = snapdisk.New()
+	h.catalog = s.initialCatalog(id)
+	h.persisted = make([]persistedState, s.plan.groups())
 	return h
 }
 
@@ -161,8 +168,8 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: s.plan.voters(g)}.Founded())
 	}
-	// simulated nodes register no version, so they could not finalize the upgrade that a
-	// recovery needs
+	// A recovery needs a finalized upgrade. Simulated nodes register no version and so cannot
+	// finalize one, so the catalog starts finalized.
 	if s.plan.Lost > 0 {
 		c.Upgraded, c.Finalized = true, level.Top
 	}
@@ -174,8 +181,8 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	return c
 }
 
-// start opens the node as flotilla.Open does: the fence from the catalog, another incarnation,
-// every group that the log holds.
+// start opens the node as flotilla.Open does. It takes the epoch from the catalog, begins a new
+// incarnation, and starts every group that has a log.
 func (s *Sim) start(h *host) {
 	h.incarnation++
 	h.process = process{up: true, starting: true}
@@ -214,6 +221,7 @@ func (s *Sim) start(h *host) {
 		return
 	}
 
+	// Open the state machines and the groups.
 	h.stepper = stepper
 	h.machines = make([]*machine, s.plan.groups())
 	s.openStore(h)
@@ -227,6 +235,7 @@ func (s *Sim) start(h *host) {
 		s.watchGroup(h, st.Group)
 	}
 
+	// Start the timers and the connections.
 	h.starting = false
 	s.stats.Restarts++
 	s.traceAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d",
@@ -258,7 +267,7 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 		Applied: h.catalog.Applied,
 		Vet:     catalog.VetChange,
 	}
-	if h.s.plan.Managed { // else the catalog knows of no member but the first ones
+	if h.s.plan.Managed { // else the catalog knows only the first members
 		cfg.Since = g.ReplicaSince(h.id)
 	}
 	if id != wire.MetadataGroup {
@@ -360,7 +369,7 @@ func (s *Sim) stop(h *host) {
 	s.scheduleDueWork(h)
 }
 
-// stopped ends a drained node.
+// stopped ends a node that has had time to drain, and checks that it has answered all clients.
 func (s *Sim) stopped(h *host) {
 	s.traceAndHash("node %d has stopped, drained %t", h.id, h.stepper.Drained())
 	h.stepper.Kill()
@@ -406,7 +415,7 @@ func (s *Sim) scheduleDueWork(h *host) {
 	s.endIfPowerCut(h)
 }
 
-// delay draws a time of up to usual, or at the given rate of up to slow.
+// delay draws a duration of up to usual or, perMille times in a thousand, of up to slow.
 func (s *Sim) delay(usual time.Duration, perMille int, slow time.Duration) time.Duration {
 	if chance(s.rng, s.rate(perMille)) {
 		return between(s.rng, 0, slow)
@@ -478,7 +487,7 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		switch {
 		case errors.Is(e.Err, errMachine):
 			s.fail(h, 20*time.Second)
-		case h.snapDisk.PowerIsCut(): // what is damaged could not be set aside
+		case h.snapDisk.PowerIsCut(): // without power, damaged files cannot be set aside
 		case s.quarantineExpected(h, e.Group, e.Err):
 		case h.broken != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
 			s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
@@ -522,14 +531,17 @@ func (s *Sim) restart(h *host, within time.Duration) {
 	})
 }
 
+// leaderChanged reports a leader that h has learned of to the checkers. If h itself is the first to
+// announce that it leads the term, its log must also hold all committed entries.
 func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	if e.Leader == wire.NoNode || h.forked(e.Group) {
 		return
 	}
 	known := s.checks.elections.Leader(e.Group, e.Term)
-	if s.failIf("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) ||
-		known != wire.NoNode ||
-		e.Leader != h.id {
+	if s.failIf("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) {
+		return
+	}
+	if known != wire.NoNode || e.Leader != h.id {
 		return
 	}
 
@@ -546,7 +558,7 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 
 	s.failIf("machines", s.checks.machines.Elected(h.id, e.Group, e.Term, func(i wire.Index) wire.Term {
 		term, err := h.disk.Term(e.Group, i)
-		if errors.Is(err, wire.ErrCompacted) { // before what its catalog began with
+		if errors.Is(err, wire.ErrCompacted) { // the entry precedes the start of h's log
 			return s.checks.machines.Term(e.Group, i)
 		}
 		return term

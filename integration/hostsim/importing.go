@@ -16,8 +16,16 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// importCall is one call of Admin.ImportGroup, with random delays between its steps. It dies with
-// its process. The next process does not know the token, so its steward cancels the import.
+// importCall imitates one call of Admin.ImportGroup, with random delays between its steps:
+//
+//  1. reserve has group 0 reserve a group id (BeginImport).
+//  2. assignSnapshot makes the staged export a snapshot of that group.
+//  3. createLog and create make the group's only replica.
+//  4. awaitLeadership waits until the replica commits.
+//  5. announce tells group 0 that the group exists (EndImport).
+//
+// The call dies with its process. The next process does not know the token, so its steward cancels
+// the import.
 type importCall struct {
 	s           *Sim
 	h           *host
@@ -26,13 +34,13 @@ type importCall struct {
 	export      *export
 	staged      *snapshotstream.Staged
 	answered    func()
-	id          wire.GroupID // 0 before this process knows it
+	id          wire.GroupID // the group's id, or 0 until this process knows it
 	at          wire.Snapshot
 	// over is set once the caller has an answer or has left.
 	over bool
 	// announced is set once EndImport was proposed. It may be applied even after a restart.
 	announced bool
-	// first is the first index of the replica's log at that time, or 0.
+	// first is the first index of the replica's log when EndImport was proposed, or 0.
 	first wire.Index
 	// reservedID is the id that group 0 reserved, or 0. The process may not know it yet.
 	reservedID wire.GroupID
@@ -45,23 +53,20 @@ func (s *Sim) importGroup() {
 		return
 	}
 
-	x := s.newExport()
-	staged, err := h.snapDisk.Stage(
-		context.Background(),
-		bytes.NewReader(x.bytes),
-		wire.Membership{Voters: []wire.NodeID{h.id}},
-	)
+	exported := s.newExport()
+	members := wire.Membership{Voters: []wire.NodeID{h.id}}
+	staged, err := h.snapDisk.Stage(context.Background(), bytes.NewReader(exported.bytes), members)
 	switch {
 	case h.snapDisk.PowerIsCut():
 		s.endIfPowerCut(h)
 		return
-	case x.damaged && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
+	case exported.damaged && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
 		s.stats.Damaged++
 		s.traceAndHash("node %d does not import: %v", h.id, err)
 		return
-	case err != nil || x.damaged:
+	case err != nil || exported.damaged:
 		s.failIf("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w",
-			h.id, x.damaged, h.disk.full, err))
+			h.id, exported.damaged, h.disk.full, err))
 		return
 	}
 
@@ -70,13 +75,13 @@ func (s *Sim) importGroup() {
 		h:           h,
 		incarnation: h.incarnation,
 		token:       uint64(len(s.imports) + 1),
-		export:      x,
+		export:      exported,
 		staged:      staged,
 	}
 	im.answered = s.expect(h, "an import")
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
-	s.traceAndHash("node %d is given an export of %d bytes, import %d", h.id, len(x.bytes), im.token)
+	s.traceAndHash("node %d is given an export of %d bytes, import %d", h.id, len(exported.bytes), im.token)
 	timeout := time.Minute
 	if chance(s.rng, 300) {
 		timeout = between(s.rng, 0, s.plan.TimeoutMax)
@@ -138,12 +143,12 @@ func (im *importCall) answer(err error) {
 		s.failIf("imports", s.checks.imports.Acknowledged(im.id))
 	default:
 		s.stats.ImportsFailed++
-		if !im.announced && im.reservedID != 0 { // else its outcome is unknown
+		if !im.announced && im.reservedID != 0 { // once announced, the import may yet succeed
 			s.failIf("imports", s.checks.imports.Refused(im.reservedID))
 		}
 	}
 
-	_ = im.staged.Discard() // what stays is removed by the next start
+	_ = im.staged.Discard() // the next start removes any leftovers
 	delete(h.steward.imports, im.token)
 	s.endIfPowerCut(h)
 	s.later(h, func() { s.pollNow(h) })
@@ -172,7 +177,7 @@ func (im *importCall) assignSnapshot() {
 		if !h.snapDisk.PowerIsCut() {
 			im.answer(err)
 		}
-		return // else it ends with the process
+		return // after a power cut, the call dies with the process
 	}
 	s.traceAndHash("node %d has named the state of group %d", h.id, im.id)
 	s.failIf("imports", s.checks.imports.CheckMembers(h.id, im.id, &im.at.Membership))
@@ -180,28 +185,20 @@ func (im *importCall) assignSnapshot() {
 }
 
 func (im *importCall) createLog() {
-	im.s.callEngine(
-		im.h,
-		"lay a log",
-		func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) },
-		im.onSuccess(im.create),
-	)
+	lay := func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) }
+	im.s.callEngine(im.h, "lay a log", lay, im.onSuccess(im.create))
 }
 
 func (im *importCall) create() {
 	s, h := im.s, im.h
-	s.callEngine(
-		h,
-		"create an imported group",
-		func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) },
-		func(err error) {
-			made := h.status(im.id)
-			if err == nil {
-				err = made.Err
-			}
-			im.onSuccess(im.awaitLeadership)(err)
-		},
-	)
+	create := func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }
+	s.callEngine(h, "create an imported group", create, func(err error) {
+		made := h.status(im.id)
+		if err == nil {
+			err = made.Err
+		}
+		im.onSuccess(im.awaitLeadership)(err)
+	})
 }
 
 // onSuccess returns a callback that schedules step on success and ends the import on failure.
@@ -222,14 +219,9 @@ func (im *importCall) awaitLeadership() {
 	if chance(s.rng, 500) {
 		im.proposeEarly()
 	}
-	im.retry(func(then func(error)) {
-		s.requestThen(
-			h,
-			"barrier",
-			func(done func(error)) *multiraft.Call { return h.stepper.Barrier(im.id, done) },
-			then,
-		)
-	}, im.onSuccess(im.announce))
+	barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(im.id, done) }
+	attempt := func(then func(error)) { s.requestThen(h, "barrier", barrier, then) }
+	im.retry(attempt, im.onSuccess(im.announce))
 }
 
 // proposeEarly proposes a command before the import has finished. It must not be acknowledged yet.
@@ -249,8 +241,8 @@ func (im *importCall) proposeEarly() {
 
 func (im *importCall) announce() {
 	s, h := im.s, im.h
-	// The new group could not survive the current loss: h holds its only replica, or the node that
-	// is removed by force may become the second of two voters.
+	// Give up if the new group could not survive the planned loss: either h holds its only replica,
+	// or the node that is removed by force may become the second of its two voters.
 	if s.loss.victim == h || s.loss.forced {
 		im.answer(errDeadline)
 		return

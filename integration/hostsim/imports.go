@@ -18,9 +18,9 @@ import (
 
 // Imports is the part of a plan about Admin.ImportGroup (docs/internals/adr/0008).
 type Imports struct {
-	// Imported is how many imports there are at most: each takes an id.
+	// Imported is the maximum number of imports in a run. Each takes a group id.
 	Imported int
-	// ImportInterval is the mean time between two.
+	// ImportInterval is the mean time between two imports.
 	ImportInterval time.Duration
 	// StepMax bounds the delay between two steps. TimeoutMax bounds the timeout of a caller that
 	// has one.
@@ -30,7 +30,7 @@ type Imports struct {
 	Damaged, Leave int
 }
 
-// drawImports draws from a source of its own, as drawMembership does.
+// drawImports uses its own random source, like drawMembership.
 func (p *Plan) drawImports() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x589965cc75374cc3))
 	if !p.Managed || p.SnapshotBytes == 0 || chance(r, 300) {
@@ -58,13 +58,14 @@ type export struct {
 
 // newExport makes an export with foreign members, constantKey, and some keys that clients use.
 func (s *Sim) newExport() *export {
-	x := &export{
+	exported := &export{
 		at: wire.Snapshot{
 			Index:      wire.Index(10 + s.rng.IntN(200)),
 			Term:       wire.Term(1 + s.rng.IntN(9)),
 			Membership: wire.Membership{Voters: []wire.NodeID{97, 98, 99}},
 		},
 	}
+	// Fill a machine with a few keys.
 	m := kv.New()
 	for i, key := range slices.Concat([][]byte{constantKey}, [][]byte{s.key(), s.key(), s.key()}) {
 		put := kv.Command{
@@ -80,43 +81,45 @@ func (s *Sim) newExport() *export {
 		s.failIf("imports", err)
 		r, err := kv.DecodeResult(results[0])
 		s.failIf("imports", err)
-		x.items = slices.DeleteFunc(x.items, func(item kv.Item) bool {
+		exported.items = slices.DeleteFunc(exported.items, func(item kv.Item) bool {
 			return bytes.Equal(item.Key, key)
 		})
-		x.items = append(x.items, kv.Item{Key: key, Value: put.Value, Revision: r.Revision})
-		x.last = r.Revision
+		exported.items = append(exported.items, kv.Item{Key: key, Value: put.Value, Revision: r.Revision})
+		exported.last = r.Revision
 	}
 
+	// Encode its state as an export.
 	f, err := m.Freeze()
 	s.failIf("imports", err)
 	var state, out bytes.Buffer
-	// no command of this cluster has led to it
+	// The state counts no commands, since none of this cluster led to it.
 	_, err = s.freeze(0, f.WriteTo, f.Close).WriteTo(&state)
 	s.failIf("imports", errors.Join(err, f.Close()))
-	x.state = state.Bytes()
+	exported.state = state.Bytes()
 	from := snapshotstream.State{
 		Group:      7,
-		Index:      x.at.Index,
-		Term:       x.at.Term,
-		Membership: x.at.Membership,
+		Index:      exported.at.Index,
+		Term:       exported.at.Term,
+		Membership: exported.at.Membership,
 	}
-	header, err := snapshotstream.HeaderOf(from, bytes.NewReader(x.state), snapshotstream.MinChunk)
+	header, err := snapshotstream.HeaderOf(from, bytes.NewReader(exported.state), snapshotstream.MinChunk)
 	s.failIf("imports", err)
 	enc, err := snapshotstream.NewEncoder(&out, header)
 	s.failIf("imports", err)
-	_, err = enc.Write(x.state)
+	_, err = enc.Write(exported.state)
 	s.failIf("imports", errors.Join(err, enc.Close()))
-	x.bytes = out.Bytes()
-	x.damaged = chance(s.rng, s.plan.Damaged)
-	if x.damaged {
-		at := s.rng.IntN(len(x.bytes))
+	exported.bytes = out.Bytes()
+	// Sometimes truncate the export, or flip one of its bits.
+	exported.damaged = chance(s.rng, s.plan.Damaged)
+	if exported.damaged {
+		at := s.rng.IntN(len(exported.bytes))
 		if chance(s.rng, 500) {
-			x.bytes = x.bytes[:at]
+			exported.bytes = exported.bytes[:at]
 		} else {
-			x.bytes[at] ^= 1 << s.rng.IntN(8)
+			exported.bytes[at] ^= 1 << s.rng.IntN(8)
 		}
 	}
-	return x
+	return exported
 }
 
 // importBegun gives the checkers the initial state of an import whose id was just reserved.
@@ -124,21 +127,21 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	s.stats.Begun++
 	s.traceAndHash("group %d is being imported by node %d, from a state at %d of term %d",
 		g, im.h.id, im.export.at.Index, im.export.at.Term)
-	x := im.export
-	sum := check.Sum(
-		x.items[slices.IndexFunc(x.items, func(item kv.Item) bool {
-			return bytes.Equal(item.Key, constantKey)
-		})].Value,
-	)
-	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, x.at.Index, sum, s.groupStates[g] != groupNotCreated))
-	im.reservedID, s.groupStates[g] = g, groupImported
-	at := x.at
+	exported := im.export
+	constant := slices.IndexFunc(exported.items, func(item kv.Item) bool {
+		return bytes.Equal(item.Key, constantKey)
+	})
+	sum := check.Sum(exported.items[constant].Value)
+	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, exported.at.Index, sum, s.groupStates[g] != groupNotCreated))
+	im.reservedID = g
+	s.groupStates[g] = groupImported
+	at := exported.at
 	at.Membership = wire.Membership{Voters: []wire.NodeID{im.h.id}}
 	s.memberships[g] = at.Membership
 	s.membershipApplied(g, &at.Membership)
-	s.failIf("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(x.state), 0, 0))
-	s.checks.sessions[g].Begin(x.last)
-	for _, item := range x.items {
+	s.failIf("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(exported.state), 0, 0))
+	s.checks.sessions[g].Begin(exported.last)
+	for _, item := range exported.items {
 		s.checks.registers[g].Begin(item.Key, item.Value, item.Revision)
 	}
 }
@@ -147,7 +150,8 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 func (s *Sim) importEnded(im *importCall, made bool) {
 	g := im.reservedID
 	if !made {
-		s.importCancelled(im, im.h.up && im.h.incarnation == im.incarnation && !im.over)
+		working := im.h.up && im.h.incarnation == im.incarnation && !im.over
+		s.importCancelled(im, working)
 		return
 	}
 	s.stats.Imported++
@@ -157,8 +161,8 @@ func (s *Sim) importEnded(im *importCall, made bool) {
 	s.failIf("imports", s.checks.imports.Made(g, im.first))
 }
 
-// importCancelled records a cancelled import. working says that its node cancelled it while still
-// running it, which is a violation.
+// importCancelled records a cancelled import. working says that the import's node was still running
+// it, which makes the cancellation a violation.
 func (s *Sim) importCancelled(im *importCall, working bool) {
 	s.stats.Cancelled++
 	s.traceAndHash("the import of group %d by node %d is cancelled", im.reservedID, im.h.id)

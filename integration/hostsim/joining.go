@@ -20,9 +20,9 @@ type stage uint8
 
 const (
 	stageMember stage = iota
-	// stageOutside: its data directory is empty, and it asks members to admit it.
+	// stageOutside is a node with an empty data directory that asks members to admit it.
 	stageOutside
-	// stageGone: it was removed and is switched off.
+	// stageGone is a node that was removed and is switched off.
 	stageGone
 )
 
@@ -50,30 +50,38 @@ func (s *Sim) addNode() {
 // wipeAndJoin gives a node a new and empty data directory, with which it begins to join.
 func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 	s.generations++
-	h.disk, h.snapDisk, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), snapdisk.New(), 0, 0
+	h.disk = newDisk(h, logstoretest.NewMemory())
+	h.snapDisk = snapdisk.New()
+	h.metaCount = 0
+	h.pausedTo = 0
 	h.catalog = catalog.View{Identity: catalog.Identity{
 		ClusterID:   wire.ClusterID{1},
 		ClusterName: "simulated",
 		NodeID:      h.id,
 		Generation:  wire.Generation(1000*s.generations) + wire.Generation(h.id),
 	}}
-	h.stage, h.persisted = stageOutside, make([]persistedState, s.plan.groups())
+	h.stage = stageOutside
+	h.persisted = make([]persistedState, s.plan.groups())
 	h.incarnation++
 	s.reportDiskState(h)
 	s.traceAndHash("node %d has an empty data directory, generation %d", h.id, h.catalog.Identity.Generation)
 	h.afterInAnyIncarnation(after, func() { s.join(h) })
 }
 
-// accepts reports whether h accepts node n with that generation, as quictransport does.
+// accepts reports whether h accepts a connection from node n, whose data directory has the given
+// generation. It imitates the check in quictransport.
 func (h *host) accepts(n wire.NodeID, generation wire.Generation, registration wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
-	return known.State != catalog.NodeRemoved && !h.isCutOffFrom(n) &&
-		(known.Generation == 0 ||
-			known.Generation == generation ||
-			registration.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
+	if known.State == catalog.NodeRemoved || h.isCutOffFrom(n) {
+		return false
+	}
+	return known.Generation == 0 ||
+		known.Generation == generation ||
+		registration.Overrules(h.catalog.Applied, h.catalog.Identity.Generation)
 }
 
-// checkSender reports to the checkers the messages that the engine of h is about to be given.
+// checkSender checks that h may accept the sender of frame f, whose messages are about to reach
+// h's engine.
 func (s *Sim) checkSender(h *host, f *frame) {
 	known, _ := h.catalog.Topology.Find(f.from.id)
 	s.failIf("identities", s.checks.identities.Reached(
@@ -81,7 +89,7 @@ func (s *Sim) checkSender(h *host, f *frame) {
 	))
 }
 
-// checkSent checks an outgoing message against the tombstones.
+// checkSent checks that h sends no message for a group whose deletion it has carried out.
 func (s *Sim) checkSent(h *host, m *wire.Message) error {
 	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
@@ -118,21 +126,22 @@ func (s *Sim) join(h *host) {
 		return
 	}
 	h.afterInAnyIncarnation(between(s.rng, 20*time.Millisecond, time.Second), func() { s.join(h) })
-	m := s.randomReadyMember()
-	if m == nil || m == h || s.link(m.id, h.id).cut != [2]bool{} {
+	member := s.randomReadyMember()
+	if member == nil || member == h || s.link(member.id, h.id).cut != [2]bool{} {
 		return
 	}
 
 	own := h.catalog.Identity.Generation
-	c, err := steward.Admission(&m.catalog, h.id, own, fmt.Sprintf("node%d", h.id), catalog.MarkVersion(""))
+	addr := fmt.Sprintf("node%d", h.id)
+	admission, err := steward.Admission(&member.catalog, h.id, own, addr, catalog.MarkVersion(""))
 	if s.failIf("catalog", err) {
 		return
 	}
 
-	s.traceAndHash("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
+	s.traceAndHash("node %d asks node %d to admit generation %d, old %d", h.id, member.id, own, admission.Old)
 	incarnation := h.incarnation
-	s.propose(m, c, func(r catalog.Result, err error) {
-		// in a later incarnation, another attempt has succeeded
+	s.propose(member, admission, func(r catalog.Result, err error) {
+		// A later incarnation means that another attempt has succeeded.
 		if err != nil || h.incarnation != incarnation {
 			return
 		}
@@ -141,7 +150,7 @@ func (s *Sim) join(h *host) {
 			s.traceAndHash("node %d was removed and does not join", h.id)
 			s.switchOff(h)
 		case admitted:
-			s.finishJoin(h, m)
+			s.finishJoin(h, member)
 		default:
 			s.failIf("catalog", err)
 		}
@@ -230,7 +239,8 @@ func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 		g := wire.GroupID(r.Value)
 		s.stats.Created++
 		s.traceAndHash("group %d is created on %v", g, c.Voters)
-		s.memberships[g], s.groupStates[g] = wire.Membership{Voters: c.Voters}, groupLive
+		s.memberships[g] = wire.Membership{Voters: c.Voters}
+		s.groupStates[g] = groupLive
 		s.membershipApplied(g, &s.memberships[g])
 		s.startClients(g)
 		s.failIf("imports", s.checks.imports.Created(g))

@@ -14,15 +14,17 @@ import (
 // journalBytes is small, so that the ring wraps and fills up often.
 const journalBytes = 8 * journal.BlockBytes
 
-// journalled runs the real journal of one process on a simulated file. The in-memory store stands
-// for bbolt and the index.
+// journalled runs the log store's real journal, for one process, on a simulated file. The in-memory
+// store stands in for bbolt and the index. Every commit is appended to the journal, and powerCut
+// checks at a crash that the journal gives back exactly the acknowledged records.
 type journalled struct {
 	file   journaltest.File
 	writer *journal.Writer
-	// rng is separate from the run's, so that a change of the journal reshuffles no run.
+	// rng is separate from the run's source, so that a change to the journal does not alter the
+	// rest of any run.
 	rng *rand.Rand
-	// backlog holds the records from sequence next on, which only the journal has. They follow the
-	// cursor checkpointed.
+	// backlog holds the records that are only in the journal, and not checkpointed yet. The first
+	// has sequence number next, and lies at the cursor checkpointed.
 	backlog      []journalRecord
 	next         uint64
 	checkpointed journal.Cursor
@@ -58,8 +60,8 @@ func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
 	return data
 }
 
-// commit journals batch. As in the real store, bbolt takes the backlog now and then, and takes the
-// batch too if the journal is full.
+// commit appends batch to the journal. As in the real store, a part of the backlog is sometimes
+// checkpointed. If the journal is full, the whole backlog is, and the batch bypasses the journal.
 func (j *journalled) commit(batch []wire.LogUpdate) error {
 	if j.rng.IntN(3) == 0 {
 		j.checkpoint(j.rng.IntN(len(j.backlog) + 1))
@@ -75,6 +77,7 @@ func (j *journalled) commit(batch []wire.LogUpdate) error {
 	return err
 }
 
+// checkpoint releases the oldest n records of the backlog, as if bbolt had stored them.
 func (j *journalled) checkpoint(n int) {
 	for _, r := range j.backlog[:n] {
 		j.checkpointed = r.after
@@ -93,11 +96,12 @@ func (j *journalled) interrupt(data []byte, kept bool) {
 	}
 }
 
-// powerCut tears a write under way. The journal must then yield every acknowledged record, and
-// nothing that is torn.
+// powerCut tears a write in progress. It then checks that the journal yields every acknowledged
+// record, and no torn one.
 func (j *journalled) powerCut() error {
 	j.interrupt(bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes)), false)
 	torn := j.rng.IntN(max(1, j.file.Unsynced()))
+	// The callback says how many bytes of each unsynced sector reach the disk.
 	image := j.file.Cut(func(sector int) int {
 		if j.kept || sector != torn && j.rng.IntN(4) > 0 {
 			return journal.SectorBytes

@@ -14,18 +14,22 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// longestTTL is in seconds. It exceeds the grace that a new leader gives.
+// longestTTL is the longest TTL of a lease, in seconds. It exceeds the grace period that a new
+// leader gives.
 const longestTTL = 90
 
-// keyspaceRequest has a client of the keyspace send one request. As etcd's clients do, it
-// repeats none.
+// keyspaceRequest makes a client of the keyspace send one random request. Like etcd's clients, it
+// never retries.
 func (s *Sim) keyspaceRequest(c *client) {
-	op, h, k := c.op, s.hosts[c.home-1], s.keyspace
+	op := c.op
+	h := s.hosts[c.home-1]
+	k := s.keyspace
 	finish := func(err error) {
 		if c.op != op {
 			return
 		}
-		c.op, c.final = nil, op.final && err == nil
+		c.op = nil
+		c.final = op.final && err == nil
 		if err != nil || chance(s.rng, 50) {
 			s.switchNode(c)
 		}
@@ -58,27 +62,30 @@ func (s *Sim) keyspaceRequest(c *client) {
 	})
 }
 
-// extendLease renews a lease in the memory of h, which believes that it leads, or else through
-// the log.
+// extendLease renews a lease at h, which believes that it leads. As in the product, a linearizable
+// query first asks whether the lease may be renewed. The lease is then extended in h's memory if
+// that is still possible, and otherwise by a command in the log.
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
-	asked, term, current := s.now, h.leadsKeyspace(), s.sameHistory(keyspaceGroup)
+	asked := s.now
+	term := h.leadsKeyspace()
+	current := s.sameHistory(keyspaceGroup)
+
+	// answered holds the integer fields of the reply, by field number.
 	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
-	s.requestThen(h, "keyspace's keep-alive", func(done func(error)) *multiraft.Call {
-		return h.stepper.Query(
-			keyspaceGroup,
-			mvccwire.Request(mvccwire.OpMayRenew, message),
-			func(reply []byte, err error) {
-				if err == nil {
-					answer, refusal := mvccwire.ReadAnswer(reply)
-					s.failIf("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
-				}
-				done(err)
-			},
-		)
-	}, func(err error) {
-		id, ttl := answered[etcdfield.LeaseKeepAliveResponseID], time.Duration(
-			answered[etcdfield.LeaseKeepAliveResponseTTL],
-		)*time.Second
+	askMayRenew := func(done func(error)) *multiraft.Call {
+		query := mvccwire.Request(mvccwire.OpMayRenew, message)
+		return h.stepper.Query(keyspaceGroup, query, func(reply []byte, err error) {
+			if err == nil {
+				answer, refusal := mvccwire.ReadAnswer(reply)
+				s.failIf("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
+			}
+			done(err)
+		})
+	}
+
+	s.requestThen(h, "keyspace's keep-alive", askMayRenew, func(err error) {
+		id := answered[etcdfield.LeaseKeepAliveResponseID]
+		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
 		if err != nil || ttl == 0 || !current() {
 			then(err)
 			return
@@ -86,13 +93,8 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 
 		h.keyspace.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 		if !h.keyspace.queue.Extend(keyspaceGroup, id, term, s.now) {
-			s.submit(
-				h,
-				"keyspace's command",
-				keyspaceGroup,
-				mvccwire.Request(mvccwire.OpLeaseRenew, message),
-				func(_ multiraft.Result, err error) { then(err) },
-			)
+			renew := mvccwire.Request(mvccwire.OpLeaseRenew, message)
+			s.submit(h, "keyspace's command", keyspaceGroup, renew, func(_ multiraft.Result, err error) { then(err) })
 			return
 		}
 		s.stats.Extended++
@@ -101,11 +103,12 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	})
 }
 
-// request encodes a request with one number. Further fields can be appended.
+// request encodes a request with one integer field. Further fields can be appended.
 func request(op mvccwire.Op, field int, value int64) []byte {
 	return mvccwire.AppendInt(mvccwire.Request(op, nil), field, value)
 }
 
+// drawCommand draws a transaction, a grant, renewal or revocation of a lease, or a compaction.
 func (s *Sim) drawCommand(op *operation) []byte {
 	k := s.keyspace
 	switch n := s.rng.IntN(100); {
@@ -116,11 +119,8 @@ func (s *Sim) drawCommand(op *operation) []byte {
 		return command
 	case n < 73:
 		k.lastLease++
-		grant := request(
-			mvccwire.OpLeaseGrant,
-			etcdfield.LeaseGrantRequestTTL,
-			int64(pick(s.rng, 1, 1, 2, 2, 5, 20, longestTTL)),
-		)
+		ttl := int64(pick(s.rng, 1, 1, 2, 2, 5, 20, longestTTL))
+		grant := request(mvccwire.OpLeaseGrant, etcdfield.LeaseGrantRequestTTL, ttl)
 		return mvccwire.AppendInt(grant, etcdfield.LeaseGrantRequestID, k.lastLease)
 	case n < 95:
 		return request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, s.recentLease(20))
@@ -130,7 +130,7 @@ func (s *Sim) drawCommand(op *operation) []byte {
 	return request(mvccwire.OpCompact, etcdfield.CompactionRequestRevision, s.recentRevision())
 }
 
-// recentLease draws one of the last n ids. Its lease may be dead.
+// recentLease draws one of the last n lease ids. The lease may have ended.
 func (s *Sim) recentLease(n int64) int64 { return max(1, s.keyspace.lastLease-s.rng.Int64N(n)) }
 
 func (s *Sim) recentRevision() int64 { return max(1, s.keyspace.acknowledged-s.rng.Int64N(60)) }
@@ -161,19 +161,17 @@ func encodeTxn(t *check.Txn) []byte {
 	if t.Guard != "" {
 		compare := mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetMod)
 		compare = mvccwire.AppendBytes(compare, etcdfield.CompareKey, []byte(t.Guard))
-		b = mvccwire.AppendBytes(
-			b,
-			etcdfield.TxnRequestCompare,
-			mvccwire.AppendInt(compare, etcdfield.CompareModRevision, t.At),
-		)
+		compare = mvccwire.AppendInt(compare, etcdfield.CompareModRevision, t.At)
+		b = mvccwire.AppendBytes(b, etcdfield.TxnRequestCompare, compare)
 	}
 
 	for _, w := range t.Writes {
-		kind, op := etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(
-			nil, etcdfield.DeleteRangeRequestKey, []byte(w.Key),
-		)
+		// A write without a value is a deletion.
+		kind := etcdfield.RequestOpRequestDeleteRange
+		op := mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, []byte(w.Key))
 		if w.Value != "" {
-			kind, op = etcdfield.RequestOpRequestPut, mvccwire.AppendBytes(nil, etcdfield.PutRequestKey, []byte(w.Key))
+			kind = etcdfield.RequestOpRequestPut
+			op = mvccwire.AppendBytes(nil, etcdfield.PutRequestKey, []byte(w.Key))
 			op = mvccwire.AppendBytes(op, etcdfield.PutRequestValue, []byte(w.Value))
 			op = mvccwire.AppendInt(op, etcdfield.PutRequestLease, w.Lease)
 		}
@@ -186,6 +184,7 @@ func encodeTxn(t *check.Txn) []byte {
 func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	k := s.keyspace
 	answer, refusal := mvccwire.ReadAnswer(c.result)
+	// These hold the integer fields of the request and of the reply, by field number.
 	var asked, answered [4]int64
 	s.failIf("machines", errors.Join(
 		mvccwire.Decode(c.Data[1:], asked[:], nil),
@@ -226,14 +225,15 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	s.stats.Revisions = int(k.revisions.Now())
 }
 
-// rangeQuery asks for all keys at a revision, or now if it is 0.
+// rangeQuery returns a query for all keys at a revision, or at the current one if revision is 0.
 func rangeQuery(revision int64) []byte {
 	keys := mvccwire.AppendBytes(nil, etcdfield.RangeRequestKey, []byte("k"))
 	keys = mvccwire.AppendBytes(keys, etcdfield.RangeRequestRangeEnd, []byte("l"))
 	return mvccwire.Request(mvccwire.OpRange, mvccwire.AppendInt(keys, etcdfield.RangeRequestRevision, revision))
 }
 
-// readKeyspace reads the present or the past linearizably.
+// readKeyspace reads all keys linearizably, at the current or a recent revision, and checks
+// the reply.
 func (s *Sim) readKeyspace(h *host, then func(error)) {
 	floor, past := s.keyspace.acknowledged, int64(0)
 	if chance(s.rng, 400) {
@@ -249,7 +249,7 @@ func (s *Sim) readKeyspace(h *host, then func(error)) {
 	}, then)
 }
 
-// checkRange checks the reply to rangeQuery(past).
+// checkRange checks the reply to rangeQuery(past). Its revision must be at least floor.
 func (s *Sim) checkRange(reply []byte, floor, past int64) {
 	k := s.keyspace
 	answer, err := mvccwire.ReadAnswer(reply)

@@ -26,19 +26,20 @@ const (
 	expirySlack = 2*callTimeout + 2*time.Second
 )
 
-// keyspace is what a run knows of its keyspace.
+// keyspace is a run's model of its keyspace (a group that speaks etcd's API), with the state of its
+// clients. Each process's own part is a keyspaceNode.
 type keyspace struct {
 	dir       string // temporary; holds a directory for each process
 	revisions check.Revisions
 	leases    check.Leases
-	// txns has the meaning of each transaction that was sent, by its command.
+	// txns maps the command of each transaction that was sent to its form in the model.
 	txns map[string]*check.Txn
-	// acknowledged is the latest revision that a client has seen, and lastLease the latest id that
-	// one has asked for.
+	// acknowledged is the latest revision that a client has seen, and lastLease the latest lease id
+	// that a client has asked for.
 	acknowledged, lastLease int64
 	watchers                [3]keyWatcher
-	elected                 map[wire.Term]time.Duration
-	// steady is since when the healed keyspace has had its leader, or 0.
+	elected                 map[wire.Term]time.Duration // when each term's leader was elected
+	// steady is the time since which the healed keyspace has had its current leader, or 0.
 	steady time.Duration
 }
 
@@ -46,9 +47,9 @@ type keyspace struct {
 type keyspaceNode struct {
 	dir    string
 	store  *mvcc.Store
-	frozen multiraft.Frozen // the latest; it keeps its file open until it is closed
+	frozen multiraft.Frozen // the latest frozen state, which keeps its file open
 	queue  *expiry.Queue
-	unread bool       // the queue lacks the machine's leases
+	unread bool       // the machine's leases have yet to be loaded into the queue
 	hub    *watch.Hub // nil before the first watch
 }
 
@@ -60,7 +61,7 @@ func (p *Plan) drawKeyspace() {
 
 func (s *Sim) isKeyspace(g wire.GroupID) bool { return s.plan.Keyspace && g == keyspaceGroup }
 
-// must ends a run that cannot use its temporary files.
+// must panics on an error with the run's temporary files.
 func must(err error) {
 	if err != nil {
 		panic(err)
@@ -87,7 +88,7 @@ func (s *Sim) closeKeyspace() {
 	if s.keyspace == nil {
 		return
 	}
-	// a panic may have left a machine locked
+	// A panic may have left a machine locked, so leave the stores open after one.
 	if v, _ := s.err.(*Violation); v == nil || v.Checker != "panic" {
 		for _, h := range s.hosts {
 			s.abandonStore(h)
@@ -96,8 +97,8 @@ func (s *Sim) closeKeyspace() {
 	s.failIf("disk", os.RemoveAll(s.keyspace.dir))
 }
 
-// openStore gives a new process a copy of the files that the last one left. The original stays for
-// stale directories and images.
+// openStore opens the keyspace's store of a new process, on a copy of the files that the last
+// process left. The originals stay, because a stale or reverted directory may need them.
 func (s *Sim) openStore(h *host) {
 	if s.keyspace == nil {
 		return
@@ -108,8 +109,8 @@ func (s *Sim) openStore(h *host) {
 		must(os.CopyFS(dir, os.DirFS(left)))
 	}
 
-	n := &keyspaceNode{dir: dir, queue: expiry.New()}
-	n.store, err = mvcc.Open(dir, mvcc.Options{
+	node := &keyspaceNode{dir: dir, queue: expiry.New()}
+	node.store, err = mvcc.Open(dir, mvcc.Options{
 		NoSync:     true,
 		FlushBytes: int64(pick(s.rng, 512, 16<<10, 0)),
 		FreeSpace:  func(string) (int64, error) { return 1 << 40, nil },
@@ -117,19 +118,19 @@ func (s *Sim) openStore(h *host) {
 	})
 	must(err)
 	replaced := func(g wire.GroupID) {
-		n.queue.Forget(g)
-		n.unread = true
+		node.queue.Forget(g)
+		node.unread = true
 	}
-	n.store.Observe(mvcc.Observer{
-		Leased:     func(g wire.GroupID, l mvcc.Lease) { n.queue.Renew(g, l, s.now) },
-		LeaseEnded: n.queue.End,
+	node.store.Observe(mvcc.Observer{
+		Leased:     func(g wire.GroupID, l mvcc.Lease) { node.queue.Renew(g, l, s.now) },
+		LeaseEnded: node.queue.End,
 		Replaced:   replaced,
 		Ended:      replaced,
 	})
-	h.keyspace = n
+	h.keyspace = node
 }
 
-// abandonStore loses what the process has not flushed.
+// abandonStore closes h's store as a crash does, losing whatever was not flushed.
 func (s *Sim) abandonStore(h *host) {
 	if h.keyspace == nil {
 		return
@@ -165,7 +166,7 @@ func (h *host) replica() *mvcc.Machine {
 	return h.keyspace.store.Lookup(keyspaceGroup)
 }
 
-// tickKeyspace runs at each tick of h.
+// tickKeyspace does the keyspace's periodic work at each tick of h.
 func (s *Sim) tickKeyspace(h *host) {
 	if h.keyspace == nil {
 		return
@@ -185,42 +186,45 @@ func (h *host) leadsKeyspace() wire.Term {
 	return 0
 }
 
-// expireLeases proposes the expiries that the product's queue finds due.
+// expireLeases proposes the expiry of the leases that the product's queue finds due. Sometimes it
+// races a keep-alive against an expiry.
 func (s *Sim) expireLeases(h *host) {
-	n := h.keyspace
-	if m := h.replica(); n.unread && m != nil {
+	node := h.keyspace
+	if m := h.replica(); node.unread && m != nil {
 		leases, err := m.Leases()
 		s.failIf("machines", err)
-		for _, l := range leases {
-			n.queue.Adopt(keyspaceGroup, l, s.now)
+		for _, lease := range leases {
+			node.queue.Adopt(keyspaceGroup, lease, s.now)
 		}
-		n.unread = false
+		node.unread = false
 	}
 
-	n.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
-	b, _ := n.queue.Due(s.now)
-	open, appliedIn := len(b.Leases), b.Term
-	for _, l := range b.Leases {
-		if chance(s.rng, s.rate(50)) { // a keep-alive in the last moment
-			renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, l.ID)
+	node.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
+	batch, _ := node.queue.Due(s.now)
+	open := len(batch.Leases) // expiries without an answer
+	appliedIn := batch.Term   // 0 once any of them fails or is applied in another term
+	for _, lease := range batch.Leases {
+		if chance(s.rng, s.rate(50)) { // a keep-alive at the last moment
+			renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, lease.ID)
 			s.submit(h, "keyspace's command", keyspaceGroup, renew, func(multiraft.Result, error) {})
-		} else if chance(s.rng, s.rate(100)) { // one that is too late for the leader's memory
-			s.extendLease(h, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, l.ID), func(error) {})
+		} else if chance(s.rng, s.rate(100)) { // one that is too late to be served from memory
+			s.extendLease(h, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, lease.ID), func(error) {})
 		}
-		s.submit(h, "keyspace's command", keyspaceGroup, b.Command(l), func(r multiraft.Result, err error) {
-			if err != nil || r.Term != b.Term {
+		s.submit(h, "keyspace's command", keyspaceGroup, batch.Command(lease), func(r multiraft.Result, err error) {
+			if err != nil || r.Term != batch.Term {
 				appliedIn = 0
 			}
 			open--
 			if open == 0 {
-				n.queue.Done(b, appliedIn, s.now)
+				node.queue.Done(batch, appliedIn, s.now)
 			}
 		})
 	}
 }
 
-// keyspaceUnhealed returns what the keyspace of a healed cluster has yet to do: let all leases
-// expire and deliver all events. Then every replica must hold the keys of the model.
+// keyspaceUnhealed returns what the keyspace of a healed cluster has yet to do, or "". All leases
+// must expire, and all events must be delivered. After that it checks that every replica holds the
+// keys of the model.
 func (s *Sim) keyspaceUnhealed() string {
 	k := s.keyspace
 	if k == nil {

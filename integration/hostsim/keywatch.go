@@ -19,8 +19,8 @@ type keyWatcher struct {
 	stalled     time.Duration // until when it reads nothing
 }
 
-// serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or
-// from a peer's, which may lag.
+// serveWatches publishes new events to h's watch hub, and serves the watchers that are connected to
+// h. The events are read from h's replica, or sometimes from a peer's, which may lag.
 func (s *Sim) serveWatches(h *host) {
 	n, source := h.keyspace, h.replica()
 	peer := pick(s.rng, s.hosts...)
@@ -44,6 +44,7 @@ func (s *Sim) serveWatches(h *host) {
 		switch w := &s.keyspace.watchers[i]; {
 		case s.now < w.stalled:
 		case w.host == nil || w.host.forked(keyspaceGroup) || w.host.incarnation != w.incarnation || chance(s.rng, 3):
+			// The watcher has no usable connection, or drops it at random.
 			s.resumeWatch(w, h, now)
 		case w.host == h:
 			s.readWatch(w, source, now)
@@ -51,7 +52,7 @@ func (s *Sim) serveWatches(h *host) {
 	}
 }
 
-// history reads a batch of a random size.
+// history reads a batch of m's events, of random size, beginning at revision from.
 func (s *Sim) history(m *mvcc.Machine, from int64) watch.Batch {
 	changes, err := m.Tail(from, pick(s.rng, 1, 300, 1<<20), true)
 	s.failIf("machines", err)
@@ -72,18 +73,20 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 	}
 	s.stats.WatchesResumed++
 	s.tracef("the watch of %s goes on at node %d from revision %d", w.Key, h.id, w.Next)
-	w.host, w.incarnation, w.stream = h, h.incarnation, h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
-	w.stream.Create(
-		watch.Request{
-			Key:     []byte(w.Key),
-			End:     []byte(w.End),
-			Start:   w.Next,
-			Options: watch.Options{ProgressNotify: true},
-		},
-		now,
-	)
+	w.host = h
+	w.incarnation = h.incarnation
+	w.stream = h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
+	req := watch.Request{
+		Key:     []byte(w.Key),
+		End:     []byte(w.End),
+		Start:   w.Next,
+		Options: watch.Options{ProgressNotify: true},
+	}
+	w.stream.Create(req, now)
 }
 
+// readWatch checks the responses that wait for w, sometimes asks for progress or stalls, and feeds
+// the stream from source if it has fallen behind.
 func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position) {
 	for _, r := range w.stream.Take() {
 		s.failIf("watches", s.deliver(w, &r))

@@ -9,19 +9,19 @@ import (
 // link is the network between two hosts. Each direction can be cut. It carries at most one
 // connection.
 type link struct {
-	a, b *host   // by id
+	a, b *host   // a has the lower id
 	cut  [2]bool // from a to b, from b to a
 	up   bool
-	// conn numbers the connections. What was in flight on an earlier one is lost.
+	// conn numbers the connections. Frames in flight on an earlier connection are lost.
 	conn int
-	// review numbers changes of the network and of the hosts: only the last one counts.
+	// review numbers the calls of Sim.review. Only the connect that the latest call scheduled runs.
 	review    uint32
 	arrived   [2][lanes]time.Duration // when the last frame arrives, by direction and lane
-	forwards  []*forward              // under way, in the order they were asked
-	transfers []*transfer             // likewise
+	forwards  []*forward              // in progress, oldest first
+	transfers []*transfer             // in progress, oldest first
 }
 
-// side returns 0 for what h sends over l, 1 for what the other one does.
+// side returns the index, in cut and arrived, of the direction in which h sends.
 func (l *link) side(h *host) int {
 	if h == l.a {
 		return 0
@@ -62,22 +62,23 @@ func (s *Sim) add(h *host) {
 // link returns the link between two hosts.
 func (s *Sim) link(a, b wire.NodeID) *link { return s.links[min(a, b)*maxNodes+max(a, b)] }
 
-// reviewLinks is called when something has happened to h.
+// reviewLinks reviews all links of h, after its state has changed.
 func (s *Sim) reviewLinks(h *host) {
 	for _, l := range h.links {
 		s.review(l)
 	}
 }
 
-// review schedules connect for when the ends would notice a change: after an election timeout of
-// silence, or after a redial.
+// review is called when a link or one of its hosts has changed. It schedules connect for the time
+// when the hosts would notice: after an election timeout of silence if they are connected, and
+// otherwise after a redial.
 func (s *Sim) review(l *link) {
 	l.review++
 	d := between(s.rng, time.Millisecond, 250*time.Millisecond)
 	if l.up {
 		d = s.plan.Election
 		if l.usable(s.plan.HalfOpen) {
-			return // nobody noticed
+			return // the connection still works
 		}
 	}
 	review := l.review
@@ -128,8 +129,8 @@ func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	}
 }
 
-// detectCrash has the peers of a host that has crashed find its port closed, each at its own time.
-// Some never do.
+// detectCrash lets the peers of a crashed host find its port closed, each after its own delay. Some
+// peers never do.
 func (s *Sim) detectCrash(h *host) {
 	for _, l := range h.links {
 		conn := l.conn

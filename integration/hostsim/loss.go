@@ -19,29 +19,29 @@ const (
 )
 
 // plannedLoss tracks one loss of a disk or node, from its planning to its repair. Nothing else is
-// taken away meanwhile, because two losses at once may legitimately lose acknowledged writes.
+// taken away meanwhile, because two losses together may legitimately lose acknowledged writes.
 type plannedLoss struct {
 	active bool
-	until  time.Duration
-	victim *host // nil until the loss happens
-	forced bool  // removed by force, not replaced
-	// image is a copy of the victim's directory that is going to be put back.
+	until  time.Duration // when to give up waiting for a safe moment
+	victim *host         // nil until the loss happens
+	forced bool          // removed by force, not replaced
+	// image is an old copy of the victim's directory that is going to be put back (revert.go).
 	image *directory
 	// lastShrink is when somebody last asked for a group or the cluster to be smaller.
 	lastShrink time.Duration
 }
 
-// directory is what survives a process.
+// directory is a node's data directory: everything that survives its process.
 type directory struct {
 	disk      *disk
 	snapDisk  *snapdisk.Disk
 	catalog   catalog.View
 	persisted []persistedState // by group
-	metaCount int              // commands in the catalog
-	shutOut   []wire.NodeID    // by a recovery
+	metaCount int              // number of commands applied to the catalog
+	shutOut   []wire.NodeID    // nodes that a recovery has shut out
 }
 
-// planLoss begins to wait for a time when a disk may be lost.
+// planLoss plans a loss, unless one is planned already. It happens once every group can survive it.
 func (s *Sim) planLoss() {
 	if !s.loss.active {
 		s.loss.active = true
@@ -52,18 +52,18 @@ func (s *Sim) planLoss() {
 
 // advanceLoss advances the current loss. It runs once a second.
 func (s *Sim) advanceLoss() {
-	c := &s.loss
-	switch v := c.victim; {
-	case c.image != nil:
-		s.revertOnceDetectable(v)
-	case v == nil && (s.heal.begun || s.now > c.until), v != nil && s.repaired():
+	loss := &s.loss
+	switch victim := loss.victim; {
+	case loss.image != nil:
+		s.revertOnceDetectable(victim)
+	case victim == nil && (s.heal.begun || s.now > loss.until), victim != nil && s.repaired():
 		s.traceAndHash("the planned loss is over")
-		s.loss = plannedLoss{lastShrink: c.lastShrink}
+		s.loss = plannedLoss{lastShrink: loss.lastShrink}
 		return
-	case v == nil && s.lossIsSurvivable():
+	case victim == nil && s.lossIsSurvivable():
 		s.lose()
-	case v != nil && c.forced:
-		s.removeByForce(v)
+	case victim != nil && loss.forced:
+		s.removeByForce(victim)
 	}
 	s.after(time.Second, s.advanceLoss)
 }
@@ -102,7 +102,8 @@ func (s *Sim) settled(v *catalog.View) bool {
 	return true
 }
 
-// lose takes a disk, or a whole node.
+// lose inflicts the planned loss on a random member. The node is removed by force, has its disk
+// reverted, has one replica's snapshots damaged, or loses its whole disk.
 func (s *Sim) lose() {
 	active := len(nodesIn(s.newestCatalog(), catalog.NodeActive))
 	h := s.randomHost()
@@ -145,8 +146,8 @@ func (s *Sim) lose() {
 	s.wipeAndJoin(h, between(s.rng, time.Millisecond, s.plan.DownMax))
 }
 
-// replaceSilently is a sabotage: the logs of data groups are gone, and the node goes on as if they
-// had never been.
+// replaceSilently is a sabotage. It drops the logs of h's data groups, and restarts h without
+// telling the cluster.
 func (s *Sim) replaceSilently(h *host) {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		if _, here := h.disk.State(g); here {
@@ -170,7 +171,9 @@ func (s *Sim) repaired() bool {
 	v, h := s.newestCatalog(), s.loss.victim
 	n, _ := v.Topology.Find(h.id)
 	switch {
-	case s.loss.forced && n.State != catalog.NodeRemoved, h.obsolete(), h.broken != wire.MetadataGroup, !s.settled(v):
+	case s.loss.forced && n.State != catalog.NodeRemoved:
+		return false
+	case h.obsolete(), h.broken != wire.MetadataGroup, !s.settled(v):
 		return false
 	case n.State == catalog.NodeRemoved:
 		return true

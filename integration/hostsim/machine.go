@@ -12,12 +12,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// machine is a kv machine or a keyspace that reports its commands to the checkers.
+// machine wraps the state machine of a data group, either kv or a keyspace, and reports its
+// commands to the checkers.
 type machine struct {
 	h     *host
 	group wire.GroupID
 	state flotilla.Snapshotter
-	count int        // commands that led to the state
+	count int        // number of commands that led to the state
 	at    wire.Index // last applied index
 	// fails makes the next call fail.
 	fails bool
@@ -80,7 +81,8 @@ func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 	return out
 }
 
-// applied reports a command to the checkers. fresh says that no node has applied it before.
+// applied reports to the checkers that h has applied c as command number n of group g. fresh says
+// that no node has applied it before.
 func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
 	if h.forked(g) {
 		return false
@@ -147,7 +149,8 @@ func (s *Sim) recordCommand(g wire.GroupID, c *recorded) {
 	}
 }
 
-// watch checks a group's watcher against its machine.
+// watch checks the applied index that the engine's Watcher reports for group g. next is the index
+// that the machine is about to apply, or 0.
 func (s *Sim) watch(h *host, g wire.GroupID, next wire.Index) {
 	if w := h.watchers[g]; w != nil {
 		s.failIf("watchers", s.checks.watchers.Saw(h.id, h.incarnation, g, w.Applied(), next))
@@ -163,7 +166,7 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 	h, s := m.h, m.h.s
 	s.watch(h, wire.MetadataGroup, batch[0].Index)
 	switch {
-	case h.disk.full && h.disk.noReserve: // one file system for both
+	case h.disk.full && h.disk.noReserve: // the log and the catalog share a file system
 		return nil, wire.ErrNoSpace
 	case h.catalogOutcome == outcomeLost:
 		return nil, errMachine
@@ -176,7 +179,8 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 	}
 
 	var all [][]byte
-	for i := 0; i < len(cmds); { // entry by entry, as a checker wants to see every epoch
+	for i := 0; i < len(cmds); { // one entry at a time, so the checker sees every epoch
+		// An entry may hold several commands: cmds[i:n].
 		n := i
 		for n < len(cmds) && cmds[n].Index == cmds[i].Index {
 			n++
@@ -216,7 +220,8 @@ func (m *metadata) advance(next catalog.View) {
 	}
 }
 
-// commit ends the catalog's transaction. Only a known success raises the fence.
+// commit ends the catalog's transaction. The epoch fence advances only if the transaction is known
+// to have succeeded.
 func (m *metadata) commit() error {
 	if m.h.catalogOutcome == outcomeKept {
 		return errMachine

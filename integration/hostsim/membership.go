@@ -14,9 +14,9 @@ type Membership struct {
 	Managed bool
 	// Spare counts the data groups that may be made, and deleted, while the cluster runs.
 	Spare int
-	// JoinInterval, LeaveInterval, LossInterval and GroupInterval are the mean times between nodes
-	// that join, that are removed, that lose their disk or are removed by force, and between groups
-	// made or deleted.
+	// These are mean times between faults. JoinInterval is for nodes that join, LeaveInterval for
+	// nodes that are removed, LossInterval for nodes that lose their disk or are removed by force,
+	// and GroupInterval for groups that are created or deleted.
 	JoinInterval, LeaveInterval, LossInterval, GroupInterval time.Duration
 	// StaleDirs is the rate of lost data directories that run once more after their node was
 	// admitted with another one.

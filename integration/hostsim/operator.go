@@ -12,64 +12,61 @@ import (
 // administerManaged draws a command that drains or reactivates a node. During a loss or healing it
 // only reactivates.
 func (s *Sim) administerManaged() []byte {
-	v := s.newestCatalog()
-	on := nodesIn(v, catalog.NodeActive)
-	off := nodesIn(v, catalog.NodeDraining, catalog.NodeLeaving)
-	c := catalog.SetNodeState{ID: 1, State: catalog.NodeActive, IfVersion: v.Topology.Version}
+	view := s.newestCatalog()
+	active := nodesIn(view, catalog.NodeActive)
+	inactive := nodesIn(view, catalog.NodeDraining, catalog.NodeLeaving)
+	c := catalog.SetNodeState{ID: 1, State: catalog.NodeActive, IfVersion: view.Topology.Version}
 	switch {
-	case len(on) > 1 && !s.loss.active && !s.heal.begun && chance(s.rng, 300):
-		c.ID, c.State = pick(s.rng, on...), catalog.NodeDraining
+	case len(active) > 1 && !s.loss.active && !s.heal.begun && chance(s.rng, 300):
+		c.ID, c.State = pick(s.rng, active...), catalog.NodeDraining
 		s.loss.lastShrink = s.now
-	case len(off) > 0:
-		c.ID = pick(s.rng, off...)
+	case len(inactive) > 0:
+		c.ID = pick(s.rng, inactive...)
 	}
 	return c.Append(nil)
 }
 
-// removeNode removes a node, if others remain.
+// removeNode asks a random active node to leave, if enough others remain.
 func (s *Sim) removeNode() {
-	m := s.randomReadyMember()
-	if m == nil || s.loss.active {
+	member := s.randomReadyMember()
+	if member == nil || s.loss.active {
 		return
 	}
 
-	v := m.catalog
-	active := nodesIn(&v, catalog.NodeActive)
+	view := member.catalog
+	active := nodesIn(&view, catalog.NodeActive)
 	if len(active) < 3 || len(active) == 3 && chance(s.rng, 700) {
 		return
 	}
 
 	n := pick(s.rng, active...)
-	alive := func(n wire.NodeID) bool { return n == m.id || s.link(m.id, n).up }
-	if placement.CanRemove(&v, n, alive) != nil {
+	alive := func(n wire.NodeID) bool { return n == member.id || s.link(member.id, n).up }
+	if placement.CanRemove(&view, n, alive) != nil {
 		return
 	}
 
 	s.loss.lastShrink = s.now
-	s.traceAndHash("node %d is asked to have node %d leave", m.id, n)
-	s.propose(
-		m,
-		catalog.SetNodeState{ID: n, State: catalog.NodeLeaving, IfVersion: v.Topology.Version},
-		func(catalog.Result, error) {},
-	)
+	s.traceAndHash("node %d is asked to have node %d leave", member.id, n)
+	leave := catalog.SetNodeState{ID: n, State: catalog.NodeLeaving, IfVersion: view.Topology.Version}
+	s.propose(member, leave, func(catalog.Result, error) {})
 }
 
 // makeOrDelete creates or deletes a spare group, or deletes an import, finished or not.
 func (s *Sim) makeOrDelete() {
-	m := s.randomReadyMember()
-	if m == nil {
+	member := s.randomReadyMember()
+	if member == nil {
 		return
 	}
 
 	g := wire.GroupID(s.plan.Groups + 1 + s.rng.IntN(s.plan.Spare+s.plan.Imported))
-	if under := m.catalog.Imports; len(under) > 0 && chance(s.rng, 300) {
-		g = pick(s.rng, under...).ID
+	if imports := member.catalog.Imports; len(imports) > 0 && chance(s.rng, 300) {
+		g = pick(s.rng, imports...).ID
 	}
 
-	known, found := m.catalog.FindGroup(g)
-	_, importing := m.catalog.FindImport(g)
+	known, found := member.catalog.FindGroup(g)
+	_, importing := member.catalog.FindImport(g)
 	var c catalog.Change
-	switch voters := placement.NewChooser(&m.catalog).Next("").Voters; {
+	switch voters := placement.NewChooser(&member.catalog).Next("").Voters; {
 	case found && !known.Deleted || importing && chance(s.rng, 500):
 		c = catalog.DeleteGroup{ID: g}
 	case int(g) > s.plan.Groups+s.plan.Spare && !importing: // only imports get these ids
@@ -80,7 +77,7 @@ func (s *Sim) makeOrDelete() {
 		return
 	}
 
-	s.propose(m, c, func(r catalog.Result, err error) {
+	s.propose(member, c, func(r catalog.Result, err error) {
 		if known.Deleted && err == nil && !r.Outcome.Refused() {
 			s.failIf("tombstones", fmt.Errorf("group %d was deleted and is created again", g))
 		}
@@ -90,19 +87,19 @@ func (s *Sim) makeOrDelete() {
 // placeRandomly places a group on random nodes. If the number of voters is wrong, the planner
 // corrects it.
 func (s *Sim) placeRandomly() {
-	m := s.randomReadyMember()
-	if m == nil || s.loss.active {
+	member := s.randomReadyMember()
+	if member == nil || s.loss.active {
 		return
 	}
 
-	v := m.catalog
+	view := member.catalog
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
-	if known, found := v.FindGroup(g); !found || known.Deleted {
+	if known, found := view.FindGroup(g); !found || known.Deleted {
 		return
 	}
 
 	var nodes []wire.NodeID
-	for _, n := range v.Topology.Nodes {
+	for _, n := range view.Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			nodes = append(nodes, n.ID)
 		}
@@ -112,7 +109,7 @@ func (s *Sim) placeRandomly() {
 	c := catalog.PlaceGroup{
 		ID:        g,
 		Voters:    nodes[:min(len(nodes), pick(s.rng, 1, 2, 3, 3, 3, 4, 5))],
-		IfVersion: v.Topology.Version,
+		IfVersion: view.Topology.Version,
 	}
 	if k := len(c.Voters); k < len(nodes) && chance(s.rng, 200) {
 		c.Learners = nodes[k : k+1]
@@ -120,13 +117,13 @@ func (s *Sim) placeRandomly() {
 
 	slices.Sort(c.Voters)
 	s.loss.lastShrink = s.now
-	s.traceAndHash("node %d is asked for group %d on %v and %v", m.id, g, c.Voters, c.Learners)
-	s.propose(m, c, func(catalog.Result, error) {})
+	s.traceAndHash("node %d is asked for group %d on %v and %v", member.id, g, c.Voters, c.Learners)
+	s.propose(member, c, func(catalog.Result, error) {})
 }
 
 // nodesIn returns the nodes that are in one of the states.
-func nodesIn(v *catalog.View, states ...catalog.NodeState) (in []wire.NodeID) {
-	for _, n := range v.Topology.Nodes {
+func nodesIn(view *catalog.View, states ...catalog.NodeState) (in []wire.NodeID) {
+	for _, n := range view.Topology.Nodes {
 		if slices.Contains(states, n.State) {
 			in = append(in, n.ID)
 		}

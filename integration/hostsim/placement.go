@@ -14,8 +14,8 @@ import (
 
 // Placement is the part of a plan about zones, dead nodes and skewed load. It needs Managed.
 type Placement struct {
-	// Zones is the number of zones, beside the nodes that have none. With 0, the cluster is one of
-	// version 0.2 and has nothing of this part.
+	// Zones is the number of zones, though some nodes may be in none. With 0, the cluster behaves
+	// as one of version 0.2, and the other fields are unused.
 	Zones int
 	// ReplaceAfter is the setting of that name. It is short enough for many crashes and partitions
 	// to count as a dead node.
@@ -32,7 +32,8 @@ func (p *Plan) drawPlacement() {
 	if !p.Managed || chance(r, 400) {
 		return
 	}
-	p.Zones, p.ReplaceAfter = pick(r, 1, 2, 3, 3, 3), time.Duration(5+r.IntN(20))*time.Second
+	p.Zones = pick(r, 1, 2, 3, 3, 3)
+	p.ReplaceAfter = time.Duration(5+r.IntN(20)) * time.Second
 	p.ZoneCrashInterval = fault(r, 40*time.Second, 4*time.Minute)
 	p.SettingInterval = fault(r, 30*time.Second, 4*time.Minute)
 	p.LoadInterval = between(r, 40*time.Second, 3*time.Minute)
@@ -86,12 +87,12 @@ func (s *Sim) changeSetting() {
 	var c catalog.Change = catalog.SetZone{ID: pick(s.rng, s.hosts...).id, Zone: zone}
 	was := m.catalog.Wishes()
 	if chance(s.rng, 300) {
-		wishes := was
-		wishes.LeaderZones = nil
+		settings := was
+		settings.LeaderZones = nil
 		if zone != "" {
-			wishes.LeaderZones = []string{zone}
+			settings.LeaderZones = []string{zone}
 		}
-		c = catalog.SetWishes{Was: was, Wishes: wishes}
+		c = catalog.SetWishes{Was: was, Wishes: settings}
 	}
 	s.traceAndHash("node %d is asked for %T %+v", m.id, c, c)
 	s.propose(m, c, func(catalog.Result, error) {})
@@ -125,7 +126,8 @@ func (s *Sim) reading(h *host) placement.Reading {
 	}
 	for _, st := range h.engine().Status() {
 		w := s.load.weights[st.ID]
-		sizes[st.ID], freeBytes = w.Bytes, freeBytes-3*w.Bytes
+		sizes[st.ID] = w.Bytes
+		freeBytes -= 3 * w.Bytes
 		if h.leads(st.ID) {
 			work[st.ID] = w.Work
 		}
@@ -133,7 +135,8 @@ func (s *Sim) reading(h *host) placement.Reading {
 	return placement.NewReading(freeBytes, work, sizes)
 }
 
-// collectLoad is one round of load readings at h, and schedules the next. The calls take no time.
+// collectLoad has h, if it leads group 0, collect the load of all nodes and weigh it. It schedules
+// the next round. The calls to the other nodes take no time.
 func (s *Sim) collectLoad(h *host) {
 	h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	readings := map[wire.NodeID]placement.Reading{}
@@ -142,6 +145,7 @@ func (s *Sim) collectLoad(h *host) {
 	for _, other := range s.hosts {
 		switch {
 		case !h.leads(wire.MetadataGroup) || !other.up || other != h && !s.link(h.id, other.id).up:
+		// Only the leader asks, and only the nodes that it is connected to.
 		case other.paused() || chance(s.rng, s.rate(s.plan.Loss)/4):
 			complete = false
 		default:
@@ -160,7 +164,7 @@ func (s *Sim) collectLoad(h *host) {
 	h.steward.weighed = own.Load != nil
 }
 
-// observeConditions completes o as the product's steward does.
+// observeConditions adds the absent nodes and the load to o, as the product's steward does.
 func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 	if s.plan.Zones == 0 {
 		return

@@ -7,13 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Plan is what one seed draws before a run begins: the cluster, the load, and which faults there
-// are and how often (swarm testing: every run has its own mixture, many lack a fault altogether).
-// Rates are in thousandths; an interval is the mean time between two of a kind, 0 for never.
+// Plan holds the parameters that a seed draws before its run begins: the cluster, the load, and how
+// often each fault occurs. Every run has its own mixture, and many lack some fault altogether
+// (swarm testing).
+//
+// Rates are in thousandths. An interval is the mean time between two faults of a kind, or 0
+// for never.
 type Plan struct {
 	Seed  uint64
 	Nodes int
-	// Groups counts data groups; group 0 comes on top. Replicas is the number of voters of each.
+	// Groups counts the data groups, so not group 0. Replicas is the number of voters of each.
 	Groups, Replicas int
 	Workers          int
 	Heartbeat        time.Duration
@@ -25,7 +28,7 @@ type Plan struct {
 	// FaultFree runs have no faults and must keep their first leaders.
 	FaultFree bool
 
-	// Skew is by how many hundredths a node's clock may be fast or slow.
+	// Skew is the percentage by which a node's clock may be fast or slow.
 	Skew int
 	// TurnMax bounds the delay before a woken worker runs. Hiccup is the rate of turns that are
 	// delayed by up to HiccupMax.
@@ -33,6 +36,7 @@ type Plan struct {
 	Hiccup    int
 	HiccupMax time.Duration
 
+	// A frame takes between DelayMin and DelayMax. Loss and Duplicates are rates of frames.
 	DelayMin, DelayMax time.Duration
 	Loss, Duplicates   int
 	// Late is the rate of frames that take up to LateMax.
@@ -41,18 +45,23 @@ type Plan struct {
 	// Ordered keeps the frames of a lane in order, as a stream does; HalfOpen keeps a connection
 	// that is cut in one direction.
 	Ordered, HalfOpen bool
-	// QueueMax is how long appends may lie in their lane before they are stamped and written; Full
-	// the rate of lanes found full.
+	// QueueMax is how long appends may wait in their lane before they are stamped and written. Full
+	// is the rate of sends that find their lane full.
 	QueueMax time.Duration
 	Full     int
-	// GroupBytes bounds what may wait in a group, 0 for the engine's own bound.
+	// GroupBytes is the engine's setting of that name, or 0 for its default.
 	GroupBytes int
 
+	// A commit of the log takes up to SyncMax or, at the rate SlowSync, up to SlowSyncMax.
+	// Committed entries wait up to ApplyMax to be applied.
 	SyncMax     time.Duration
 	SlowSync    int
 	SlowSyncMax time.Duration
 	ApplyMax    time.Duration
 
+	// Each data group has Clients clients, which use Keys keys. Busy and quiet phases alternate,
+	// with mean lengths of BusyMean and QuietMean. ThinkBusy and ThinkIdle are a client's mean
+	// pauses between operations in those phases.
 	Clients              int
 	BusyMean, QuietMean  time.Duration
 	ThinkBusy, ThinkIdle time.Duration
@@ -61,16 +70,20 @@ type Plan struct {
 	// Keyspace makes group 1 a keyspace. It needs Durable.
 	Keyspace bool
 
-	// Lost is how many voters of group 0 a disaster takes, or 0. DrawDisaster and DrawDataDisaster
-	// set what that needs.
+	// Lost is how many voters of group 0 are lost in a disaster, or 0. DrawDisaster and
+	// DrawDataDisaster set it, together with the other fields that a disaster needs.
 	Lost int
 
-	// NoBeacons is a node that knows no beacons, like one of an older version, or NoNode.
+	// NoBeacons is a node that does not support sleeping groups and their beacons, like a node of
+	// an older version, or NoNode.
 	NoBeacons wire.NodeID
 
-	// Faults.
-	CrashInterval, StopInterval, PauseInterval, CutInterval, DiskInterval, TransferInterval, ChangeInterval time.Duration
-	DownMax, PauseMax, CutMax                                                                               time.Duration
+	// The intervals of crashes, graceful stops, pauses, partitions, disk faults, transfers of
+	// leadership and changes of membership.
+	CrashInterval, StopInterval, PauseInterval, CutInterval time.Duration
+	DiskInterval, TransferInterval, ChangeInterval          time.Duration
+	// The longest times for which a node is down, a node is paused, and a partition lasts.
+	DownMax, PauseMax, CutMax time.Duration
 
 	Membership
 	Placement
@@ -171,14 +184,15 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 	if chance(r, 500) {
 		p.Skew = 1 + r.IntN(15)
 		if chance(r, 200) {
-			p.Skew = 50 // one at half the speed beside one at three halves
+			p.Skew = 50 // clocks run at between half and 1.5 times the true speed
 		}
 	}
 	if chance(r, 200) {
 		p.GroupBytes = 400 + r.IntN(8000)
 	}
 	if chance(r, 400) {
-		p.Hiccup, p.HiccupMax = 1+r.IntN(10), between(r, 5*time.Millisecond, p.Election/2)
+		p.Hiccup = 1 + r.IntN(10)
+		p.HiccupMax = between(r, 5*time.Millisecond, p.Election/2)
 	}
 	if chance(r, 500) {
 		p.Loss = 1 + r.IntN(1+r.IntN(200))
@@ -188,7 +202,8 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 		p.Duplicates = 1 + r.IntN(100)
 	}
 	if chance(r, 400) {
-		p.Late, p.LateMax = 1+r.IntN(50), between(r, 20*time.Millisecond, 4*p.Election)
+		p.Late = 1 + r.IntN(50)
+		p.LateMax = between(r, 20*time.Millisecond, 4*p.Election)
 	}
 	if chance(r, 300) {
 		p.QueueMax = between(r, 100*time.Microsecond, 50*time.Millisecond)
@@ -197,7 +212,8 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 		p.Full = 1 + r.IntN(50)
 	}
 	if chance(r, 400) {
-		p.SlowSync, p.SlowSyncMax = 1+r.IntN(50), between(r, 50*time.Millisecond, 3*p.Election)
+		p.SlowSync = 1 + r.IntN(50)
+		p.SlowSyncMax = between(r, 50*time.Millisecond, 3*p.Election)
 	}
 
 	p.CrashInterval = fault(r, 20*time.Second, 4*time.Minute)
@@ -212,8 +228,8 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 	p.CutMax = span(r, 50*time.Millisecond, 40*time.Second)
 }
 
-// span draws from [lo, hi), as often a short one as a long one: every doubling is as likely as
-// the next.
+// span draws a duration from [lo, hi) on a roughly logarithmic scale, so that short durations are
+// common too.
 func span(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	for lo < hi/2 && chance(r, 800) {
 		lo *= 2
@@ -237,7 +253,7 @@ func (p *Plan) voters(g wire.GroupID) []wire.NodeID {
 // chance is true for perMille of a thousand draws.
 func chance(r *rand.Rand, perMille int) bool { return perMille > 0 && r.IntN(1000) < perMille }
 
-// between draws from [lo, hi), lo when that is empty.
+// between draws uniformly from [lo, hi). It returns lo if that range is empty.
 func between(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	if hi <= lo {
 		return lo

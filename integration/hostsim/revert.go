@@ -9,16 +9,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A disk goes back in time in three steps: an image is taken, the node runs on until every peer has
-// seen it get further, and the image is put back. The product's starts.Record decides at each new
-// connection. The simulator knows which directory is reverted, and fails the run if the record says
-// otherwise, either way.
+// This file reverts a node's disk to an older copy, as restoring a virtual machine's image would.
+// It does so in three steps: an image is taken, the node runs until every peer has seen it get
+// further than the image, and the image is put back.
+//
+// The product's starts.Record must detect the reverted disk at its next connection. The simulator
+// knows which directory is reverted, and fails the run if the record misses it or accuses another.
 
-// obsolete reports whether h runs from a directory that the cluster has left behind.
+// obsolete reports whether h runs from a directory that was replaced or reverted.
 func (h *host) obsolete() bool { return h.onStaleDir || h.reverted }
 
-// reverting reports whether an image is about to be put back, or runs. No node joins meanwhile: it
-// would have no evidence.
+// reverting reports whether an image is about to be put back, or a node runs from one. No node may
+// join meanwhile, because a new node has no record by which to detect the revert.
 func (s *Sim) reverting() bool {
 	return s.loss.image != nil || s.loss.victim != nil && s.loss.victim.reverted
 }
@@ -50,7 +52,8 @@ func (h *host) ownStart() wire.Start {
 	return h.starts.Own()
 }
 
-// handshake is the handshake of l. It reports whether both ends have passed their checks.
+// handshake has each end of l compare its own start with the one that its peer last saw of it. It
+// reports whether the connection may open. A node that finds itself reverted rejoins instead.
 func (s *Sim) handshake(l *link) bool {
 	ends := [...]*host{l.a, l.b}
 	for _, h := range ends {
@@ -76,8 +79,8 @@ func (s *Sim) handshake(l *link) bool {
 	return true
 }
 
-// takeImage restarts h and keeps a copy of its directory: from before the start, or from just after
-// it. Only the count of commits distinguishes the second kind from the running node.
+// takeImage restarts h and keeps a copy of its directory, as of just before or just after the
+// start. A copy from after the start differs from the running node only in its count of commits.
 func (s *Sim) takeImage(h *host) bool {
 	if h.fakesSyncs() {
 		return false
@@ -86,7 +89,14 @@ func (s *Sim) takeImage(h *host) bool {
 	s.crash(h)
 	was := h.disk
 	h.disk = was.crash()
-	image := &directory{was.crash(), h.snapDisk.Image(), h.catalog, slices.Clone(h.persisted), h.metaCount, h.shutOut}
+	image := &directory{
+		disk:      was.crash(),
+		snapDisk:  h.snapDisk.Image(),
+		catalog:   h.catalog,
+		persisted: slices.Clone(h.persisted),
+		metaCount: h.metaCount,
+		shutOut:   h.shutOut,
+	}
 	s.start(h)
 	if chance(s.rng, 500) {
 		image.catalog.Incarnation = h.catalog.Incarnation
@@ -108,7 +118,7 @@ func (s *Sim) revertOnceDetectable(h *host) {
 
 	for _, peer := range s.remainingMembers() {
 		if peer.up {
-			peer.disk.starts = peer.starts.Encode() // a node does so every second
+			peer.disk.starts = peer.starts.Encode() // a real node saves its record every second
 		}
 		saved := s.savedStarts(peer.disk)
 		seen := saved.Seen(h.id)
@@ -130,7 +140,8 @@ func (s *Sim) revertOnceDetectable(h *host) {
 	s.startFrom(h, image)
 }
 
-// rejoin ends a reverted directory that was detected. Its node comes back as after a lost disk.
+// rejoin wipes a reverted directory that was detected. The node joins again as if it had lost
+// its disk.
 func (s *Sim) rejoin(h *host) {
 	s.stats.Reverted++
 	s.crash(h)

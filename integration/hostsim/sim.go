@@ -11,14 +11,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sim is one run of one plan. It runs entirely in the goroutine that calls Run.
+// Sim is one run of one plan. It is a discrete-event simulation: loop takes the next task from the
+// queue, advances the simulated time to it, and runs it. Tasks schedule further tasks. Everything
+// runs in the goroutine that calls Run.
 type Sim struct {
 	plan   Plan
 	rng    *rand.Rand
 	now    time.Duration
 	queue  replay.EventQueue[time.Duration, task]
 	hosts  []*host
-	links  []*link // by two ids
+	links  []*link // indexed by both node ids; see Sim.link
 	trace  trace
 	stats  Stats
 	checks checks
@@ -29,7 +31,7 @@ type Sim struct {
 	transfers  int // numbers the transfers of snapshots for the trace
 	busy       bool
 	busyUntil  time.Duration // until when clients are busy because of a fault
-	round      int           // of faults and healing
+	round      int           // number of the current round of faults and healing
 	heal       healing
 	// led counts the elections of each group.
 	led []int
@@ -133,7 +135,8 @@ func (s *Sim) open() {
 	s.openKeyspace()
 	s.disaster.groups = make([]dataHistory, s.plan.groups())
 	s.links = make([]*link, maxNodes*maxNodes)
-	s.led, s.groupStates = make([]int, s.plan.groups()), make([]groupState, s.plan.groups())
+	s.led = make([]int, s.plan.groups())
+	s.groupStates = make([]groupState, s.plan.groups())
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		s.memberships = append(s.memberships, wire.Membership{Voters: s.plan.voters(g)})
 		s.membershipApplied(g, &s.memberships[g])
@@ -156,7 +159,7 @@ func (s *Sim) open() {
 	}
 }
 
-// failIf ends the run if err is not nil.
+// failIf ends the run with a violation of checker if err is not nil, and reports whether err was.
 func (s *Sim) failIf(checker string, err error) bool {
 	if err != nil && s.err == nil {
 		s.err = &Violation{Checker: checker, At: s.now, Err: err}
@@ -164,10 +167,10 @@ func (s *Sim) failIf(checker string, err error) bool {
 	return err != nil
 }
 
-// clock is what the engines read.
+// clock returns the simulated time as the engines see it.
 func (s *Sim) clock() time.Time { return time.Unix(1_000_000_000, int64(s.now)) }
 
-// rate is a rate of the plan, 0 once the cluster heals.
+// rate returns the rate of a fault, or 0 while the cluster heals.
 func (s *Sim) rate(perMille int) int {
 	if s.heal.begun {
 		return 0
@@ -175,7 +178,7 @@ func (s *Sim) rate(perMille int) int {
 	return perMille
 }
 
-// loop does one task after the other until the cluster has healed or something is broken.
+// loop runs the queued tasks in order, until the cluster has healed or an invariant is broken.
 func (s *Sim) loop() {
 	var t task
 	for s.err == nil && !s.heal.done {

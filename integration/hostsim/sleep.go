@@ -10,19 +10,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// unsupportedTimeouts is for how many of its election timeouts a replica may sleep without a leader
-// or a majority, late frames aside. It takes one to notice. The rest allows for a peer's slow clock
-// and for lost beacons.
+// An idle group falls asleep: it stops its own heartbeats, and relies on the beacons that nodes
+// exchange. A sleeping replica is supported if it is a follower connected to its leader, or a
+// leader connected to a majority. An unsupported replica must wake up.
+//
+// unsupportedTimeouts is for how many election timeouts an unsupported replica may stay asleep, not
+// counting late frames. It needs one timeout to notice. The rest allows for a peer's slow clock and
+// for lost beacons.
 const unsupportedTimeouts = 4
 
 // sleepWatch is the state of watchSleepers for one process.
 type sleepWatch struct {
 	ticks       int
-	unsupported []int // by group: samples in a row
+	unsupported []int // by group: consecutive samples without support
 }
 
-// drawSleep makes the idle phases of half the runs nearly silent. A client's request would hide a
-// group that fails to wake.
+// drawSleep makes the idle phases nearly silent in half of the runs, because a client's request
+// would wake a group that has failed to wake automatically.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6
@@ -121,8 +125,8 @@ func (s *Sim) hasUnawareRemovedVoter(g wire.GroupID) bool {
 	})
 }
 
-// quarantineSleeper now and then takes a sleeping replica out of service, as a scrub does. Its node
-// goes on sending beacons.
+// quarantineSleeper sometimes takes a sleeping replica out of service, as a scrub does. Its node
+// keeps sending beacons, so the peers cannot tell from those.
 func (s *Sim) quarantineSleeper(h *host, st *multiraft.GroupStatus) {
 	perMille := 1
 	if st.Role == raft.Leader {
@@ -134,7 +138,7 @@ func (s *Sim) quarantineSleeper(h *host, st *multiraft.GroupStatus) {
 	}
 }
 
-// countSleeps adds the count of a process that ends.
+// countSleeps adds to the statistics how often replicas fell asleep in a process that is ending.
 func (s *Sim) countSleeps(h *host) {
 	if h.stepper != nil {
 		s.stats.Sleeps += int(h.engine().Stats().Sleeps)

@@ -12,9 +12,10 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Snapshots is the part of a plan about snapshots. Where SnapshotBytes is 0 there are none, and
-// logs are kept as a whole.
+// Snapshots is the part of a plan about snapshots. If SnapshotBytes is 0, no snapshots are made and
+// logs are never compacted.
 type Snapshots struct {
+	// These are the engine's settings SnapshotBytes, TailBytes and SnapshotSends.
 	SnapshotBytes, TailBytes int64
 	Sends                    int
 	// Padding is the padding of each state in bytes, so that a transfer takes several chunks.
@@ -23,12 +24,12 @@ type Snapshots struct {
 	Durable bool
 	// ChunkMax is how long a sender takes for a chunk, WriteMax how long a snapshot is written.
 	ChunkMax, WriteMax time.Duration
-	// Slow is the rate of calls of a machine that take up to SlowMax, as taking over a large
-	// state does.
+	// Slow is the rate of applies that are delayed by up to SlowMax, as when a machine restores a
+	// large state.
 	Slow    int
 	SlowMax time.Duration
-	// Flips is the rate of chunks damaged on their way, CrashBeforeInstall that of receivers that
-	// die holding a snapshot that is not installed.
+	// Flips is the rate of chunks that are damaged in transit. CrashBeforeInstall is the rate of
+	// receivers that crash before they have installed a received snapshot.
 	Flips, CrashBeforeInstall int
 	// NoSpace is the rate of snapshots for which a machine has no space.
 	NoSpace int
@@ -38,12 +39,12 @@ type Snapshots struct {
 	PowerCutInterval, CorruptionInterval, SnapshotInterval time.Duration
 }
 
-// drawSnapshots draws from a source of its own, as drawMembership does.
+// drawSnapshots uses its own random source, like drawMembership.
 func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
-	// A joiner's log of group 0 begins where it joined. Once all bootstrap nodes have lost their
-	// disks, only a snapshot can bring a lagging member up to date. The product always has
-	// snapshots of group 0.
+	// One run in ten has no snapshots, unless disks are lost. A joiner's log of group 0 begins
+	// where it joined, so once all bootstrap nodes have lost their disks, only a snapshot can bring
+	// a lagging member up to date. The product always has snapshots of group 0.
 	if chance(r, 100) && p.LossInterval == 0 {
 		return
 	}
@@ -59,7 +60,8 @@ func (p *Plan) drawSnapshots() {
 		return
 	}
 	if chance(r, 400) {
-		s.Slow, s.SlowMax = pick(r, 5, 50, 300), span(r, 10*time.Millisecond, 5*time.Second)
+		s.Slow = pick(r, 5, 50, 300)
+		s.SlowMax = span(r, 10*time.Millisecond, 5*time.Second)
 	}
 	if chance(r, 500) {
 		s.Flips = pick(r, 5, 50, 500)
@@ -73,7 +75,7 @@ func (p *Plan) drawSnapshots() {
 
 // openSnapDisk opens a host's snapshot store. It returns false if the power was cut meanwhile.
 func (s *Sim) openSnapDisk(h *host) bool {
-	if s.plan.PowerCutInterval > 0 && chance(s.rng, s.rate(50)) { // amid the start
+	if s.plan.PowerCutInterval > 0 && chance(s.rng, s.rate(50)) { // cut the power during the start
 		h.snapDisk.CutAfter(s.rng.IntN(8))
 	}
 	if err := h.snapDisk.Open(func() bool { return h.disk.full }); err != nil {
@@ -87,9 +89,9 @@ func (s *Sim) openSnapDisk(h *host) bool {
 	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
-		n, _, err := openState(state)
+		commands, _, err := openState(state)
 		if err == nil && !h.forked(g) {
-			err = s.checks.snapshots.Made(h.id, g, &snap, sum, n, s.checks.machines.CountTo(g, snap.Index))
+			err = s.checks.snapshots.Made(h.id, g, &snap, sum, commands, s.checks.machines.CountTo(g, snap.Index))
 		}
 		s.failIf("snapshots", err)
 	}
@@ -124,8 +126,9 @@ func (s *Sim) crashSnapDisk(h *host) {
 	h.snapDisk.Crash(survives)
 }
 
-// corruptSnapshot damages the newest snapshot of a group, if the replica can recover alone: from
-// the previous snapshot or the catalog, and the log.
+// corruptSnapshot damages the newest snapshot of a random group, provided that the replica can
+// recover without its peers. For that, its log must continue from the previous snapshot or, in
+// group 0, from the catalog.
 func (s *Sim) corruptSnapshot(h *host) {
 	if h.snapDisk.Store() == nil || h.snapDisk.PowerIsCut() {
 		return
@@ -148,7 +151,8 @@ func (s *Sim) corruptSnapshot(h *host) {
 		}
 	}
 
-	// a machine that is ahead of its log needs the snapshot to finish the install
+	// Give up if the log does not reach back to the fallback. A machine that is ahead of its log
+	// also needs the snapshot, to finish the install.
 	if fallback+1 < st.First || h.persisted[g].at > st.Last {
 		return
 	}

@@ -13,9 +13,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stateHeaderBytes is the size of a simulated state's header: the number of applied commands, for
-// the checkers, and the size of the padding (Plan.Padding). The padding and the product's own
-// state follow.
+// A simulated machine's snapshot has four parts:
+//
+//   - the number of applied commands, for the checkers (8 bytes);
+//   - the size of the padding (8 bytes);
+//   - the padding, which makes a transfer take several chunks (Plan.Padding);
+//   - the state of the product's own machine.
+//
+// stateHeaderBytes is the size of the first two.
 const stateHeaderBytes = 16
 
 // openState returns the command count of a state and the product's part of it.
@@ -30,7 +35,7 @@ func openState(b []byte) (commands int, body []byte, err error) {
 	return commands, b[stateHeaderBytes+padding:], nil
 }
 
-// frozen is a frozen state with its header and padding.
+// frozen is a machine's frozen state, which it writes after the header and padding.
 type frozen struct {
 	prefix []byte
 	body   func(io.Writer) (int64, error)
@@ -52,8 +57,8 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	if err != nil {
 		return int64(prefix), err
 	}
-	n, err := f.body(w)
-	return n + int64(prefix), err
+	count, err := f.body(w)
+	return count + int64(prefix), err
 }
 
 // Close implements multiraft.Frozen.
@@ -117,9 +122,9 @@ func (h *host) newMachine(g wire.GroupID) *machine {
 		return h.newKeyspaceMachine()
 	}
 	m := &machine{h: h, group: g, state: kv.New()}
-	if k := h.persisted[g]; k.at > 0 {
-		h.s.failIf("machines", m.state.Restore(k.at, bytes.NewReader(k.state)))
-		m.at, m.count = k.at, k.count
+	if kept := h.persisted[g]; kept.at > 0 {
+		h.s.failIf("machines", m.state.Restore(kept.at, bytes.NewReader(kept.state)))
+		m.at, m.count = kept.at, kept.count
 	}
 	return m
 }
@@ -132,14 +137,14 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	case err != nil:
 		return err
 	case !h.starting && s.noSpace(h.disk.full):
-		// never at a start, which cannot do without the snapshot
+		// A restore at a start is spared, because the node cannot start without it.
 		return wire.ErrNoSpace
 	case m.fails:
 		return errMachine
 	}
 
 	s.watch(h, m.group, at)
-	n, body, err := openState(raw)
+	count, body, err := openState(raw)
 	if err == nil && s.plan.sabotage != idleRestore {
 		err = m.state.Restore(at, bytes.NewReader(body))
 	}
@@ -152,18 +157,14 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	// look first.
 	if !s.isKeyspace(m.group) && !bytes.Equal(m.encode(), body) {
 		s.failIf("machines", fmt.Errorf(
-			"node %d has restored group %d at %d, and holds another state than it was given",
-			h.id,
-			m.group,
-			at,
-		))
+			"node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
 	}
-	m.count, m.at = n, at
+	m.count, m.at = count, at
 	m.persist(1000)
 	return nil
 }
 
-// Close implements io.Closer: the replica was ended.
+// Close implements io.Closer. It is called when the replica is removed, and discards its state.
 func (m *machine) Close() error {
 	m.h.persisted[m.group] = persistedState{}
 	if files, ok := m.state.(io.Closer); ok {
@@ -185,7 +186,8 @@ func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) 
 	}
 	s.checks.imports.Restored(h.id, g, at)
 	s.stats.Restored++
-	if chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) { // before the log has moved, or after
+	// before or after the log moves to the snapshot
+	if chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) {
 		h.afterInEngine(between(s.rng, 0, s.plan.SyncMax*2), func() { s.crashAndRestart(h) })
 	}
 }
@@ -210,7 +212,7 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 	}
 
 	s.watch(h, wire.MetadataGroup, at)
-	n, body, err := openState(raw)
+	count, body, err := openState(raw)
 	if err != nil {
 		return err
 	}
@@ -221,7 +223,7 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 	}
 
 	s.restored(h, wire.MetadataGroup, h.catalog.Applied, at, raw)
-	h.metaCount = n
+	h.metaCount = count
 	m.advance(next)
 	return m.commit()
 }

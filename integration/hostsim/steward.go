@@ -17,10 +17,14 @@ import (
 // leader counts as settled.
 const settledElections = 3
 
-// One in bulkSeeds seeds plans in bulk, as a large cluster does.
+// In one of bulkSeeds runs, the steward places groups in bulk, as it does in a large cluster.
 const bulkSeeds = 3
 
 // stewardState is what a process keeps between calls of steward.Decide.
+//
+// The steward brings a node's replicas in line with the catalog. Its decisions are the product's.
+// This file imitates the rest: observe gathers the input, and runTask carries out the
+// resulting tasks.
 type stewardState struct {
 	schedule *steward.Schedule
 	balanced uint64
@@ -28,7 +32,8 @@ type stewardState struct {
 	feed     *multiraft.Feed
 	imports  map[uint64]bool // tokens of the running imports
 
-	// What it knows of the other nodes and of the load. weighed is Observation.Weighed.
+	// These hold the steward's view of the other nodes and of the load. weighed becomes
+	// Observation.Weighed.
 	absences   steward.Absences
 	scales     placement.Scales
 	conditions placement.Conditions
@@ -101,9 +106,8 @@ func (s *Sim) observe(h *host) *steward.Observation {
 	}
 
 	if s.plan.sabotage != abandonedImport {
-		o.Importing, o.Strays = func(token uint64) bool {
-			return h.steward.imports[token]
-		}, h.orphanedSnapshots()
+		o.Importing = func(token uint64) bool { return h.steward.imports[token] }
+		o.Strays = h.orphanedSnapshots()
 		o.RunningImports = len(h.steward.imports)
 	}
 	return o
@@ -131,6 +135,7 @@ func (s *Sim) runTask(h *host, t *steward.Task, next int) {
 	})
 }
 
+// perform carries out one action of the steward for group g, and calls then with the outcome.
 func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catalog.Result, error)) {
 	ended := func(err error) { then(catalog.Result{}, err) }
 	switch a := a.(type) {
@@ -139,23 +144,16 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	case steward.RemoveReplica:
 		s.endReplica(h, g, ended)
 	case steward.Barrier:
-		s.requestThen(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }, ended)
+		barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }
+		s.requestThen(h, "barrier", barrier, ended)
 	case steward.ChangeMembers:
 		s.traceAndHash("node %d changes group %d: %+v", h.id, g, a.Set)
-		s.requestThen(
-			h,
-			"change",
-			func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) },
-			ended,
-		)
+		change := func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) }
+		s.requestThen(h, "change", change, ended)
 	case steward.Transfer:
 		s.traceAndHash("node %d hands group %d to %d", h.id, g, a.To)
-		s.requestThen(
-			h,
-			"transfer",
-			func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) },
-			ended,
-		)
+		transfer := func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) }
+		s.requestThen(h, "transfer", transfer, ended)
 	case steward.Propose:
 		if _, report := a.Command.(catalog.ReportMembers); report {
 			s.stats.Reports++
@@ -182,11 +180,11 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	}
 }
 
-// placeAll proposes a bulk plan at once. Unlike the product it may forward a placement, which then
-// comes late.
+// placeAll proposes all commands of a bulk plan concurrently, and calls done when all are answered.
+// Unlike the product it may forward a placement, which then arrives late.
 func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	var failed error
-	open := 1
+	open := 1 // one for this function, so that done cannot run before the loop ends
 	answered := func(_ catalog.Result, err error) {
 		failed = errors.Join(failed, err)
 		open--
@@ -204,10 +202,10 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	answered(catalog.Result{}, nil)
 }
 
-// requestThen is like adminRequest, and passes the answer to then in a task of its own.
-func (s *Sim) requestThen(h *host, what string, requestThen func(done func(error)) *multiraft.Call, then func(error)) {
+// requestThen is like adminRequest, but also calls then with the answer, in a task of its own.
+func (s *Sim) requestThen(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
 	s.adminRequest(h, what, func(done func(error)) *multiraft.Call {
-		return requestThen(func(err error) {
+		return ask(func(err error) {
 			done(err)
 			s.later(h, func() { then(err) })
 		})
@@ -238,22 +236,18 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 			then(catalog.Result{}, err)
 			return
 		}
-		s.requestThen(
-			h,
-			"wait",
-			func(done func(error)) *multiraft.Call {
-				return h.stepper.Wait(wire.MetadataGroup, result.Index, done)
-			},
-			func(err error) {
-				r, malformed := catalog.ParseResult(result.Value)
-				s.failIf("catalog", malformed)
-				then(r, err)
-			},
-		)
+		wait := func(done func(error)) *multiraft.Call {
+			return h.stepper.Wait(wire.MetadataGroup, result.Index, done)
+		}
+		s.requestThen(h, "wait", wait, func(err error) {
+			r, malformed := catalog.ParseResult(result.Value)
+			s.failIf("catalog", malformed)
+			then(r, err)
+		})
 	})
 }
 
-// endReplica ends the replica of a group, if there is one.
+// endReplica removes h's replica of a group, if it has one.
 func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
 		if err == nil && h.watchers[g] != nil {

@@ -17,7 +17,7 @@ const (
 	// contextPollInterval is the longest time until a blocked sender notices that its transfer was
 	// cancelled.
 	contextPollInterval = 200 * time.Millisecond
-	// openingWrites are the sender's writes before the first chunk: the call and the header.
+	// openingWrites counts the sender's writes before the first chunk: the call and the header.
 	openingWrites = 2
 )
 
@@ -66,11 +66,8 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 	}
 	c.s.transfers++
 	t := &transfer{id: c.s.transfers, link: l, conn: l.conn}
-	t.sender, t.receiver = streamEnd{
-		t:    t,
-		peer: &t.receiver,
-		c:    c,
-	}, streamEnd{t: t, peer: &t.sender}
+	t.sender = streamEnd{t: t, peer: &t.receiver, c: c}
+	t.receiver = streamEnd{t: t, peer: &t.sender}
 	l.transfers = append(l.transfers, t)
 	t.sender.watch(ctx.Value(sendContext{}).(context.Context))
 	return &t.sender, nil
@@ -126,7 +123,8 @@ func (s *Sim) arrivePacket(h *host, f *frame) {
 func (e *streamEnd) Read(b []byte) (int, error) {
 	c := e.c
 	e.reader = c.current
-	if !c.block(func() bool { return e.err != nil || len(e.inbox) > 0 && e.inbox[0].arrived }) || e.err != nil {
+	readable := func() bool { return e.err != nil || len(e.inbox) > 0 && e.inbox[0].arrived }
+	if !c.block(readable) || e.err != nil {
 		return 0, errStream
 	}
 
@@ -135,6 +133,7 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if p.read == 0 {
+		// A reader that has seen a packet of a stale epoch must not read another packet.
 		c.s.failIf("fence", e.reader.stale)
 		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
 	}

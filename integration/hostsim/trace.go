@@ -61,7 +61,7 @@ func (s *Sim) traceAndHash(format string, args ...any) {
 	}
 }
 
-// String renders a frame for a line.
+// String renders a frame for a line of the trace.
 func (f *frame) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v->%v epoch %d/%d", f.from.id, f.to.id, f.stamp.Observed, f.stamp.Applied)
@@ -107,8 +107,8 @@ type Stats struct {
 	Made, Ended, Reports, WrongGeneration  int
 	BulkPlaced, MovedForLoad, DeadReplaced int
 	Created, Deleted                       int
-	// Imports: refused at once, begun, finished, cancelled, failed for the caller, cut off by
-	// a crash.
+	// Imports that were refused as damaged, begun, finished, cancelled, failed for the caller, and
+	// cut off by a crash.
 	Damaged, Begun, Imported, Cancelled, ImportsFailed, ImportsInterrupted int
 	// Snapshots made; transfers begun, resumed and completed. Then snapshots restored by a machine,
 	// installed in a log, installed at a start, recovered by the store at a start, and requested.
@@ -148,96 +148,48 @@ func (s Stats) Plus(t Stats) Stats {
 
 // String formats the counts in a few lines.
 func (s Stats) String() string {
-	return fmt.Sprintf(
-		"%v simulated; %d events, %d turns, %d commits; %d frames (%d lost, %d refused by the fence), %d connections, %d forwards\n"+
-			"%d elections, %d epochs, %d transfers, %d changes of membership; %d crashes, %d stops, %d pauses, %d cuts, %d disk faults, %d quarantined, %d starts\n"+
-			"%d writes tried (%d acknowledged, %d unknown, %d repeated, %d conflicts), %d commands applied first; %d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n"+
-			"%d joined, %d removed, %d disks replaced, %d went back in time, %d lost ones came back (%d frames disowned); %d replicas made, %d ended, %d reports, %d placed in bulk; %d groups created, %d deleted\n"+
-			"%d moves for load, %d nodes down until they were replaced\n"+
-			"%d exports damaged, %d imports begun, %d made, %d cancelled, %d given up, %d cut off\n"+
-			"%d snapshots made (%d asked for), %d sent (%d bytes; %d resumed, %d complete, %d superseded), %d restored by machines, %d by logs (%d at a start, %d named there)\n"+
-			"%d corrupt on disk, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
-			"%d replicas fell asleep, and slept %d%% of the time\n"+
-			"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d renewed in time), %d renewed in memory; "+
-			"%d events, %d watches resumed, %d compacted",
-		s.Simulated.Round(time.Second),
-		s.Events,
-		s.Turns,
-		s.Commits,
-		s.Frames,
-		s.Lost,
-		s.Refused,
-		s.Connections,
-		s.Forwards,
-		s.Elections,
-		s.Epochs,
-		s.Transfers,
-		s.Changes,
-		s.Crashes,
-		s.Stops,
-		s.Pauses,
-		s.Cuts,
-		s.DiskFaults,
-		s.Quarantined,
-		s.Restarts,
-		s.Writes,
-		s.Acknowledged,
-		s.Unknown,
-		s.Repeated,
-		s.Conflicts,
-		s.Applied,
-		s.Reads,
-		s.ReadsOK,
-		s.Stale,
-		s.Followed,
-		s.Metadata,
-		s.Joined,
-		s.Left,
-		s.Replaced,
-		s.Reverted,
-		s.StaleDirs,
-		s.WrongGeneration,
-		s.Made,
-		s.Ended,
-		s.Reports,
-		s.BulkPlaced,
-		s.Created,
-		s.Deleted,
-		s.MovedForLoad,
-		s.DeadReplaced,
-		s.Damaged,
-		s.Begun,
-		s.Imported,
-		s.Cancelled,
-		s.ImportsFailed,
-		s.ImportsInterrupted,
-		s.SnapshotsMade,
-		s.SnapshotsRequested,
-		s.SnapshotsSent,
-		s.SnapshotBytes,
-		s.Resumed,
-		s.Received,
-		s.Superseded,
-		s.Restored,
-		s.Installed,
-		s.Finished,
-		s.RecoveredAtStart,
-		s.CorruptOnDisk,
-		s.Broken,
-		s.Flipped,
-		s.Corrupt,
-		s.CorruptTwice,
-		s.DiskFull,
-		s.PowerCuts,
-		s.Sleeps,
-		100*s.Asleep/max(s.Sampled, 1),
-		s.Revisions,
-		s.Unflushed,
-		s.Expired,
-		s.OutlivedExpiry,
-		s.Extended,
-		s.Delivered,
-		s.WatchesResumed,
-		s.WatchesCompacted,
-	)
+	var b strings.Builder
+	fmt.Fprintf(&b, "%v simulated; %d events, %d turns, %d commits; ",
+		s.Simulated.Round(time.Second), s.Events, s.Turns, s.Commits)
+	fmt.Fprintf(&b, "%d frames (%d lost, %d refused by the fence), %d connections, %d forwards\n",
+		s.Frames, s.Lost, s.Refused, s.Connections, s.Forwards)
+
+	fmt.Fprintf(&b, "%d elections, %d epochs, %d transfers, %d changes of membership; ",
+		s.Elections, s.Epochs, s.Transfers, s.Changes)
+	fmt.Fprintf(&b, "%d crashes, %d stops, %d pauses, %d cuts, %d disk faults, %d quarantined, %d starts\n",
+		s.Crashes, s.Stops, s.Pauses, s.Cuts, s.DiskFaults, s.Quarantined, s.Restarts)
+
+	fmt.Fprintf(&b, "%d writes tried (%d acknowledged, %d unknown, %d repeated, %d conflicts), ",
+		s.Writes, s.Acknowledged, s.Unknown, s.Repeated, s.Conflicts)
+	fmt.Fprintf(&b, "%d commands applied first; ", s.Applied)
+	fmt.Fprintf(&b, "%d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n",
+		s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata)
+
+	fmt.Fprintf(&b, "%d joined, %d removed, %d disks replaced, %d went back in time, ",
+		s.Joined, s.Left, s.Replaced, s.Reverted)
+	fmt.Fprintf(&b, "%d lost ones came back (%d frames disowned); ", s.StaleDirs, s.WrongGeneration)
+	fmt.Fprintf(&b, "%d replicas made, %d ended, %d reports, %d placed in bulk; %d groups created, %d deleted\n",
+		s.Made, s.Ended, s.Reports, s.BulkPlaced, s.Created, s.Deleted)
+
+	fmt.Fprintf(&b, "%d moves for load, %d nodes down until they were replaced\n", s.MovedForLoad, s.DeadReplaced)
+
+	fmt.Fprintf(&b, "%d exports damaged, %d imports begun, %d made, %d cancelled, %d given up, %d cut off\n",
+		s.Damaged, s.Begun, s.Imported, s.Cancelled, s.ImportsFailed, s.ImportsInterrupted)
+
+	fmt.Fprintf(&b, "%d snapshots made (%d asked for), %d sent (%d bytes; %d resumed, %d complete, %d superseded), ",
+		s.SnapshotsMade, s.SnapshotsRequested, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.Superseded)
+	fmt.Fprintf(&b, "%d restored by machines, %d by logs (%d at a start, %d named there)\n",
+		s.Restored, s.Installed, s.Finished, s.RecoveredAtStart)
+
+	fmt.Fprintf(&b, "%d corrupt on disk, %d replicas broken by it, %d damaged on the way (%d found, %d twice), ",
+		s.CorruptOnDisk, s.Broken, s.Flipped, s.Corrupt, s.CorruptTwice)
+	fmt.Fprintf(&b, "%d without space, %d power cuts\n", s.DiskFull, s.PowerCuts)
+
+	fmt.Fprintf(&b, "%d replicas fell asleep, and slept %d%% of the time\n", s.Sleeps, 100*s.Asleep/max(s.Sampled, 1))
+
+	fmt.Fprintf(&b, "keyspace: %d revisions, %d starts without the last commands, ", s.Revisions, s.Unflushed)
+	fmt.Fprintf(&b, "%d leases expired (%d renewed in time), %d renewed in memory; ",
+		s.Expired, s.OutlivedExpiry, s.Extended)
+	fmt.Fprintf(&b, "%d events, %d watches resumed, %d compacted", s.Delivered, s.WatchesResumed, s.WatchesCompacted)
+	return b.String()
 }

@@ -7,7 +7,8 @@ type Callers struct {
 	waiting map[*int]func() string
 }
 
-// Requested records a request and returns its key.
+// Requested records a request and returns its key, which also counts its answers. what describes
+// the request for a report.
 func (c *Callers) Requested(what func() string) *int {
 	key := new(int)
 	set(&c.waiting, key, what)

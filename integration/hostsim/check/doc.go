@@ -6,7 +6,7 @@
 // for concurrent use.
 //
 //	var elections check.Elections
-//	err := elections.Led(group, term, leader) // "node 2 leads group 1 in term 4, which node 3 has led"
+//	err := elections.Led(group, term, leader) // an error if another node has led that term
 package check
 
 import (

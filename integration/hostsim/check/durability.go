@@ -17,6 +17,11 @@ type onDisk struct {
 	last wire.Index
 }
 
+// hasVote reports whether the disk has the vote for candidate in term, or is past that term.
+func (d *onDisk) hasVote(term wire.Term, candidate wire.NodeID) bool {
+	return d.hard.Term > term || d.hard.Term == term && d.hard.Vote == candidate
+}
+
 func (c *Durability) of(node wire.NodeID, g wire.GroupID) *onDisk {
 	return at(at(&c.nodes, node), g)
 }
@@ -36,13 +41,13 @@ func (c *Durability) Sent(m *wire.Message) error {
 		}
 	case wire.MsgVoteReply:
 		d := c.of(m.From, m.Group)
-		if !m.Reject && (d.hard.Term != m.Term || d.hard.Vote != m.To) && d.hard.Term <= m.Term {
+		if !m.Reject && !d.hasVote(m.Term, m.To) {
 			return fmt.Errorf("node %d votes for %d in term %d of group %d, its disk says %d in term %d",
 				m.From, m.To, m.Term, m.Group, d.hard.Vote, d.hard.Term)
 		}
 	case wire.MsgVote:
 		d := c.of(m.From, m.Group)
-		if d.hard.Term == m.Term && d.hard.Vote != m.From || d.hard.Term < m.Term {
+		if !d.hasVote(m.Term, m.From) {
 			return fmt.Errorf("node %d asks for votes in term %d of group %d, its disk says %d in term %d",
 				m.From, m.Term, m.Group, d.hard.Vote, d.hard.Term)
 		}

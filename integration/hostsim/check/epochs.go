@@ -7,11 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Epochs checks that each epoch belongs to one term of group 0, that epochs rise by exactly one,
-// and that no node uses an epoch before it is allocated.
+// Epochs checks the cluster's epochs, the numbers that leaders of group 0 allocate so that nodes
+// can refuse outdated senders. Each epoch belongs to one term of group 0, epochs rise by exactly
+// one, and no node uses an epoch before it is allocated.
 type Epochs struct {
-	terms []wire.Term // by epoch; that of epoch 0 is 0
-	lost  epoch.Epoch // the last one that Forget has dropped; a node may still have observed it
+	terms []wire.Term // by epoch; epoch 0 has term 0
+	lost  epoch.Epoch // the last epoch that Forget has dropped; a node may still have observed it
 }
 
 // Applied checks a node's epoch and its term after a metadata command.
@@ -34,7 +35,7 @@ func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error 
 	return nil
 }
 
-// Stamped checks an outgoing stamp.
+// Stamped checks the epochs with which a node stamps an outgoing frame.
 func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 	last := max(c.Allocated(), c.lost)
 	if s.Applied > s.Observed || s.Observed > last {
@@ -50,7 +51,7 @@ func (c *Epochs) Forget(e epoch.Epoch) {
 	c.terms = c.terms[:min(int(e)+1, len(c.terms))]
 }
 
-// Leap allocates all epochs up to e at once, as a recovery does.
+// Leap allocates all epochs up to e in one step, as a recovery does.
 func (c *Epochs) Leap(e epoch.Epoch, term wire.Term) {
 	for c.Allocated() < e {
 		c.terms = append(c.terms, term)
@@ -65,8 +66,8 @@ func (c *Epochs) Allocated() epoch.Epoch { return epoch.Epoch(max(len(c.terms), 
 // observed it.
 type Fence struct{}
 
-// Reached records a frame's stamp when its messages are handed to groups, or its request to a
-// handler.
+// Reached checks a frame's stamp when its messages are handed to groups, or its request to a
+// handler. applied is the receiver's applied epoch.
 func (Fence) Reached(node wire.NodeID, applied epoch.Epoch, s epoch.Stamp, authority bool) error {
 	if s.Observed < applied || authority && s.Applied < applied {
 		return fmt.Errorf("a frame of epoch %d, authority %d, reaches a group on node %d, which has applied epoch %d",

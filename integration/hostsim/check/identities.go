@@ -10,9 +10,9 @@ import (
 // replaced or removed.
 type Identities struct{}
 
-// Reached checks messages that reach a group on node at. sent is the sender's generation. known (0
-// for none) and removed are what the receiver's catalog says about the sender. The simulator gives
-// a later directory a higher generation.
+// Reached checks messages that reach a group on node at. sent is the generation of the sender's
+// data directory. known (0 for none) and removed are what the receiver's catalog says about the
+// sender. The simulator gives a later directory a higher generation.
 func (Identities) Reached(at, from wire.NodeID, sent, known wire.Generation, removed bool) error {
 	switch {
 	case removed:

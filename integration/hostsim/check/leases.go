@@ -10,8 +10,8 @@ import (
 // leaderGrace is the time that a new leader must leave a lease, unless the lease's TTL is shorter.
 const leaderGrace = time.Minute
 
-// Leases follows the leases of one keyspace: none expires early, and under a steady leader none
-// stays long after its time.
+// Leases checks the leases of one keyspace. None may expire early, and under a steady leader none
+// may stay long after it is due.
 type Leases struct {
 	live map[int64]lease
 	// expired has the time of each expiry.
@@ -46,8 +46,8 @@ func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
 	return nil
 }
 
-// Extended checks a keep-alive that a leader has acknowledged from its memory. It was asked for at
-// that time.
+// Extended checks a keep-alive that a leader has acknowledged from memory, without a log entry.
+// asked is when the client sent it.
 func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
 	if at, expired := l.expired[id]; expired && at < asked+ttl {
 		return fmt.Errorf("lease %d has expired at %v, but a keep-alive of %v gets it %v", id, at, asked, ttl)

@@ -9,12 +9,12 @@ import (
 // Logs checks that two logs that agree on the term at an index agree on everything up to it (log
 // matching, thesis section 3.6.3).
 type Logs struct {
-	groups [][][]storedEntry
+	groups [][][]storedEntry // by group and index
 }
 
-// storedEntry is one entry as some disk held it: several at an index, one for each term.
+// storedEntry is one entry as some disk held it. An index can have several, one for each term.
 type storedEntry struct {
-	term, before wire.Term // its own and that of the entry before it
+	term, before wire.Term // its own term, and that of the preceding entry
 	sum          uint64
 }
 

@@ -22,14 +22,15 @@ type Machines struct {
 	groups []history
 }
 
+// history holds the commands of one group, in the order in which they were applied.
 type history struct {
 	applied []Applied
 	// knownIn[n] is a term by which command n and those before it were committed.
 	knownIn []wire.Term
 }
 
-// Apply records the n-th command that a node's machine of group g is given, counted from 0, and the
-// node's term. fresh says that no other machine has been that far.
+// Apply checks command number n (counted from 0) of a node's machine of group g against the other
+// machines. term is the node's current term. fresh says that no other machine has been that far.
 func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, term wire.Term) (fresh bool, err error) {
 	h := at(&c.groups, g)
 	switch {
@@ -76,11 +77,12 @@ func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64
 	return fmt.Errorf("a command of group %d was acknowledged at %d, where no machine has been given it", g, index)
 }
 
-// Elected records that node leads group g in term; termAt reads its log, on disk or not, and is 0
-// where it has nothing.
+// Elected checks that node, the new leader of group g in term, holds the last command that was
+// committed in an earlier term. termAt returns the term of an entry in its log, or 0.
 func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, termAt func(wire.Index) wire.Term) error {
 	h := at(&c.groups, g)
-	n, _ := slices.BinarySearch(h.knownIn, term) // those before it were committed in earlier terms
+	// the first n commands were committed in earlier terms
+	n, _ := slices.BinarySearch(h.knownIn, term)
 	if n == 0 {
 		return nil
 	}

@@ -25,7 +25,8 @@ func (c *Readiness) BecameReady(node wire.NodeID, incarnation int, term, applied
 	return nil
 }
 
-// Watchers checks that a watcher's index never falls and is never ahead of its machine.
+// Watchers checks the applied index that a multiraft.Watcher reports. It must never fall while the
+// process runs, and never be ahead of the state machine.
 type Watchers struct {
 	nodes [][]seen
 }

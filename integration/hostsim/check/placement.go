@@ -8,9 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placement checks a healed cluster: every group has its wanted members and the configured number
-// of voters, all voters are active nodes and spread over the zones as well as can be, no node is
-// still leaving, and exactly the members have replicas.
+// Placement checks a healed cluster:
+//
+//   - Every group has its wanted members and the configured number of voters.
+//   - All voters are active nodes, spread over the zones as evenly as possible.
+//   - No node is still leaving.
+//   - Exactly the members have replicas.
 type Placement struct{}
 
 // Healed checks the catalog against the replicas of each running node.
@@ -34,6 +37,7 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 			here, runs := replicas[n.ID]
 			has := slices.Contains(here, g.ID)
 			member := !g.Deleted && g.Members.Contains(n.ID)
+			// A node may have a replica of group 0 without being a member.
 			if runs && has != member && (g.ID != wire.MetadataGroup || member) {
 				return fmt.Errorf("node %d has a replica of group %d: %t, is a member: %t", n.ID, g.ID, has, member)
 			}
@@ -80,7 +84,7 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 }
 
 // countWithinZoneLimit returns how many of the nodes can be chosen with at most perZone from each
-// zone. A node without a zone is one of its own.
+// zone. A node without a zone counts as a zone of its own.
 func countWithinZoneLimit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
 	perZoneCount := map[string]int{}
 	for _, id := range nodes {

@@ -21,21 +21,21 @@ type groupMembers struct {
 	lost []wire.NodeID
 }
 
-// MembershipApplied records a membership that took effect somewhere; that of index 0 is the
-// group's origin.
+// MembershipApplied records a membership that took effect on some node. The membership of index 0
+// is the one with which the group was created.
 func (c *Recreations) MembershipApplied(g wire.GroupID, m *wire.Membership) {
-	k := at(&c.groups, g)
-	if m.Index < k.latest.Index || len(k.latest.Voters) > 0 && m.Index == k.latest.Index {
+	group := at(&c.groups, g)
+	if m.Index < group.latest.Index || len(group.latest.Voters) > 0 && m.Index == group.latest.Index {
 		return
 	}
-	k.latest = *m
-	k.lost = slices.DeleteFunc(k.lost, func(n wire.NodeID) bool { return !m.Contains(n) })
+	group.latest = *m
+	group.lost = slices.DeleteFunc(group.lost, func(n wire.NodeID) bool { return !m.Contains(n) })
 }
 
 // Lost records that node's replica of g, if it had one, is gone.
 func (c *Recreations) Lost(node wire.NodeID, g wire.GroupID) {
-	if k := at(&c.groups, g); k.latest.Contains(node) && !k.hasLost(node) {
-		k.lost = append(k.lost, node)
+	if group := at(&c.groups, g); group.latest.Contains(node) && !group.hasLost(node) {
+		group.lost = append(group.lost, node)
 	}
 }
 
@@ -45,7 +45,7 @@ func (c *Recreations) Made(node wire.NodeID, g wire.GroupID) error {
 		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member",
 			node, g)
 	}
-	return nil // a node may learn of its membership after it has been removed again
+	return nil // it need not be a member: it may have been removed again meanwhile
 }
 
 func (k *groupMembers) hasLost(node wire.NodeID) bool {

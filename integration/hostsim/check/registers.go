@@ -8,8 +8,8 @@ import (
 )
 
 // Registers checks that the operations on each key of one group are linearizable. Revisions give
-// the order of the writes, so it is enough that no answer is older than one that was given before
-// the operation began.
+// the order of the writes, so one rule is enough: no answer may be older than the operation's
+// floor, the latest revision of the key that any client had seen when the operation began.
 type Registers struct {
 	keys map[string]*register
 }
@@ -21,7 +21,7 @@ type register struct {
 	floor kv.Revision
 }
 
-// version is what a key is from a revision on. A key begins absent at revision 0.
+// version is a key's value from a revision on. A key begins absent at revision 0.
 type version struct {
 	revision kv.Revision
 	value    uint64 // a Sum, 0 when absent
@@ -71,8 +71,8 @@ func (c *Registers) Wrote(key []byte, floor, revision kv.Revision) error {
 	return nil
 }
 
-// Found records the answer to a linearizable read, or of the revision in a conflict: value is
-// nil then.
+// Found checks the answer to a linearizable read. With a nil value, it checks the revision that a
+// conditional write reports in a conflict.
 func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte) error {
 	r := c.key(key)
 	i := r.find(revision)
@@ -86,7 +86,7 @@ func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte)
 	return nil
 }
 
-// NotFound records that a key was found absent.
+// NotFound checks that a key which was found absent has been absent at some revision from floor on.
 func (c *Registers) NotFound(key []byte, floor kv.Revision) error {
 	r := c.key(key)
 	for i := r.indexFrom(floor); i < len(r.versions); i++ {
@@ -99,7 +99,7 @@ func (c *Registers) NotFound(key []byte, floor kv.Revision) error {
 		key, floor)
 }
 
-// Stale records the answer to a read that may be old: it must have been true once.
+// Stale checks the answer to a stale read. It may be old, but must have been true at some time.
 func (c *Registers) Stale(key []byte, revision kv.Revision, value []byte) error {
 	r := c.key(key)
 	if i := r.find(revision); i < 0 || r.versions[i].absent || r.versions[i].value != Sum(value) {

@@ -17,17 +17,17 @@ type Write struct {
 	Revision   int64 // 0 in a Txn
 }
 
-// Txn makes its writes if the key Guard was last written at revision At. An empty Guard always
-// holds, and At 0 means no such key.
+// Txn is a transaction that makes its writes only if the key Guard was last written at revision At.
+// An empty Guard always holds, and an At of 0 requires that the key does not exist.
 type Txn struct {
 	Guard  string
 	At     int64
 	Writes []Write
 }
 
-// Revisions is a model of one keyspace. A transaction or the end of a lease that changes keys makes
-// exactly one revision, nothing else makes any, and a read returns the keys as of its revision.
-// Only a recovery skips revisions.
+// Revisions is a model of one keyspace. A transaction or the end of a lease makes exactly one
+// revision if it changes any key, and nothing else makes one. A read returns the keys as of its
+// revision. Only a recovery skips revisions.
 type Revisions struct {
 	history   []Write // by rising revision
 	made      int64   // revisions after the first, skipped ones included
@@ -70,6 +70,7 @@ func (r *Revisions) LeaseEnded(lease int64) {
 	r.commit(deletes)
 }
 
+// commit applies the writes as one new revision, unless they only delete keys that do not exist.
 func (r *Revisions) commit(writes []Write) {
 	if r.keys == nil {
 		r.keys = map[string]Write{}
@@ -83,7 +84,8 @@ func (r *Revisions) commit(writes []Write) {
 		}
 	}
 	if len(made) > 0 {
-		r.history, r.made = append(r.history, made...), r.made+1
+		r.history = append(r.history, made...)
+		r.made++
 	}
 }
 
@@ -132,9 +134,8 @@ func (r *Revisions) Read(floor, revision int64, got []Write) error {
 	for _, w := range r.writesIn(firstRevision, revision) {
 		w.applyTo(keys)
 	}
-	if !slices.EqualFunc(got, slices.Sorted(maps.Keys(keys)), func(w Write, key string) bool {
-		return w == keys[key]
-	}) {
+	matches := func(w Write, key string) bool { return w == keys[key] }
+	if !slices.EqualFunc(got, slices.Sorted(maps.Keys(keys)), matches) {
 		return fmt.Errorf("a read at revision %d finds %v, want %v", revision, got, keys)
 	}
 	return nil

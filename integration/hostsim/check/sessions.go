@@ -6,8 +6,8 @@ import (
 	"flotilla/kv"
 )
 
-// Sessions checks that a command of a session takes effect once, however often it is repeated. One
-// for each group.
+// Sessions checks that a command of a session takes effect once, however often it is repeated. Each
+// group has its own Sessions.
 type Sessions struct {
 	revision kv.Revision
 	done     map[sequence]kv.Result
@@ -21,7 +21,8 @@ type sequence struct {
 // Begin records the revision that the group begins with.
 func (c *Sessions) Begin(at kv.Revision) { c.revision = at }
 
-// Applied records commands in log order, with what the machine answered.
+// Applied checks a command and the machine's answer to it, and reports whether the command took
+// effect. Call it in log order.
 func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error) {
 	if cmd.Op != kv.OpPut && cmd.Op != kv.OpDelete {
 		return false, nil

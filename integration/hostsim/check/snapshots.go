@@ -17,47 +17,49 @@ type Snapshots struct {
 
 // states holds the memberships and snapshots of one group.
 type states struct {
-	// memberships took effect, by rising index.
+	// memberships are those that took effect, by rising index.
 	memberships []wire.Membership
 	made        map[wire.Index]*made
 }
 
+// made is the first snapshot seen at an index, with the node that made it and a digest of
+// its state.
 type made struct {
 	node wire.NodeID
 	s    wire.Snapshot
 	sum  uint64
 }
 
-// MembershipApplied records a membership that took effect somewhere; that of index 0 is the
-// group's origin.
+// MembershipApplied records a membership that took effect on some node. The membership of index 0
+// is the one with which the group was created.
 func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
-	k := at(&c.groups, g)
-	i := len(k.memberships)
-	for i > 0 && k.memberships[i-1].Index > m.Index {
+	group := at(&c.groups, g)
+	i := len(group.memberships)
+	for i > 0 && group.memberships[i-1].Index > m.Index {
 		i--
 	}
-	if i > 0 && k.memberships[i-1].Index == m.Index {
+	if i > 0 && group.memberships[i-1].Index == m.Index {
 		return
 	}
-	k.memberships = slices.Insert(k.memberships, i, *m)
+	group.memberships = slices.Insert(group.memberships, i, *m)
 }
 
-// Forget drops the snapshots of group g that are not of the history which is kept. They were lost
-// with its majority.
+// Forget drops the snapshots of group g that lie outside the history which a recovery has kept.
+// They were lost with the group's majority.
 func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
 	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool {
 		return !kept(i, m.s.Term)
 	})
 }
 
-// CheckStoredMembership checks that the stored membership, from index change, includes all changes
-// before the log's first index.
+// CheckStoredMembership checks that the membership on a node's disk, which is that of index change,
+// includes all changes that its log has compacted, those before index first.
 func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, change, first wire.Index) error {
-	k := at(&c.groups, g).memberships
-	for i := len(k) - 1; i >= 0 && k[i].Index > change; i-- {
-		if k[i].Index < first {
+	memberships := at(&c.groups, g).memberships
+	for i := len(memberships) - 1; i >= 0 && memberships[i].Index > change; i-- {
+		if memberships[i].Index < first {
 			return fmt.Errorf("node %d holds group %d's log from %d on and the membership of %d, but that of %d took effect",
-				node, g, first, change, k[i].Index)
+				node, g, first, change, memberships[i].Index)
 		}
 	}
 	return nil
@@ -66,23 +68,23 @@ func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, chan
 // Made checks a new snapshot. sum digests its state, and commands counts the commands in it. known
 // is the number of commands that the log has up to its index.
 func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum uint64, commands, known int) error {
-	k := at(&c.groups, g)
+	group := at(&c.groups, g)
 	if commands != known {
 		return fmt.Errorf("node %d's snapshot of group %d at %d holds %d commands, the log has %d up to there",
 			node, g, s.Index, commands, known)
 	}
 
-	was := k.made[s.Index]
+	was := group.made[s.Index]
 	switch {
 	case was == nil:
-		set(&k.made, s.Index, &made{node: node, s: *s, sum: sum})
+		set(&group.made, s.Index, &made{node: node, s: *s, sum: sum})
 	case was.s.Term != s.Term || was.sum != sum:
 		return fmt.Errorf("node %d's snapshot of group %d at %d of term %d is another one than node %d's of term %d",
 			node, g, s.Index, s.Term, was.node, was.s.Term)
 	}
 
-	for i := len(k.memberships) - 1; i >= 0; i-- {
-		if m := &k.memberships[i]; m.Index <= s.Index {
+	for i := len(group.memberships) - 1; i >= 0; i-- {
+		if m := &group.memberships[i]; m.Index <= s.Index {
 			if !m.Equal(&s.Membership) {
 				return fmt.Errorf("node %d's snapshot of group %d at %d has membership %+v, in effect there was %+v",
 					node, g, s.Index, s.Membership, *m)

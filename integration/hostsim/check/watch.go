@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Watch follows one client's watch of the keys from Key up to End, at whichever nodes. The client
-// gets every write from revision Next on, once, in order and in whole revisions.
+// Watch checks one client's watch of the keys from Key up to End, on whichever nodes it runs. The
+// client must get every write from revision Next on exactly once, in order and in whole revisions.
 type Watch struct {
 	Key, End string
 	Next     int64
@@ -18,7 +18,7 @@ func (w *Watch) Events(r *Revisions, got []Write) error {
 }
 
 // Progress checks the claim that everything up to revision was delivered. A client resumes after
-// it, so it must not go back.
+// that revision, so the claim must not go backwards either.
 func (w *Watch) Progress(r *Revisions, revision int64) error { return w.advance(r, revision, nil) }
 
 func (w *Watch) advance(r *Revisions, to int64, got []Write) error {

@@ -1,13 +1,15 @@
 package replay
 
-// EventQueue holds what is still to happen, ordered by time and then by the order of insertion, so
-// that two tasks that are due at once always run in the same order. The heap holds no pointers,
-// because a run spends most of its time there. The zero value is empty.
+// EventQueue holds the tasks that are still to run, ordered by time and then by insertion, so that
+// two tasks which are due at the same time always run in the same order. The zero value is empty.
+//
+// A run spends most of its time in the heap, so the heap holds no pointers: the tasks lie in a
+// slab, and the heap refers to them by slot.
 type EventQueue[Time ~int64, Task any] struct {
 	heap   []due[Time]
 	slab   []Task
-	free   []int
-	serial uint64
+	free   []int  // unused slots of slab
+	serial uint64 // counts the calls of Add
 }
 
 type due[Time ~int64] struct {
@@ -21,59 +23,62 @@ func (d *due[Time]) before(o *due[Time]) bool {
 }
 
 // Add schedules *t for time at.
-func (a *EventQueue[Time, Task]) Add(at Time, t *Task) {
-	slot := len(a.slab)
-	if n := len(a.free); n > 0 {
-		slot, a.free = a.free[n-1], a.free[:n-1]
-		a.slab[slot] = *t
+func (q *EventQueue[Time, Task]) Add(at Time, t *Task) {
+	slot := len(q.slab)
+	if n := len(q.free); n > 0 {
+		slot, q.free = q.free[n-1], q.free[:n-1]
+		q.slab[slot] = *t
 	} else {
-		a.slab = append(a.slab, *t)
+		q.slab = append(q.slab, *t)
 	}
 
-	a.serial++
-	d := due[Time]{at, a.serial, slot}
-	a.heap = append(a.heap, d)
-	i := len(a.heap) - 1
+	// Sift the new element up.
+	q.serial++
+	d := due[Time]{at, q.serial, slot}
+	q.heap = append(q.heap, d)
+	i := len(q.heap) - 1
 	for i > 0 {
 		parent := (i - 1) / 2
-		if !d.before(&a.heap[parent]) {
+		if !d.before(&q.heap[parent]) {
 			break
 		}
-		a.heap[i] = a.heap[parent]
+		q.heap[i] = q.heap[parent]
 		i = parent
 	}
-	a.heap[i] = d
+	q.heap[i] = d
 }
 
 // Next moves the earliest task into *t; ok is false when there is none.
-func (a *EventQueue[Time, Task]) Next(t *Task) (at Time, ok bool) {
-	if len(a.heap) == 0 {
+func (q *EventQueue[Time, Task]) Next(t *Task) (at Time, ok bool) {
+	if len(q.heap) == 0 {
 		return 0, false
 	}
-	top, last := a.heap[0], len(a.heap)-1
-	d := a.heap[last]
-	a.heap = a.heap[:last]
+	// Take the top, and sift the last element down from there.
+	top, last := q.heap[0], len(q.heap)-1
+	d := q.heap[last]
+	q.heap = q.heap[:last]
 	i := 0
 	for {
 		child := 2*i + 1
 		if child >= last {
 			break
 		}
-		if child+1 < last && a.heap[child+1].before(&a.heap[child]) {
+		if child+1 < last && q.heap[child+1].before(&q.heap[child]) {
 			child++
 		}
-		if !a.heap[child].before(&d) {
+		if !q.heap[child].before(&d) {
 			break
 		}
-		a.heap[i] = a.heap[child]
+		q.heap[i] = q.heap[child]
 		i = child
 	}
 
 	if last > 0 {
-		a.heap[i] = d
+		q.heap[i] = d
 	}
 	var none Task
-	*t, a.slab[top.slot] = a.slab[top.slot], none
-	a.free = append(a.free, top.slot)
+	*t = q.slab[top.slot]
+	q.slab[top.slot] = none
+	q.free = append(q.free, top.slot)
 	return top.at, true
 }

@@ -12,8 +12,7 @@ import (
 const child = "FLOTILLA_REPLAY_CHILD"
 
 // Twice tests that seeds 1 to n have the same hashes when they are run again, here and in another
-// process. It must be all that the calling test does, since that test is what the other
-// process runs.
+// process. The calling test must do nothing else, because the other process runs that whole test.
 func Twice(t *testing.T, n uint64, hash func(seed uint64) uint64) {
 	t.Helper()
 	run := func() string {

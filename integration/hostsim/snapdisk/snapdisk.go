@@ -4,7 +4,7 @@
 //
 //	d := snapdisk.New()
 //	err := d.Open(full)                 // as a node's start does
-//	d.CutAfter(17)                      // the 17th change from now on fails, and everything after it
+//	d.CutAfter(17)                      // 17 more changes succeed, then all fail
 //	d.Crash(snapshottest.Torn(rng))     // what the next Open finds
 package snapdisk
 
@@ -137,7 +137,7 @@ func (d *Disk) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error
 	return nil
 }
 
-// Staged are the files of what was staged and neither adopted nor discarded.
+// Staged returns the files of imports that were staged, and neither adopted nor discarded.
 func (d *Disk) Staged() []string {
 	return slices.DeleteFunc(d.disk.Paths(), func(file string) bool {
 		return !strings.HasSuffix(file, ".import")

@@ -1,9 +1,11 @@
 // Command sim simulates clusters of whole hosts: many seeds until one fails, or one seed with
 // its trace.
 //
-//	go run ./integration/hostsim/cmd/sim -seeds 1000              # seeds 1 to 1000, stops at the first failure
-//	go run ./integration/hostsim/cmd/sim -seed 17 -v              # replays one seed, every event in a line
-//	go run ./integration/hostsim/cmd/sim -seeds 500 -replay-check 20 # and 20 of them once more in another process
+//	go run ./integration/hostsim/cmd/sim -seeds 1000   # until the first failure
+//	go run ./integration/hostsim/cmd/sim -seed 17 -v   # one seed, a line for each event
+//	go run ./integration/hostsim/cmd/sim -seeds 500 -replay-check 20
+//
+// The last command also runs 20 of its seeds again in another process, and compares the hashes.
 package main
 
 import (

@@ -38,29 +38,29 @@ func (o *options) search(out *bufio.Writer) searchResult {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began, shown := time.Now(), time.Now()
-	f := searchResult{hashes: map[uint64]uint64{}}
+	found := searchResult{hashes: map[uint64]uint64{}}
 	for r := range o.runs(ctx) {
-		if f.failed != nil {
-			continue // those under way
+		if found.failed != nil {
+			continue // drain the runs that are still in progress
 		}
-		f.add(&r)
+		found.add(&r)
 		if o.hash {
 			fmt.Fprintf(out, "hash %d %016x\n", r.Seed, r.Hash)
 		}
-		if f.failed != nil {
+		if found.failed != nil {
 			cancel()
 		}
 		if time.Since(shown) > 5*time.Second {
 			shown = time.Now()
-			o.progress(out, &f, began)
+			o.progress(out, &found, began)
 		}
 	}
-	o.progress(out, &f, began)
-	return f
+	o.progress(out, &found, began)
+	return found
 }
 
-// runs returns the results of the seeds in the order in which they come, until ctx or the
-// minutes end.
+// runs runs the seeds in parallel, and returns their results as they finish. It begins no further
+// seed once ctx or the time limit ends.
 func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 	seeds := make(chan uint64)
 	results := make(chan hostsim.Result)
@@ -75,9 +75,10 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 
 	go func() {
 		limit := time.Now().Add(time.Duration(o.minutes * float64(time.Minute)))
-		for seed := o.first; seed < o.first+o.seeds &&
-			ctx.Err() == nil &&
-			(o.minutes == 0 || time.Now().Before(limit)); seed++ {
+		for seed := o.first; seed < o.first+o.seeds && ctx.Err() == nil; seed++ {
+			if o.minutes != 0 && !time.Now().Before(limit) {
+				break
+			}
 			seeds <- seed
 		}
 		close(seeds)
@@ -89,11 +90,11 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 
 // progress prints how far a search is, and how fast.
 func (o *options) progress(out *bufio.Writer, f *searchResult, began time.Time) {
-	real := time.Since(began)
+	elapsed := time.Since(began)
 	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n",
 		f.ran, o.seeds, f.sum.Simulated.Hours(),
-		real.Round(time.Second), f.sum.Simulated.Hours()/real.Minutes(),
-		f.sum.Simulated.Seconds()/real.Seconds(), f.all)
+		elapsed.Round(time.Second), f.sum.Simulated.Hours()/elapsed.Minutes(),
+		f.sum.Simulated.Seconds()/elapsed.Seconds(), f.all)
 	_ = out.Flush()
 }
 

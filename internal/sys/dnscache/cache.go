@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	// defaultTimeout is enough for a name server that works, and a small part of the time for
-	// one dial.
+	// defaultTimeout is the default of Cache.Patience. It is enough for a working name server, and
+	// only a small part of the time for one dial.
 	defaultTimeout = 50 * time.Millisecond
-	// bucketTimeout is long, because the addresses of a provider change often.
+	// bucketTimeout is the Patience of a bucket's cache. It is long, because the addresses of a
+	// storage provider change often.
 	bucketTimeout = 2 * time.Second
 	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five
 	// seconds each.
@@ -27,20 +28,24 @@ const (
 	maxAnswer = 64
 )
 
-// Entry is what is known about one name. It is stored, and travels between nodes, so its fields
-// keep their order.
+// Entry is what is known about one name. It is stored and sent between nodes, so the order of its
+// fields must not change.
 type Entry struct {
 	// Name is HOST:PORT. The addresses are IP:PORT.
 	Name string `max:"addr"`
-	// Answer is the last one of the name servers.
+	// Answer holds the addresses that the name servers gave last.
 	Answer []string `max:"addr"`
-	// Reached is where the name's owner has last proved its identity, or empty.
+	// Reached is the address at which the name's owner, the peer that the name stands for, last
+	// proved its identity. It may be empty.
 	Reached string `max:"addr"`
 }
 
-// Cache remembers where names have led, so that Dial and Listen work while the name servers are
-// dead or out of date. The zero value is ready for use. Its methods are safe for concurrent use. An
-// address with a literal IP is never looked up, and never replaced by another.
+// Cache remembers the addresses of names, so that Dial and Listen work while the name servers are
+// dead or out of date. It has three sources for a name, in order of preference: the name servers'
+// last answer, the address where the peer was last reached, and a hint from another node.
+//
+// The zero value is ready for use. Its methods are safe for concurrent use. An address with a
+// literal IP is never looked up, and never replaced by another.
 type Cache struct {
 	// Patience is the timeout of a look-up, after which Dial uses what it remembers. The default is
 	// 50 ms.
@@ -48,7 +53,7 @@ type Cache struct {
 	// Resolve replaces the function Resolve in tests.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
 
-	// keepsAnswers says that the last answer also outlasts a reply that its name does not exist.
+	// keepsAnswers keeps the last answer even after a reply that the name does not exist.
 	keepsAnswers bool
 
 	mu      sync.Mutex
@@ -57,12 +62,12 @@ type Cache struct {
 	queries sync.WaitGroup
 }
 
-// NewBucketCache returns a Cache for the servers of a bucket. They may not prove their identity,
-// and one name has many. So it does not depend on Reached: it keeps the last addresses that the
-// name servers gave, until they give others.
+// NewBucketCache returns a Cache for the servers of a storage bucket. Those servers may not prove
+// their identity, and one name has many of them, so this cache does not rely on Reached. It keeps
+// the last addresses that the name servers gave until they give others.
 func NewBucketCache() *Cache { return &Cache{Patience: bucketTimeout, keepsAnswers: true} }
 
-// record is an Entry with what is not stored. The Cache's mutex guards it.
+// record is an Entry with the state that is not stored. The Cache's mutex guards it.
 type record struct {
 	Entry
 	// hint is where another node reaches the name's owner, or empty.
@@ -85,7 +90,8 @@ func IsName(addr string) bool {
 	return host != "" && err != nil
 }
 
-// edit calls change with the record of name, under the mutex. It does nothing for a literal IP.
+// edit calls change with the record of name, under the mutex. It creates the record if needed, and
+// evicts others if the cache is full. It does nothing for a literal IP.
 func (cache *Cache) edit(name string, change func(*record)) {
 	if !IsName(name) {
 		return
@@ -96,10 +102,10 @@ func (cache *Cache) edit(name string, change func(*record)) {
 		cache.records = map[string]*record{}
 	}
 	if cache.records[name] == nil {
-		for other, p := range cache.records {
+		for other, rec := range cache.records {
 			if len(cache.records) < maxNames {
 				break
-			} else if p.query == nil {
+			} else if rec.query == nil {
 				delete(cache.records, other)
 			}
 		}
@@ -108,10 +114,10 @@ func (cache *Cache) edit(name string, change func(*record)) {
 	change(cache.records[name])
 }
 
-// Add replaces what the cache has of the entries' names.
+// Add stores the entries, replacing any with the same names.
 func (cache *Cache) Add(entries []Entry) {
 	for _, e := range entries {
-		cache.edit(e.Name, func(p *record) { p.Entry = e })
+		cache.edit(e.Name, func(rec *record) { rec.Entry = e })
 	}
 }
 
@@ -122,14 +128,14 @@ func (cache *Cache) Names() []string {
 	return slices.Sorted(maps.Keys(cache.records))
 }
 
-// Entries returns those of the names that have any address. The caller must not change
-// their slices.
+// Entries returns the entries of those names that have any address. The caller must not change the
+// entries' slices.
 func (cache *Cache) Entries(names ...string) (entries []Entry) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	for _, name := range names {
-		if p := cache.records[name]; p != nil && (len(p.Answer) > 0 || p.Reached != "") {
-			entries = append(entries, p.Entry)
+		if rec := cache.records[name]; rec != nil && (len(rec.Answer) > 0 || rec.Reached != "") {
+			entries = append(entries, rec.Entry)
 		}
 	}
 	return entries
@@ -138,12 +144,12 @@ func (cache *Cache) Entries(names ...string) (entries []Entry) {
 // Reached records that the owner of name has proved its identity at an address, whichever side has
 // dialled.
 func (cache *Cache) Reached(name string, at net.Addr) {
-	cache.edit(name, func(p *record) { p.Reached, p.hint = at.String(), "" })
+	cache.edit(name, func(rec *record) { rec.Reached, rec.hint = at.String(), "" })
 }
 
-// Hint adds the address at which somebody else reaches the owner of name. It replaces the
-// hint before.
-func (cache *Cache) Hint(name, at string) { cache.edit(name, func(p *record) { p.hint = at }) }
+// Hint records the address at which another node reaches the owner of name. It replaces the
+// previous hint.
+func (cache *Cache) Hint(name, at string) { cache.edit(name, func(rec *record) { rec.hint = at }) }
 
 // candidates returns the addresses to dial for name, best first. The first fromDNS of them are from
 // the name servers. Those come first so that a name can be moved away from a host that still runs.
@@ -156,46 +162,47 @@ func (cache *Cache) candidates(name string) (addrs []*net.UDPAddr, fromDNS int) 
 			}
 		}
 	}
-	cache.edit(name, func(p *record) {
-		if slices.Contains(p.Answer, p.Reached) {
-			add(p.Reached)
+	cache.edit(name, func(rec *record) {
+		if slices.Contains(rec.Answer, rec.Reached) {
+			add(rec.Reached)
 		}
-		add(p.Answer...)
+		add(rec.Answer...)
 		fromDNS = len(addrs)
-		add(p.Reached, p.hint)
+		add(rec.Reached, rec.hint)
 	})
 	return addrs, fromDNS
 }
 
 func contains(addrs []*net.UDPAddr, a *net.UDPAddr) bool {
-	return slices.ContainsFunc(addrs, func(cache *net.UDPAddr) bool {
-		return a.String() == cache.String()
+	return slices.ContainsFunc(addrs, func(other *net.UDPAddr) bool {
+		return a.String() == other.String()
 	})
 }
 
-// startLookUp returns the look-up of name that is under way, or begins one. It outlives its caller,
-// so a late answer serves the next dial.
+// startLookUp returns the look-up of name that is in progress, or begins one. The look-up outlives
+// its caller, so that a late answer serves the next dial.
 func (cache *Cache) startLookUp(local net.Addr, name string) (q *query) {
-	cache.edit(name, func(p *record) {
-		q = p.query
+	cache.edit(name, func(rec *record) {
+		q = rec.query
 		if q != nil {
 			return
 		}
-		q = (&query{done: make(chan struct{})})
+		q = &query{done: make(chan struct{})}
 		if cache.closed {
 			q.err = net.ErrClosed
 			close(q.done)
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), lookUpTimeout)
-		p.query, q.cancel = q, cancel
+		rec.query = q
+		q.cancel = cancel
 		cache.queries.Go(func() { cache.resolveName(ctx, q, local, name) })
 	})
 	return q
 }
 
-// resolveName carries out q. The last answer stays unless there is a new one, which may be that the
-// name does not exist.
+// resolveName carries out q. If the look-up fails, the last answer stays. A reply that the name
+// does not exist clears it, unless keepsAnswers is set.
 func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, name string) {
 	defer q.cancel()
 	defer close(q.done)
@@ -205,14 +212,15 @@ func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, n
 	}
 
 	addrs, err := resolve(ctx, local, name)
-	cache.edit(name, func(p *record) {
-		p.query, q.err = nil, err
+	cache.edit(name, func(rec *record) {
+		rec.query = nil
+		q.err = err
 		dns, ok := errors.AsType[*net.DNSError](err)
 		if err == nil || ok && dns.IsNotFound && !cache.keepsAnswers {
-			p.Answer = nil
+			rec.Answer = nil
 		}
 		for _, a := range addrs[:min(len(addrs), maxAnswer)] {
-			p.Answer = append(p.Answer, a.String())
+			rec.Answer = append(rec.Answer, a.String())
 		}
 	})
 }
@@ -237,9 +245,9 @@ func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
 func (cache *Cache) Close() {
 	cache.mu.Lock()
 	cache.closed = true
-	for _, p := range cache.records {
-		if p.query != nil {
-			p.query.cancel()
+	for _, rec := range cache.records {
+		if rec.query != nil {
+			rec.query.cancel()
 		}
 	}
 	cache.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// listenTimeout is how long Listen waits for a look-up if it remembers an address. A socket stays
-// where it is bound, so the second name server gets its turn.
+// listenTimeout is how long Listen waits for a look-up before it uses a remembered address. A
+// socket stays where it is bound, so the wait is long enough for the second name server to answer.
 const listenTimeout = 2 * nextServerAfter
 
 // errCachedAddress stands for any failure at an address that the name servers have not given. Such
@@ -19,9 +19,9 @@ const listenTimeout = 2 * nextServerAfter
 // name's owner.
 var errCachedAddress = &net.OpError{Op: "dial", Err: errors.New("no connection at the last known address")}
 
-// Dial is Race for the addresses of HOST:PORT, from a socket that is bound to local. It looks the
-// name up each time, but meanwhile dials the addresses that cache remembers. If the answer brings
-// another address, it begins again with that.
+// Dial connects to HOST:PORT from a socket that is bound to local, by racing its addresses as Race
+// does. It looks the name up each time, but if that is slow, it dials the addresses that cache
+// remembers meanwhile. If the answer brings a new address, it starts again with that answer.
 func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	dial func(context.Context, *net.UDPAddr) (C, error), discard func(C),
 ) (c C, err error) {
@@ -33,8 +33,9 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 		return Race(ctx, addrs, dial, discard)
 	}
 
-	q := cache.startLookUp(local, addr)
-	q.wait(ctx, cache.Patience)
+	// Give the look-up a short time, and then go on with the addresses that are known.
+	lookup := cache.startLookUp(local, addr)
+	lookup.wait(ctx, cache.Patience)
 	addrs, fromDNS := cache.candidates(addr)
 	hasMoved := func() bool {
 		now, n := cache.candidates(addr)
@@ -42,10 +43,11 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 			return !contains(addrs, a)
 		})
 	}
+	// Dial those addresses, but stop as soon as the look-up brings a new one.
 	early, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		if q.wait(early, lookUpTimeout) && hasMoved() {
+		if lookup.wait(early, lookUpTimeout) && hasMoved() {
 			cancel()
 		}
 	})
@@ -56,7 +58,8 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 		return c, err
 	}
 
-	ended := q.wait(ctx, lookUpTimeout)
+	// That has failed. Wait for the look-up, and dial again if it has a new address.
+	ended := lookup.wait(ctx, lookUpTimeout)
 	switch {
 	case hasMoved():
 		addrs, fromDNS = cache.candidates(addr)
@@ -64,7 +67,7 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	case fromDNS > 0:
 		return c, err
 	case ended:
-		return c, cmp.Or(q.err, err)
+		return c, cmp.Or(lookup.err, err)
 	}
 	return c, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 }
@@ -86,7 +89,7 @@ func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, fromDNS int,
 }
 
 // Listen calls listen, such as net.Listen, with the first address of HOST:PORT. If the name servers
-// give none in time, it tries the address at which the last call has listened.
+// give none in time, it tries the address at which the last call listened.
 func Listen[L any](
 	ctx context.Context,
 	cache *Cache,

@@ -22,9 +22,9 @@ const (
 
 var errSkipped = errors.New("this name server is being asked already")
 
-// lookUp asks the system's resolver. While that is silent, it also asks the second and the third
-// name server. Only the system's resolver can make it fail, because that may know more sources
-// than DNS.
+// lookUp asks the system's resolver for the addresses of host. While that resolver is silent, it
+// also asks the second and the third name server, and returns the first success. Only the system's
+// resolver can make lookUp fail, because it may know more sources than DNS.
 func lookUp(ctx context.Context, family, host string) ([]netip.Addr, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -52,8 +52,8 @@ func lookUp(ctx context.Context, family, host string) ([]netip.Addr, error) {
 	return ips, err
 }
 
-// skipping returns a resolver that fails at once at the first n name servers that it tries, and so
-// goes on to the next.
+// skipping returns a resolver that fails immediately at the first n name servers that it tries, and
+// so goes on to the next one.
 func skipping(system *net.Resolver, n int) *net.Resolver {
 	var mu sync.Mutex
 	var skipped []string

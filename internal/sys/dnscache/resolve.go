@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// headStart is how long one address is dialled before the next one is too (RFC 8305).
+// headStart is how long one address is dialled before the next one is dialled too (RFC 8305).
 const headStart = 250 * time.Millisecond
 
 // Resolve returns the addresses of HOST:PORT for a socket that is bound to local; at least one, or
@@ -42,8 +42,8 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 		}
 	}
 
-	slices.SortStableFunc(ips, func(a, cache netip.Addr) int {
-		return a.Unmap().BitLen() - cache.Unmap().BitLen()
+	slices.SortStableFunc(ips, func(a, b netip.Addr) int {
+		return a.Unmap().BitLen() - b.Unmap().BitLen()
 	})
 	var addrs []*net.UDPAddr
 	for _, ip := range ips {
@@ -52,7 +52,8 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 	return addrs, nil
 }
 
-// family names the addresses that a socket can reach.
+// family returns the network, "ip", "ip4" or "ip6", whose addresses a socket bound to local
+// can reach.
 func family(local net.Addr) string {
 	udp, ok := local.(*net.UDPAddr)
 	switch {
@@ -64,9 +65,10 @@ func family(local net.Addr) string {
 	return "ip6"
 }
 
-// Race dials addrs, which must not be empty, and returns the first connection made. Later ones go
-// to discard. An attempt begins when another fails or has had its head start, and all begin in the
-// first half of ctx's time. All have ended when Race returns.
+// Race dials addrs, which must not be empty, and returns the first connection made. Later
+// connections are passed to discard. Each attempt begins when an earlier one fails or has had its
+// head start, and all begin in the first half of ctx's time. All attempts have ended when Race
+// returns. If all fail, it prefers an error that came from a peer.
 func Race[C any](
 	ctx context.Context,
 	addrs []*net.UDPAddr,
@@ -84,6 +86,7 @@ func Race[C any](
 	errs := make([]error, len(addrs))
 	ended := make(chan int)
 	winner, begun := -1, 0
+	// Loop while an attempt is running, or none has won and addresses remain.
 	for done := 0; done < begun || winner < 0 && begun < len(addrs); {
 		var next <-chan time.Time
 		if i := begun; winner < 0 && i < len(addrs) {
@@ -91,7 +94,8 @@ func Race[C any](
 				conns[i], errs[i] = dial(ctx, addrs[i])
 				ended <- i
 			}()
-			begun, next = i+1, time.After(gap)
+			begun++
+			next = time.After(gap)
 		}
 
 		select {
@@ -113,7 +117,7 @@ func Race[C any](
 	return conns[winner], errs[winner]
 }
 
-// answered reports whether err came from the other side. That explains more than silence or a
+// answered reports whether err came from the peer. Such an error explains more than a timeout or a
 // missing route.
 func answered(err error) bool {
 	var failure net.Error

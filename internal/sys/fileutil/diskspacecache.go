@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// No disk writes plentyBytes within cacheTime.
+// An answer may be reused for cacheTime if it is at least plentyBytes above the reserve. No disk
+// can write that much in that time.
 const (
 	plentyBytes = 1 << 30
 	cacheTime   = 10 * time.Millisecond

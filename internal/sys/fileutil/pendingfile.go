@@ -8,13 +8,13 @@ import (
 	"path/filepath"
 )
 
-// pendingSuffix names the program, because the directory is the user's and CreatePending removes a
-// file with this suffix. It is not random, so that saves which are killed again and again do not
-// fill the disk.
+// pendingSuffix ends the temporary name of a PendingFile. It names the program, because
+// CreatePending removes a file with this suffix from a directory that belongs to the user. It is
+// not random, so that repeatedly killed saves do not fill the disk.
 const pendingSuffix = ".flotilla-partial"
 
-// PendingFile is a file of any size that gets its name when it is whole. Until Commit it is
-// PATH.flotilla-partial, which the next CreatePending removes.
+// PendingFile is a file of any size that gets its final name only when it is complete. Until Commit
+// it is PATH.flotilla-partial, which the next CreatePending for that path removes.
 type PendingFile struct {
 	*os.File
 	path           string
@@ -86,7 +86,7 @@ func (f *PendingFile) publish() error {
 	if err := os.Link(f.tmp(), f.path); err != nil {
 		return err
 	}
-	_ = os.Remove(f.tmp()) // else the next CreatePending does
+	_ = os.Remove(f.tmp()) // if this fails, the next CreatePending removes it
 	return SyncDir(filepath.Dir(f.path))
 }
 

@@ -23,17 +23,22 @@ func CheckSecret(info fs.FileInfo) error {
 	return check(info.Mode().Perm(), ownerOf(info), account{os.Geteuid(), os.Getegid()}, groups)
 }
 
+// check is CheckSecret for a file of the given mode and owner. self and groups describe this
+// process.
 func check(mode fs.FileMode, file, self account, groups []int) error {
 	member := file.group == self.group || slices.Contains(groups, file.group)
-	if mode&0o047 == 0o040 && member && os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+	groupReads := mode&0o040 != 0
+	othersHaveAccess := mode&0o007 != 0
+	if groupReads && !othersHaveAccess && member && os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
 		return nil
 	}
-	if mode&0o027 != 0 {
+	groupWrites := mode&0o020 != 0
+	if groupWrites || othersHaveAccess {
 		return fmt.Errorf("mode %04o", mode)
 	}
 	granted := file.user == 0 && (file.group == 0 || member)
 	private := file.group == self.group && self.group == self.user
-	if mode&0o040 != 0 && !granted && !private {
+	if groupReads && !granted && !private {
 		return fmt.Errorf("mode %04o with group %d", mode, file.group)
 	}
 	return nil

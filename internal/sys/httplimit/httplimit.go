@@ -19,8 +19,8 @@ const (
 	// grace is how long a connection may wait for its client before it can lose its slot. Health
 	// checks often wait one second.
 	grace = 500 * time.Millisecond
-	// timeout is how long a new connection waits for a slot before it is closed. It looks for one
-	// every retry.
+	// timeout is how long a new connection waits for a slot before it is closed. retry is the pause
+	// between its attempts.
 	timeout = 2 * time.Second
 	retry   = 5 * time.Millisecond
 )
@@ -28,6 +28,7 @@ const (
 // connKey finds the connection in a request's context.
 type connKey struct{}
 
+// limiter gives each admitted connection one of limit slots.
 type limiter struct {
 	limit int
 	mu    sync.Mutex
@@ -35,11 +36,11 @@ type limiter struct {
 }
 
 type admitted struct {
-	// since is when the connection began to wait for a whole request. It is zero while one is
-	// worked on.
+	// since is when the connection began to wait for its client to send a whole request. It is zero
+	// while a request is being handled.
 	since time.Time
-	// cancel ends its request. While a body is unread, the server does not notice that the
-	// connection was closed.
+	// cancel ends the connection's request. Closing the connection is not enough, because the
+	// server does not notice that while a body is unread.
 	cancel context.CancelFunc
 }
 
@@ -52,7 +53,8 @@ func Apply(s *http.Server, limit int) {
 	s.ConnState = l.changed
 }
 
-// admit runs in the server's accept loop, so further connections wait in the kernel meanwhile.
+// admit waits for a slot for c, and closes c if none becomes free. It runs in the server's accept
+// loop, so further connections wait in the kernel meanwhile.
 func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	for began := time.Now(); !l.takeSlot(c, cancel); {
@@ -121,14 +123,15 @@ func (l *limiter) setWaiting(c net.Conn, since time.Time) (full bool) {
 	return len(l.conns) >= l.limit
 }
 
-// watch protects a connection from the end of its request's body until next returns.
+// watch wraps next so that a connection counts as busy, and keeps its slot, from the end of its
+// request's body until next returns.
 func (l *limiter) watch(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, _ := r.Context().Value(connKey{}).(net.Conn)
 		var since time.Time
 		if r.ContentLength != 0 {
 			since = time.Now()
-			// a copy, because the server inspects the original's body
+			// Copy the request, because the server inspects the original's body.
 			r = r.WithContext(r.Context())
 			r.Body = &body{r.Body, func() { l.setWaiting(c, time.Time{}) }}
 		}
@@ -140,7 +143,7 @@ func (l *limiter) watch(next http.Handler) http.Handler {
 	})
 }
 
-// body calls ended when it has been read whole.
+// body calls ended when it has been read to its end.
 type body struct {
 	io.ReadCloser
 	ended func()

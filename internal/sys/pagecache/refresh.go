@@ -9,11 +9,12 @@ import (
 	"syscall"
 )
 
-// RefreshFile is Refresh for the first size bytes of the file at path, which may be in use. A file
-// that is gone is no error.
+// RefreshFile repairs the first size bytes of the file at path from the page cache, chunk by chunk,
+// as Refresh does. The file may be in use. It is not an error if the file is gone.
 //
-// exclude, if not nil, keeps the file's writers out until release is called. That is needed only
-// for a chunk that seems to differ. wait is called with the size of each chunk, and may sleep.
+// exclude, if not nil, keeps the file's writers out until release is called. It is called only for
+// a chunk that seems to differ. wait is called with the size of each chunk, and may sleep to limit
+// the rate.
 func RefreshFile(
 	path string,
 	size int64,
@@ -60,16 +61,16 @@ func RefreshFile(
 }
 
 // Refresh compares n bytes on the disk with the page cache. Where they differ, or the disk cannot
-// read them, it writes the cached bytes again and reads them back. The caller has verified the
-// cached bytes by their checksums, and nobody writes them meanwhile.
+// read them, it writes the cached bytes again and reads them back. The caller must have verified
+// the cached bytes by their checksums, and must keep writers out meanwhile.
 func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) {
 	cached := make([]byte, n)
 	if differs, err := r.differs(cached, offset); !differs {
 		return false, err
 	}
 
-	// A sync through the owner's descriptor could take a write error away from the owner's
-	// next sync.
+	// Write through a separate descriptor. A write error is reported only once to each descriptor,
+	// so a sync through the owner's could hide one from the owner's next sync.
 	file, err := r.checkSameFile(os.OpenFile(r.path, os.O_WRONLY, 0))
 	if errors.Is(err, errReplaced) {
 		return false, nil
@@ -82,7 +83,8 @@ func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) 
 		block := cached[:min(end-at, blockBytes-at%blockBytes)]
 		differs, err := r.differs(block, at)
 		if differs {
-			rewritten, err = true, r.rewrite(file, block, at)
+			rewritten = true
+			err = r.rewrite(file, block, at)
 		}
 		if err != nil {
 			return rewritten, err

@@ -18,12 +18,13 @@ const (
 // errReplaced says that the path no longer names the file.
 var errReplaced = errors.New("the file was replaced or removed")
 
-// UncachedReader reads a file past the page cache, and neither fills nor empties that. Each read
-// waits for the disk, so callers read large chunks. It holds no descriptor between reads, and is
-// not safe for concurrent use.
+// UncachedReader reads a file with direct I/O, which neither uses nor changes the page cache. Each
+// read waits for the disk, so callers should read large chunks. It holds no descriptor of its own
+// between reads, and is not safe for concurrent use.
 //
-// If the file system has no direct I/O, or the file has lost its name, the reader asks the system
-// to drop its cached pages instead. The system keeps those that are mapped or not yet written.
+// If the file system has no direct I/O, or the path no longer names the file, the reader asks the
+// system to drop the cached pages, and then reads normally. The system keeps pages that are mapped
+// or not yet written.
 type UncachedReader struct {
 	file   *os.File
 	path   string
@@ -46,8 +47,8 @@ func (r *UncachedReader) ReadAt(b []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// evict asks the system to drop a range from the page cache. It would keep a huge page that the
-// range covers only in part.
+// evict asks the system to drop a range from the page cache. It widens the range to whole huge
+// pages, because the system keeps a huge page that is covered only in part.
 func (r *UncachedReader) evict(offset int64, n int) {
 	const huge = 2 << 20
 	from := offset / huge * huge
@@ -59,6 +60,7 @@ func unavailable(err error) bool {
 	return errors.Is(err, errReplaced) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported)
 }
 
+// readDirect fills b by direct I/O, which must read whole blocks into aligned memory.
 func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) {
 	direct, err := r.checkSameFile(openDirect(r.path))
 	if err != nil {
@@ -70,7 +72,7 @@ func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) 
 		at := offset + int64(done)
 		skip := int(at % blockBytes)
 		blocks := r.aligned(min(skip+len(b)-done, chunkBytes))
-		// ReadAt would follow a short read with one that is not aligned, so this takes two calls.
+		// Use Seek and Read, because ReadAt would follow a short read with an unaligned one.
 		if _, err := direct.Seek(at-int64(skip), io.SeekStart); err != nil {
 			return done, err
 		}
@@ -86,7 +88,8 @@ func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) 
 	return done, nil
 }
 
-// checkSameFile passes on the result of opening r.path, if that is the reader's file.
+// checkSameFile takes the result of opening r.path, and returns it if it is the reader's file.
+// Otherwise it returns errReplaced or another error.
 func (r *UncachedReader) checkSameFile(opened *os.File, err error) (*os.File, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, errReplaced
@@ -110,6 +113,7 @@ func (r *UncachedReader) aligned(n int) []byte {
 	n = (n + blockBytes - 1) / blockBytes * blockBytes
 	if len(r.buffer) < n {
 		b := make([]byte, n+blockBytes)
+		// Skip to the first address that is a multiple of blockBytes.
 		r.buffer = b[-uintptr(unsafe.Pointer(&b[0]))%blockBytes:]
 	}
 	return r.buffer[:n]

@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// start must not use the flags that wait: they would take a write error away from the next sync.
-func start(f *os.File, offset, length int64) {
+// startWriteback starts writing a range to the disk, without waiting. It must not use the flags
+// that wait, because those would consume a write error that the next sync has to report.
+func startWriteback(f *os.File, offset, length int64) {
 	advise(f, func(fd int) error {
 		return unix.SyncFileRange(fd, offset, length, unix.SYNC_FILE_RANGE_WRITE)
 	})

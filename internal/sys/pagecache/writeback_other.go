@@ -4,8 +4,8 @@ package pagecache
 
 import "os"
 
-// start leaves all to the next sync.
-func start(*os.File, int64, int64) {}
+// startWriteback does nothing here, and leaves the writing to the next sync.
+func startWriteback(*os.File, int64, int64) {}
 
 // Evict leaves the page cache to the system.
 func Evict(*os.File, int64, int64) {}

@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// cgroups returns the directories whose limits for a controller bind this process: those of its
-// cgroup and of all above it. Some may not exist. A container often sees its own cgroup as the top
-// one, under a path that names the host's.
+// cgroups returns the directories of the cgroups whose limits, for one controller, apply to this
+// process: its own cgroup and all ancestors. Some directories may not exist, because a container
+// often sees its own cgroup mounted as the top one, while its path is still the host's.
 func cgroups(root fs.FS, controller string) (dirs []string) {
 	for line := range strings.Lines(read(root, "proc/self/cgroup")) {
+		// A line is ID:CONTROLLERS:PATH.
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(fields) < 3 {
 			continue

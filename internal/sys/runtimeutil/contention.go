@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// mutexFraction has one in that many waits for a lock sampled.
+	// One in mutexFraction waits for a lock is sampled.
 	mutexFraction = 10
-	// blockRate has one wait sampled for so much time spent blocked.
+	// One blocking event is sampled for each blockRate of time spent blocked.
 	blockRate = 10 * time.Millisecond
 )
 
@@ -29,8 +29,8 @@ func SampleMutexes() (stop func()) {
 }
 
 // SampleBlocks fills the block profile until stop is called. The runtime does not expose its rate.
-// So if the profile has samples before the first call, the program is taken to have set a rate of
-// its own, which stays.
+// So if the profile already has samples at the first call, SampleBlocks assumes that the program
+// has set its own rate, and leaves it alone.
 func SampleBlocks() (stop func()) {
 	if programSamplesBlocks() {
 		return func() {}
@@ -53,6 +53,8 @@ type sampler struct {
 	off        func()
 }
 
+// join begins a recording, and leave ends it. The first recording calls on, and the last to leave
+// calls the function that on returned.
 func (s *sampler) join(on func() (off func())) (leave func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

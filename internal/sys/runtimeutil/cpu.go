@@ -13,56 +13,59 @@ import (
 // CPU measures whether the CPUs are saturated. It is for one goroutine at a time.
 type CPU struct {
 	root fs.FS
-	// quotas are the files cpu.stat of the cgroups that bound the process's processor time.
+	// quotas are the directories of the cgroups that limit the process's processor time.
 	quotas []string
 	last   reading
 }
 
-// reading has counters that only rise.
+// reading is one sample of counters that only rise.
 type reading struct {
 	at        time.Time
 	own       time.Duration // processor time of this process
-	idle      time.Duration // of all processors of the machine; negative if it is unknown
+	idle      time.Duration // idle time of all the machine's processors; negative if unknown
 	throttled int64         // times that a cgroup has stopped the process
 }
 
 // NewCPU begins to measure.
 func NewCPU() *CPU {
-	p := &CPU{root: os.DirFS("/")}
-	p.quotas = slices.DeleteFunc(cgroups(p.root, "cpu"), func(dir string) bool {
-		quota, _, _ := strings.Cut(read(p.root, dir+"/cpu.max")+read(p.root, dir+"/cpu.cfs_quota_us"), " ")
+	c := &CPU{root: os.DirFS("/")}
+	c.quotas = slices.DeleteFunc(cgroups(c.root, "cpu"), func(dir string) bool {
+		// Only one of the two files exists, depending on the version of cgroups.
+		quota, _, _ := strings.Cut(read(c.root, dir+"/cpu.max")+read(c.root, dir+"/cpu.cfs_quota_us"), " ")
 		return number(quota) <= 0
 	})
-	p.last = p.read()
-	return p
+	c.last = c.read()
+	return c
 }
 
 // Saturated reports whether, since the last call, the machine had almost no idle CPU, or this
-// process has used up those that it may use.
-func (p *CPU) Saturated() bool {
-	before := p.last
-	p.last = p.read()
-	return saturated(before, p.last, runtime.GOMAXPROCS(0))
+// process has used up the CPU that it may use.
+func (c *CPU) Saturated() bool {
+	before := c.last
+	c.last = c.read()
+	return saturated(before, c.last, runtime.GOMAXPROCS(0))
 }
 
-// saturated requires half an idle processor, or a quarter of the only one. With less, work waits
-// for a processor much of the time.
+// saturated reports whether the process was throttled between two readings, or it or the machine
+// had less than half a processor to spare (a quarter, if there is only one). With less than that,
+// work waits for a processor much of the time.
 func saturated(before, now reading, processors int) bool {
 	passed := now.at.Sub(before.at)
 	minIdle := passed * time.Duration(min(processors, 2)) / 4
-	return now.throttled > before.throttled ||
-		passed*time.Duration(processors)-(now.own-before.own) < minIdle ||
-		now.idle >= 0 && now.idle-before.idle < minIdle
+	throttled := now.throttled > before.throttled
+	processBusy := passed*time.Duration(processors)-(now.own-before.own) < minIdle
+	machineBusy := now.idle >= 0 && now.idle-before.idle < minIdle
+	return throttled || processBusy || machineBusy
 }
 
-func (p *CPU) read() reading {
-	r := reading{at: time.Now(), idle: idleTime(p.root)}
+func (c *CPU) read() reading {
+	r := reading{at: time.Now(), idle: idleTime(c.root)}
 	var usage syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &usage) == nil {
 		r.own = time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 	}
-	for _, dir := range p.quotas {
-		_, rest, _ := strings.Cut(read(p.root, dir+"/cpu.stat"), "nr_throttled ")
+	for _, dir := range c.quotas {
+		_, rest, _ := strings.Cut(read(c.root, dir+"/cpu.stat"), "nr_throttled ")
 		count, _, _ := strings.Cut(rest, "\n")
 		r.throttled += number(count)
 	}

@@ -20,7 +20,7 @@ func (a *sockaddr) ipv4() []byte  { return a[4:8] }
 func (a *sockaddr) ipv6() []byte  { return a[8:24] }
 func (a *sockaddr) scope() []byte { return a[24:] }
 
-// header describes one datagram to the kernel. It points buffer at data.
+// header returns the msghdr that describes one datagram to the kernel. It points buffer at data.
 func header(peer *sockaddr, buffer *unix.Iovec, data, oob []byte) unix.Msghdr {
 	buffer.Base = unsafe.SliceData(data)
 	buffer.SetLen(len(data))
@@ -58,15 +58,18 @@ func (c *Conn) encode(a *sockaddr, to *net.UDPAddr) error {
 	return nil
 }
 
-// decode returns a copy of a, in one allocation.
+// decode converts a to a net.UDPAddr. The result holds its own copy of the address bytes, in a
+// single allocation.
 func (c *Conn) decode(a *sockaddr) *net.UDPAddr {
 	from := &struct {
 		net.UDPAddr
 		raw sockaddr
 	}{raw: *a}
-	from.IP, from.Port = from.raw.ipv4(), int(binary.BigEndian.Uint16(a.port()))
+	from.IP = from.raw.ipv4()
+	from.Port = int(binary.BigEndian.Uint16(a.port()))
 	if c.family == unix.AF_INET6 {
-		from.IP, from.Zone = from.raw.ipv6(), c.zones.name(int(binary.NativeEndian.Uint32(a.scope())))
+		from.IP = from.raw.ipv6()
+		from.Zone = c.zones.name(int(binary.NativeEndian.Uint32(a.scope())))
 	}
 	return &from.UDPAddr
 }

@@ -13,18 +13,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Conn is a net.PacketConn with the further methods that QUIC uses of a *net.UDPConn. It is safe
-// for concurrent use.
+// Conn is a net.PacketConn with the further methods of *net.UDPConn that QUIC uses. It is safe for
+// concurrent use.
+//
+// To avoid needless wake-ups (see the package comment), the socket is not in Go's poller. It is in
+// a private epoll instance that asks only for input, and Go's poller watches that instance.
 type Conn struct {
 	local  net.Addr
 	family int
-	// socket is in blocking mode, which keeps it out of Go's poller, so each call passes
+	// socket is in blocking mode, which keeps it out of Go's poller. Each call therefore passes
 	// MSG_DONTWAIT.
 	socket descriptor
 	// calls is read-locked during each use of socket. Close waits on it, because os.File.Close does
 	// not wait for a blocking file.
 	calls sync.RWMutex
-	// epollFile is the epoll instance. It has the read deadline.
+	// epollFile is the epoll instance. Reads wait on it, so it holds the read deadline.
 	epollFile descriptor
 
 	reader        reader
@@ -33,8 +36,8 @@ type Conn struct {
 	closed        atomic.Bool
 }
 
-// descriptor is a file whose number stays valid during a call of raw, even if it is closed
-// meanwhile.
+// descriptor is a file whose number stays valid during a call through raw, even if the file is
+// closed meanwhile.
 type descriptor struct {
 	file *os.File
 	raw  syscall.RawConn
@@ -65,7 +68,8 @@ func Listen(network, addr string) (net.PacketConn, error) {
 	return c, nil
 }
 
-// takeOver gives c a duplicate of udp's descriptor. If it returns false, udp is unchanged.
+// takeOver gives c a duplicate of udp's descriptor, and adds it to a new epoll instance. If it
+// returns false, udp is unchanged.
 func (c *Conn) takeOver(udp *net.UDPConn) (ok bool) {
 	raw, err := udp.SyscallConn()
 	if err != nil {
@@ -79,7 +83,7 @@ func (c *Conn) takeOver(udp *net.UDPConn) (ok bool) {
 
 	err = unix.SetNonblock(epoll, true)
 	c.epollFile = newDescriptor(epoll, "epoll")
-	// only a file in Go's poller has deadlines
+	// Only a file in Go's poller has deadlines, so this tests whether the poller took the instance.
 	if err != nil || c.SetReadDeadline(time.Time{}) != nil {
 		return false
 	}
@@ -94,7 +98,8 @@ func (c *Conn) takeOver(udp *net.UDPConn) (ok bool) {
 		ok = err == nil &&
 			unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &input) == nil &&
 			unix.SetNonblock(fd, false) == nil
-		c.socket, c.reader.socket = newDescriptor(fd, "udp"), uintptr(fd)
+		c.socket = newDescriptor(fd, "udp")
+		c.reader.socket = uintptr(fd)
 		c.socket.raw = awaitedConn{c.socket.raw, &c.calls}
 	})
 	return ok
@@ -106,7 +111,7 @@ func (c *Conn) Close() error {
 		return c.failure("close", nil, net.ErrClosed)
 	}
 	err := cmp.Or(c.epollFile.file.Close(), c.socket.file.Close())
-	c.calls.Lock() // the last call under way closes the descriptor
+	c.calls.Lock() // wait for running calls; the last one closes the descriptor
 	defer c.calls.Unlock()
 	return c.failure("close", nil, err)
 }
@@ -159,7 +164,8 @@ func (c *Conn) setOption(option, value int) error {
 	return c.failure("set", nil, cmp.Or(err, os.NewSyscallError("setsockopt", refused)))
 }
 
-// failure wraps err, which may be nil, as package net would. QUIC tells errors apart by that form.
+// failure wraps err, which may be nil, as package net would. QUIC relies on that form to tell
+// errors apart.
 func (c *Conn) failure(op string, peer net.Addr, err error) error {
 	if err == nil {
 		return nil

@@ -14,7 +14,7 @@ import (
 // maxBatch is the most datagrams that one read returns. QUIC asks for this many.
 const maxBatch = 8
 
-// reader has the arguments and results of the read under way, so that a read need not
+// reader holds the arguments and results of the current read, so that a read need not
 // allocate them.
 type reader struct {
 	mu      sync.Mutex
@@ -28,8 +28,8 @@ type reader struct {
 	socket             uintptr
 	wanted, flags, got int
 	err                error
-	// drained says that the last read left the socket empty. The epoll instance then has an event
-	// for whatever has come since.
+	// drained says that the last read left the socket empty. Any datagram that has arrived since
+	// has then produced an event in the epoll instance.
 	drained bool
 }
 
@@ -55,13 +55,17 @@ func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	}
 	for i := range r.got {
 		m, h := &ms[i], &r.headers[i]
-		m.N, m.NN, m.Flags, m.Addr = int(h.length), int(h.Controllen), int(h.Flags), c.decode(&r.senders[i])
+		m.N = int(h.length)
+		m.NN = int(h.Controllen)
+		m.Flags = int(h.Flags)
+		m.Addr = c.decode(&r.senders[i])
 	}
 	return r.got, nil
 }
 
-// tryRead returns false if the reader must wait. It does so only after the epoll instance has had
-// no event, since an instance that still has one need not announce the next.
+// tryRead reads a batch with recvmmsg, or returns false if the reader must wait for Go's poller. It
+// returns false only after it has found the epoll instance without an event, because an instance
+// that still holds one need not wake the poller for the next.
 func (c *Conn) tryRead(epoll uintptr) bool {
 	r := &c.reader
 	for {
@@ -81,7 +85,9 @@ func (c *Conn) tryRead(epoll uintptr) bool {
 		)
 		switch errno {
 		case 0:
-			r.got, r.err, r.drained = int(n), nil, int(n) < r.wanted
+			r.got = int(n)
+			r.err = nil
+			r.drained = int(n) < r.wanted
 			return true
 		case unix.EAGAIN, unix.EINTR:
 			r.drained = errno == unix.EAGAIN
@@ -93,14 +99,15 @@ func (c *Conn) tryRead(epoll uintptr) bool {
 	}
 }
 
-// takeEvent reports whether the socket may have something new. It does not wait.
+// takeEvent removes the epoll instance's event, and reports whether there was one, that is, whether
+// the socket may have new datagrams. It does not wait.
 func takeEvent(epoll uintptr) bool {
 	var event unix.EpollEvent
 	n, _, _ := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, epoll, uintptr(unsafe.Pointer(&event)), 1, 0, 0, 0)
 	return n != 0
 }
 
-// ReadMsgUDP is that of *net.UDPConn.
+// ReadMsgUDP behaves like the method of *net.UDPConn.
 func (c *Conn) ReadMsgUDP(b, oob []byte) (n, oobn, flags int, from *net.UDPAddr, err error) {
 	ms := []ipv4.Message{{Buffers: [][]byte{b}, OOB: oob}}
 	_, err = c.ReadBatch(ms, 0)

@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fullPollMillis is how often a write that waits for space in the send buffer looks for Close and
+// fullPollMillis is how often a write that waits for space in the send buffer checks for Close and
 // for its deadline.
 const fullPollMillis = 10
 
-// write has the arguments and the result of one sendmsg. Writes do not exclude each other.
+// write holds the arguments and the result of one sendmsg. Writes may run concurrently, so each
+// takes its own from a pool.
 type write struct {
-	try    func(socket uintptr) // send
+	try    func(socket uintptr) // the method send, bound once to save an allocation
 	header unix.Msghdr
 	buffer unix.Iovec
 	to     sockaddr
@@ -29,7 +30,7 @@ var writes = sync.Pool{New: func() any {
 	return w
 }}
 
-// WriteMsgUDP is that of *net.UDPConn. It waits while the send buffer is full.
+// WriteMsgUDP behaves like the method of *net.UDPConn. It waits while the send buffer is full.
 func (c *Conn) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
 	w := writes.Get().(*write)
 	defer writes.Put(w)
@@ -41,6 +42,7 @@ func (c *Conn) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err err
 		err = c.socket.raw.Control(w.try)
 		switch {
 		case err != nil, w.errno == unix.EAGAIN, w.errno == unix.EINTR:
+		// The loop ends on err, and otherwise tries again.
 		case w.errno == 0:
 			return len(b), len(oob), nil
 		default:
@@ -50,12 +52,12 @@ func (c *Conn) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err err
 	return 0, 0, c.failure("write", to, err)
 }
 
-// send offers the datagram once. If there is no space, it waits a while for some, in a call that
-// the runtime knows of.
+// send tries once to send the datagram. If the send buffer is full, it waits briefly for space, in
+// an ordinary system call so that the runtime knows that it blocks.
 func (w *write) send(socket uintptr) {
 	_, _, w.errno = unix.RawSyscall(unix.SYS_SENDMSG, socket, uintptr(unsafe.Pointer(&w.header)), unix.MSG_DONTWAIT)
 	if w.errno == unix.EAGAIN {
-		// the next try shows it
+		// Ignore the result. The next attempt shows whether there is space.
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(socket), Events: unix.POLLOUT}}, fullPollMillis)
 	}
 }

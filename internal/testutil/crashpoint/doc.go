@@ -5,7 +5,7 @@
 // names. Without the tag, Here compiles to nothing.
 package crashpoint
 
-// Point names a step.
+// Point names a step. The comment of each constant describes the state that a crash there leaves.
 type Point string
 
 // The steps of receiving and installing a snapshot; see snapshotstream/DESIGN.md.
@@ -32,8 +32,8 @@ const (
 	JournalFed Point = "journal-fed"
 )
 
-// The steps of writing a keyspace's file; see package mvcc. A sweep passes those of a flush too,
-// and a first flush those of a rewrite.
+// The steps of writing a keyspace's file; see package mvcc. A sweep also passes the points of a
+// flush, and the first flush also passes those of a rewrite.
 const (
 	FlushMerged Point = "flush-merged" // the new nodes are written, but not synced
 	FlushHeader Point = "flush-header" // the header is written, but not synced
@@ -139,7 +139,7 @@ func Install() []Point {
 // Variable is the environment variable that names the point to crash at.
 const Variable = "FLOTILLA_CRASH_AT"
 
-// FileVariable is the environment variable that names a file. At each SIGUSR1 the file's content
-// becomes the point to crash at. So a test can choose the point when the node has run for a while,
-// and leads.
+// FileVariable is the environment variable that names a file. At each SIGUSR1, the file's content
+// becomes the point to crash at. A test can thus choose the point after the node has run for a
+// while and become leader.
 const FileVariable = "FLOTILLA_CRASH_FILE"

@@ -13,7 +13,8 @@ import (
 
 const imageBytes = 32 << 20
 
-// Disk is ext4 in an image file.
+// Disk is an ext4 file system in an image file, mounted through a loop device. Changing the image
+// changes the disk without touching the files' page cache.
 type Disk struct {
 	// Dir is the root of the file system.
 	Dir   string
@@ -65,6 +66,7 @@ func (d *Disk) read() []byte {
 	return b
 }
 
+// keep takes the result of opening a file, and keeps the file open until the test ends.
 func (d *Disk) keep(f *os.File, err error) *os.File {
 	d.must(err)
 	d.t.Cleanup(func() { _ = f.Close() })

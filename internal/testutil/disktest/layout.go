@@ -8,15 +8,22 @@ import (
 	"slices"
 )
 
+// A keyspace's file begins with two headers, of which the one with the higher commit number is
+// current. That header refers to the root of a B-tree. See docs/internals/format.md.
 const (
 	headerBytes = 4096
-	noteAt      = 43
+
+	// Offsets within a header.
+	commitAt     = 9
+	rootAt       = 17
+	noteLengthAt = 41
+	noteAt       = 43
 )
 
-// Span is the bytes of a file from From on and below To.
+// Span is the range of bytes [From, To) in a file.
 type Span struct{ From, To int }
 
-// Of returns those bytes.
+// Of returns the span's bytes in file.
 func (s Span) Of(file []byte) []byte { return file[s.From:s.To] }
 
 // Layout says where the parts of a file's last commit are.
@@ -32,17 +39,22 @@ type Layout struct {
 // ReadLayout returns the layout of an intact file.
 func ReadLayout(file []byte) *Layout {
 	at := 0
-	if binary.BigEndian.Uint64(file[headerBytes+9:]) > binary.BigEndian.Uint64(file[9:]) {
+	if binary.BigEndian.Uint64(file[headerBytes+commitAt:]) > binary.BigEndian.Uint64(file[commitAt:]) {
 		at = headerBytes
 	}
 	l := &Layout{
-		Header:  Span{at, at + noteAt + int(binary.BigEndian.Uint16(file[at+noteAt-2:]))},
+		Header:  Span{at, at + noteAt + int(binary.BigEndian.Uint16(file[at+noteLengthAt:]))},
 		Entries: map[string]Span{},
 	}
-	l.add(file, file[at+17:])
+	l.add(file, file[at+rootAt:])
 	return l
 }
 
+// add records the node that ref refers to, and its subtree.
+//
+// A reference begins with the node's offset (8 bytes) and length (4). A node begins with a byte
+// that is 0 for a leaf, the number of entries (2), and their offsets (4 each). An entry begins with
+// the length of its key and the key. In a branch, the reference of a child follows.
 func (l *Layout) add(file, ref []byte) {
 	at := int(binary.BigEndian.Uint64(ref))
 	node := Span{at, at + int(binary.BigEndian.Uint32(ref[8:]))}
@@ -102,10 +114,11 @@ func (l *Layout) Hits(before, after []byte) (hits []string) {
 	return hits
 }
 
-// IntactEntries says of each entry of some files whether it is intact in any of them.
+// IntactEntries maps the key of each entry in several damaged files to whether any of the files has
+// that entry intact.
 type IntactEntries map[string]bool
 
-// Add counts a file, as it was before its damage and after it.
+// Add records a file, given its content before and after the damage.
 func (c IntactEntries) Add(before, after []byte) {
 	for key, at := range ReadLayout(before).Entries {
 		c[key] = c[key] || bytes.Equal(at.Of(before), at.Of(after))

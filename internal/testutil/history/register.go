@@ -42,7 +42,7 @@ type Kind string
 const (
 	Get Kind = "get"
 	Put Kind = "put"
-	// the key must have IfRevision; 0 means that it must not exist
+	// PutIfRevision requires the key to have IfRevision, where 0 means that it must not exist.
 	PutIfRevision Kind = "put if revision"
 	PutIfValue    Kind = "put if value" // the key must hold IfValue
 	Delete        Kind = "delete"       // in kv, the key must exist
@@ -62,12 +62,12 @@ type Op struct {
 	Conflict bool
 	// Found is the value that a Get returned. It is empty if the key did not exist.
 	Found string
-	// Revision is that of the write. After a Get or a conflict it is the key's, which is 0 if the
-	// key did not exist. If the outcome is Unknown, a revision says that the write is known by
-	// other means to have been applied.
+	// Revision is the revision of the write. After a Get or a conflict it is the key's revision, or
+	// 0 if the key did not exist. If the outcome is Unknown, a revision says that the write is
+	// known by other means to have been applied.
 	Revision int64
-	// Etcd says that the answer is one of etcd's API: Revision is always the store's, and a write
-	// too returns the previous value in Found.
+	// Etcd says that the answer comes from etcd's API. Revision is then always the store's, and a
+	// write also returns the previous value in Found.
 	Etcd bool
 }
 
@@ -114,16 +114,16 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 	return r
 }
 
-// resolve returns the operations on one key that Porcupine has to order, so that it need not try
-// both cases of each unknown outcome.
+// resolve returns the operations on one key that Porcupine has to order. It settles unknown
+// outcomes first, so that Porcupine need not try both cases of each.
 //
-// A put of unknown outcome happened if a read returned its value, and before that read ended.
-// Otherwise it is left out, and so is a conflict that it may have caused. Nothing else can depend
-// on it, since clients only expect revisions that they have read or written.
+// If a read returned the value of a put with an unknown outcome, that put happened, and before the
+// read ended. Otherwise the put is left out, and so is a conflict that it may have caused. Nothing
+// else can depend on it, since clients only expect revisions that they have read or written.
 func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
-	firstRead := map[string]Op{}
-	known := map[int64]bool{0: true}
-	uncertain := false
+	firstRead := map[string]Op{}     // by value, the read of it that ended first
+	known := map[int64]bool{0: true} // the revisions in successful answers
+	uncertain := false               // whether some write may or may not have happened
 	for _, op := range ops {
 		uncertain = uncertain || op.Outcome == Unknown && op.Revision == 0
 		if op.Outcome != OK || op.Conflict {
@@ -143,7 +143,9 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 		case op.Conflict && uncertain && !known[op.Revision]:
 			continue
 		case op.Conflict, op.Outcome == OK:
+			// The answer is known, so the operation stays as it is.
 		case op.Outcome == Unknown && op.Revision != 0:
+			// The write was applied, at some time after it began.
 			op.End = math.MaxInt64
 		case op.Outcome == Unknown && wasRead:
 			op.Revision = read.Revision
@@ -171,11 +173,14 @@ type register struct {
 
 // step reports whether op may come next, and returns the state after it.
 func (r register) step(op Op) (bool, register) {
-	writes := op.Kind == Put || op.Kind == PutIfRevision && op.IfRevision == r.revision ||
-		op.Kind == PutIfValue && op.IfValue == r.value || op.Kind == Delete && (op.Etcd || r.revision != 0)
-	foundRight := op.Found == r.value || op.Kind != Get && (!op.Etcd || op.Outcome == Unknown)
+	writes := r.writtenBy(op)
+	// Reads return the value, and so do answered writes of etcd's API.
+	returnsValue := op.Kind == Get || op.Etcd && op.Outcome != Unknown
+	foundRight := !returnsValue || op.Found == r.value
+	// A write reports a conflict exactly if it does not take effect.
+	conflictRight := op.Kind == Get || writes != op.Conflict
 	switch {
-	case !foundRight || op.Kind != Get && writes == op.Conflict:
+	case !foundRight || !conflictRight:
 		return false, r
 	case writes && op.Kind == Delete:
 		return op.Revision > r.latest, register{latest: op.Revision}
@@ -185,6 +190,21 @@ func (r register) step(op Op) (bool, register) {
 		return op.Revision >= r.latest, register{r.value, r.revision, op.Revision}
 	}
 	return op.Revision == r.revision, r
+}
+
+// writtenBy reports whether op is a write whose condition holds in state r.
+func (r register) writtenBy(op Op) bool {
+	switch op.Kind {
+	case Put:
+		return true
+	case PutIfRevision:
+		return op.IfRevision == r.revision
+	case PutIfValue:
+		return op.IfValue == r.value
+	case Delete:
+		return op.Etcd || r.revision != 0
+	}
+	return false
 }
 
 var registerModel = porcupine.Model{

@@ -9,14 +9,16 @@ import (
 	"time"
 )
 
-// retention is how long a WriteLog keeps a write that an acknowledged one has replaced. A write
-// that is applied later than that is taken for one that nobody made. No fault delays a request for
-// nearly so long.
+// retention is how long a WriteLog keeps a write after an acknowledged write has replaced it. A
+// write that is applied even later looks like a value that nobody put. No fault delays a request
+// for nearly so long.
 const retention = 5 * time.Minute
 
-// WriteLog knows what the keys of a load may hold. Keys may be put again and again but are never
-// deleted, so its size follows the number of keys and not the length of the run. The zero value is
-// for keys that do not exist yet. It is safe for concurrent use.
+// WriteLog records the puts of a workload, so that CheckRead can tell which values a key may hold.
+// Keys may be put again and again but are never deleted. Old writes are dropped, so its size
+// follows the number of keys and not the length of the run.
+//
+// The zero value is for keys that do not exist yet. It is safe for concurrent use.
 type WriteLog struct {
 	mu     sync.Mutex
 	keys   map[string][]*Write
@@ -51,7 +53,9 @@ func (l *WriteLog) Put(key, value string) (done func(o Outcome, revision int64))
 	return func(o Outcome, revision int64) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		w.End, w.Outcome, w.Revision = time.Now(), o, revision
+		w.End = time.Now()
+		w.Outcome = o
+		w.Revision = revision
 		l.counts[o]++
 		// A write stays until its successor is old, since a read that is under way may still
 		// return it.
@@ -80,10 +84,8 @@ func (l *WriteLog) isLost(revision int64) bool {
 func (l *WriteLog) newestBefore(key string, t time.Time) int {
 	writes, newest := l.keys[key], -1
 	for i, w := range writes {
-		if w.Outcome == OK &&
-			w.End.Before(t) &&
-			!l.isLost(w.Revision) &&
-			(newest < 0 || w.Revision > writes[newest].Revision) {
+		counts := w.Outcome == OK && w.End.Before(t) && !l.isLost(w.Revision)
+		if counts && (newest < 0 || w.Revision > writes[newest].Revision) {
 			newest = i
 		}
 	}

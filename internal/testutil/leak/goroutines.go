@@ -45,9 +45,9 @@ func (before Goroutines) Check(t testing.TB, timeout time.Duration) {
 	}
 }
 
-// CheckJoined fails t at once if a goroutine started since before is blocked. It waits only for
-// those that are returning. It does not use goleak, which always retries and so accepts a Close
-// that does not join its goroutines.
+// CheckJoined fails t immediately if a goroutine started since before is blocked. It waits only for
+// goroutines that are returning. It does not use goleak, which always retries and so accepts a
+// Close that does not join its goroutines.
 func (before Goroutines) CheckJoined(t testing.TB) {
 	t.Helper()
 	began := time.Now()

@@ -15,10 +15,10 @@ type Mutant struct {
 	Breaks string
 	// Edits plant it. Most faults need one.
 	Edits []Edit
-	// Killer is the cheapest test that notices: the package and the test, with a space
+	// Killer is the cheapest test that finds the fault: its package and its name, with a space
 	// between them.
 	Killer string
-	// Also are the broad proofs that are known to notice, too.
+	// Also holds the broad proofs that are known to find the fault too.
 	Also Proof
 }
 
@@ -26,7 +26,7 @@ type Mutant struct {
 type Edit struct {
 	// File is relative to the module's root.
 	File string
-	// Clean stands exactly once in File and holds no comment.
+	// Clean must occur exactly once in File, and must hold no comment.
 	Clean string
 	// Faulty replaces Clean. It differs in behaviour only if FAULT is true.
 	Faulty string
@@ -52,18 +52,18 @@ func All() []Mutant {
 // Package returns the package of the first edit, relative to the module's root.
 func (m *Mutant) Package() string { return path.Dir(m.Edits[0].File) }
 
-// Proof is a set of the broad proofs.
+// Proof is a set of broad proofs, the general searches that know nothing of single faults.
 type Proof uint8
 
-// The broad proofs: every transcript of the core, the core beside go.etcd.io/raft, simulated
-// clusters of whole hosts.
+// The broad proofs are all transcripts of the core, the comparison of the core with
+// go.etcd.io/raft, and the simulation of whole hosts.
 const (
 	ByTranscripts Proof = 1 << iota
 	ByComparison
 	ByHosts
 )
 
-// Proofs returns those that cover the code in which m is planted, the cheapest first.
+// Proofs returns the broad proofs that cover the code in which m is planted, the cheapest first.
 func (m *Mutant) Proofs() []Proof {
 	switch m.Package() {
 	case "raft", "raft/membership":

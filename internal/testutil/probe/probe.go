@@ -16,14 +16,14 @@ import (
 // Node is a test's access to one node. The test may set CatalogSpace, TopLevel and ClientSocket
 // before Open. If Open succeeds, it has set the other fields.
 type Node struct {
-	// CatalogSpace tells the catalog how many bytes its disk has left. If it is nil, the operating
-	// system does.
+	// CatalogSpace tells the catalog how many bytes its disk has left. If it is nil, the catalog
+	// asks the operating system.
 	CatalogSpace func(dir string) (int64, error)
-	// TopLevel, if set, is the highest upgrade level that the node tells its peers it knows. So it
-	// stands in for an older version.
+	// TopLevel, if set, is the highest upgrade level that the node claims to know. It lets the node
+	// stand in for an older version.
 	TopLevel level.Level
 	// ClientSocket opens the sockets from which package server asks the peers for their status. If
-	// it is nil, the operating system does.
+	// it is nil, real sockets are used.
 	ClientSocket func() net.PacketConn
 
 	// Steward is the node as its steward sees it.

@@ -14,15 +14,15 @@ type stream struct {
 	delay time.Duration
 
 	mu sync.Mutex
-	// changed wakes the reader after a change of the fields below, and when a time that it waits
-	// for has come.
+	// changed wakes the reader when a field below changes, or when a time that it waits for
+	// has come.
 	changed                     sync.Cond
 	segments                    []segment
 	readDeadline, writeDeadline time.Time
 	readerClosed, writerClosed  bool
 }
 
-// segment is what is unread of one write.
+// segment is the unread part of one write.
 type segment struct {
 	data    []byte
 	arrives time.Time
@@ -48,7 +48,9 @@ func (s *stream) wait() {
 		until = s.segments[0].arrives
 	}
 	if !until.IsZero() {
-		defer time.AfterFunc(time.Until(until), func() { s.change(func() {}) }).Stop()
+		wake := func() { s.change(func() {}) }
+		timer := time.AfterFunc(time.Until(until), wake)
+		defer timer.Stop()
 	}
 	s.changed.Wait()
 }
@@ -86,8 +88,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 }
 
-// Write succeeds also if the peer has closed, as the first write to a real socket does. Read
-// reports that end.
+// Write succeeds even if the peer has closed, as the first write to a real socket does. Only Read
+// reports that the peer has closed.
 func (c *conn) Write(p []byte) (int, error) {
 	s := c.out
 	s.mu.Lock()

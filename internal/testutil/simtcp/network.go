@@ -61,7 +61,8 @@ func (n *Network) Listen(addr string) (net.Listener, error) {
 func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n.mu.Lock()
 	n.lastPort++
-	l, from := n.listeners[addr], &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: n.lastPort}
+	l := n.listeners[addr]
+	from := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: n.lastPort}
 	n.mu.Unlock()
 	if l != nil {
 		up, down := newStream(n.delay), newStream(n.delay)

@@ -8,10 +8,10 @@ import (
 
 // Bubble is synctest.Test, made safe for the race detector. The test must not be a parallel one.
 //
-// Go 1.26 gives all timers of a bubble one context of the detector. If two processors fire such
+// In Go 1.26, all timers of a bubble share one race detector context. If two processors fire such
 // timers at the same moment, the detector crashes the process (https://go.dev/issue/78156). So
-// under the detector a bubble gets one processor. That hides no race, because the detector judges
-// by what orders two accesses, and not by whether they overlap in time.
+// under the detector a bubble gets one processor. That hides no race, because the detector looks
+// for missing synchronization, not for accesses that overlap in time.
 func Bubble(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	if Race() {

@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// Golden fails the test unless written is what testdata/golden/NAME.hex holds. Those files have the
-// bytes that released nodes write and read, so there is no flag that rewrites them. A file that is
-// missing is made, and the test fails that once.
+// Golden fails the test unless written equals the bytes in testdata/golden/NAME.hex. Those files
+// hold the bytes that released nodes write and read, so there is no flag that rewrites them. If the
+// file is missing, Golden creates it and fails the test.
 func Golden(t testing.TB, name string, written []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", "golden", name+".hex")

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// strictVariable is set by the gate, which provides all that the tests need.
+// strictVariable is set by the gate (.ci/run), whose machine provides all that the tests need.
 const strictVariable = "TESTENV_STRICT"
 
 // Require ends the test unless the machine has what it needs. For a user the test is skipped with
@@ -39,17 +39,16 @@ func RequireProgram(t testing.TB, name string) string {
 
 // Strace runs the calling top-level test again in a child process under strace with the given
 // options, and returns the trace. The child also gets the variables env, by which it knows its
-// role. Strace first requires that a process may be traced here, so if the child fails, the fault
-// is the child's.
+// role. Strace first checks that processes may be traced here, so a failure of the child is the
+// child's own.
 func Strace(t testing.TB, env []string, options ...string) []byte {
 	t.Helper()
 	strace := RequireProgram(t, "strace")
 	out, err := exec.Command(strace, "-f", "-o", os.DevNull, "true").CombinedOutput()
 	Require(t, err == nil, "the right to trace processes: %v: %s", err, out)
 	trace := filepath.Join(t.TempDir(), "trace")
-	cmd := exec.Command(strace, slices.Concat([]string{"-f", "-o", trace}, options, []string{
-		os.Args[0], "-test.run=^" + t.Name() + "$",
-	})...)
+	child := []string{os.Args[0], "-test.run=^" + t.Name() + "$"}
+	cmd := exec.Command(strace, slices.Concat([]string{"-f", "-o", trace}, options, child)...)
 	cmd.Env = append(os.Environ(), env...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("the traced child: %v\n%s", err, out)

@@ -1,22 +1,25 @@
 // Package budget divides the memory of a node between the requests of its keyspaces. A request
-// takes bytes before it allocates them, so the node never learns of its limit from the kernel.
+// takes bytes from the budget before it allocates them, so the node refuses or delays work before
+// the kernel would kill it.
 //
 // A node has one Budget, each keyspace an Account in it, and each request a Reservation in its
 // keyspace's account.
 //
-// No account has a fixed size. It may grow until it holds as much as is still free after that. So
-// one keyspace gets half of the budget, a second one half of the rest, and something is always left
-// for the next. Small reservations may go further, so that a keyspace's large answers do not stop
-// its own puts. The last eighth of the budget is kept for accounts that hold next to nothing.
+// No account has a fixed size. An account may grow as long as it holds no more than remains free
+// afterwards. So one keyspace gets half of the budget, a second one half of the rest, and something
+// is always left for the next. Small reservations may go further, so that a keyspace's large
+// answers do not stop its own puts. The last eighth of the budget, the reserve, is kept for
+// accounts that hold next to nothing.
 //
-// Connections, streams and watches last for as long as their clients like. They are shared out in
-// the same way, but end below that last eighth, and do not count against their keyspace's requests.
-// So idle clients stop nobody's puts. purpose.go has their limits.
+// Connections, streams and watches are long-lived: they last for as long as their clients like.
+// Their memory is shared out in the same way, but together they stay out of the last eighth, and
+// they do not count against their keyspace's requests. So idle clients stop nobody's puts.
+// purpose.go has their limits.
 //
-// Reservation.fits is that rule. A request gets memory now if it fits and, unless it is small, no
-// earlier one of its keyspace is waiting (Reservation.takeNow). What happens otherwise is the
-// caller's choice: Reservation.Take waits, TryTake refuses, and Count takes the memory regardless.
-// The package comment of server/etcd says which request does which.
+// Reservation.fits implements these rules. A request gets memory immediately if it fits and, unless
+// it is small, no earlier request of its keyspace is waiting (Reservation.takeNow). What happens
+// otherwise is the caller's choice: Reservation.Take waits, TryTake refuses, and Count takes the
+// memory regardless. The package comment of server/etcd says which request does which.
 // docs/internals/adr/0015-memory-budget.md gives the reasons.
 package budget
 
@@ -31,14 +34,14 @@ import (
 const (
 	// Small is the size up to which a reservation counts as small.
 	Small = 256 << 10
-	// smallFactor is how many times the free bytes an account may hold after a small reservation
-	// has grown.
+	// After a small reservation has grown, its account may hold smallFactor times the bytes that
+	// remain free.
 	smallFactor = 2
-	// reservePart is the fraction of the budget that only small accounts may use.
+	// The reserve is 1/reservePart of the budget. Only small accounts may use it.
 	reservePart = 8
-	// smallAccountPart is the fraction of the reserve up to which an account counts as small.
+	// An account counts as small while it holds at most 1/smallAccountPart of the reserve.
 	smallAccountPart = 64
-	// overdraftPart is the fraction of Account.MaxReservation by which an account may be overdrawn.
+	// An account may be overdrawn by 1/overdraftPart of Account.MaxReservation.
 	overdraftPart = 8
 )
 
@@ -46,8 +49,8 @@ const (
 // and reservations, are safe for concurrent use.
 type Budget struct {
 	limit int64
-	// inDemand is the opposite of Account.Uncontended, which every request asks. It changes
-	// under mu.
+	// inDemand is the opposite of Account.Uncontended. It is atomic because every request reads it,
+	// and it changes only under mu.
 	inDemand atomic.Bool
 
 	mu        sync.Mutex // guards the accounts and reservations too
@@ -69,29 +72,30 @@ func (b *Budget) Used() int64 {
 	return b.used
 }
 
-// shared returns the part of the budget that is not reserved.
+// shared returns the size of the budget without the reserve.
 func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
-// smallAccountLimit returns the size up to which an account may use the reserve. On a small node it
-// still covers a few calls.
+// smallAccountLimit returns the size up to which an account may use the reserve. Even on a small
+// node it is enough for a few calls.
 func (b *Budget) smallAccountLimit() int64 {
 	return max(b.limit/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
 }
 
-// Account is what one keyspace holds. It needs no closing.
+// Account is the memory that one keyspace holds. It need not be closed.
 type Account struct {
 	budget  *Budget
 	used    int64
 	usedFor [purposes]int64
-	// refused is why a request last failed, at refusedAt.
+	// refused is the shortage for which a request was last refused, and refusedAt is when.
 	refused   Shortage
 	refusedAt time.Time
-	// overdrawn is the part of used that was granted beyond the rule.
+	// overdrawn is the part of used that Overdraw has granted beyond the account's share.
 	overdrawn int64
-	// queued counts its large reservations that wait. Later large ones line up behind them, or the
-	// largest would never be served.
+	// queued counts the account's large reservations that are waiting. Later large ones line up
+	// behind them, because otherwise the largest would never be served.
 	queued int
-	// blocked says that the running call of grant has found no free memory for one of those.
+	// blocked says that the running call of grant could not serve one of those large reservations,
+	// and so must skip the ones behind it.
 	blocked bool
 }
 
@@ -123,10 +127,12 @@ func (a *Account) StarvesOthers() bool {
 	})
 }
 
-// fits reports whether the rule of the package lets r grow by n. The caller holds the lock.
+// fits reports whether the rules in the package comment let r grow by n bytes. The caller holds
+// the lock.
 func (r *Reservation) fits(n int64) bool {
 	a, b := r.account, r.account.budget
-	own, free := a.inFlight()+n, b.shared()-b.used-n
+	own := a.inFlight() + n         // what the account would hold
+	free := b.shared() - b.used - n // what would remain free outside the reserve
 	switch p := r.purpose; {
 	case p.isLongLived():
 		own = a.usedFor[p] + n
@@ -134,8 +140,10 @@ func (r *Reservation) fits(n int64) bool {
 		return a.fitsLongLived(p, n) &&
 			(own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
 	case p == Call && a.usedFor[Call]+n <= b.smallAccountLimit():
+		// An account's first few calls may use the very last bytes.
 		return b.used+n <= b.limit
 	case own <= b.smallAccountLimit():
+		// A small account may use the reserve.
 		return b.used+n <= b.parts(beforeCallParts)
 	case r.small(n):
 		return own <= smallFactor*free
@@ -143,9 +151,9 @@ func (r *Reservation) fits(n int64) bool {
 	return own <= free
 }
 
-// mayOverdraw reports whether a may take n bytes beyond its share. The rule of the package then
-// applies to the overdrawn bytes alone, as if they were an account of their own. Both they and the
-// whole account have an upper limit. The caller holds the lock.
+// mayOverdraw reports whether a may take n bytes beyond its share. The package's rule is then
+// applied to the overdrawn bytes alone, as if they were an account of their own. The overdrawn
+// bytes and the whole account each have an upper limit too. The caller holds the lock.
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
@@ -154,12 +162,15 @@ func (a *Account) mayOverdraw(n int64) bool {
 	case debt <= b.smallAccountLimit():
 		return b.used+n <= b.parts(beforeCallParts)
 	}
-	return debt <= b.shared()-b.used-n && (a.overdrawn == 0 || debt <= a.MaxReservation()/overdraftPart)
+	free := b.shared() - b.used - n
+	// The limit on the debt does not apply to an account's first overdraft.
+	withinLimit := a.overdrawn == 0 || debt <= a.MaxReservation()/overdraftPart
+	return debt <= free && withinLimit
 }
 
 func (r *Reservation) small(more int64) bool { return r.size+more <= Small }
 
-// add changes the size of r. The caller holds the lock.
+// add changes the size of r by n, which may be negative. The caller holds the lock.
 func (r *Reservation) add(n int64) {
 	r.size += n
 	r.account.used += n
@@ -186,7 +197,7 @@ type waiter struct {
 	bytes       int64
 	large       bool
 	done        chan struct{} // closed when it has left Budget.waiting
-	got         bool
+	got         bool          // the bytes were granted
 }
 
 // grant serves the waiters that fit now, and removes those whose reservation was closed. The caller
@@ -198,7 +209,8 @@ func (b *Budget) grant() {
 	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
 		a := w.reservation.account
 		if w.reservation.open() {
-			w.got = !(w.large && a.blocked) && w.reservation.fits(w.bytes)
+			mustWaitInLine := w.large && a.blocked
+			w.got = !mustWaitInLine && w.reservation.fits(w.bytes)
 			if !w.got {
 				a.blocked = a.blocked || w.large
 				return false

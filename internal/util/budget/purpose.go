@@ -5,8 +5,8 @@ import "time"
 // Purpose is what a reservation is for. It decides how far the reservation may fill the budget.
 type Purpose uint8
 
-// Work and Call end by themselves. The others are long-lived: a client can keep them for as long as
-// it likes, at no cost to itself.
+// Reservations for Work and Call end when their request does. The others are long-lived: a client
+// can keep them for as long as it likes, at no cost to itself.
 const (
 	// Work is the bytes of requests, answers and events.
 	Work Purpose = iota
@@ -24,7 +24,7 @@ const (
 	purposes
 )
 
-// These limits on filling the budget are fractions of it, with allParts as their denominator.
+// These limits say how much of the budget may be filled, in units of 1/allParts of it.
 const (
 	allParts = 32
 	// A long-lived reservation is granted only while all long-lived reservations together stay
@@ -32,16 +32,17 @@ const (
 	waitingParts  = 26
 	operatorParts = 27
 	sessionParts  = 28
-	// The last lateParts of those are for accounts that hold at most 1/lateFactor of what is left.
+	// The last lateParts below each of those limits are kept for latecomers: accounts that hold at
+	// most 1/lateFactor of what is left.
 	lateParts  = 4
 	lateFactor = 16
-	// All reservations together stay within beforeCallParts, except for those of Call.
+	// Only a reservation for Call may take the sum of all reservations beyond beforeCallParts.
 	beforeCallParts = 31
 )
 
 const (
-	// firstSession is what an account may hold for Session while there is any free memory: two
-	// connections and a stream.
+	// firstSession is what an account may hold for Session as long as any memory is free for that
+	// purpose. It is enough for two connections and a stream.
 	firstSession = 240 << 10
 	// nextClient is about what one more client needs. An account that cannot get it has a shortage.
 	nextClient = 96 << 10
@@ -53,6 +54,7 @@ const (
 
 func (p Purpose) isLongLived() bool { return p >= Waiting }
 
+// parts returns n/allParts of the budget, in bytes.
 func (b *Budget) parts(n int64) int64 { return b.limit / allParts * n }
 
 // inFlight returns what a holds for requests under way. The caller holds the lock.
@@ -61,10 +63,12 @@ func (a *Account) inFlight() int64 { return a.usedFor[Work] + a.usedFor[Call] }
 // fitsLongLived reports whether a may reserve n more bytes for the long-lived purpose p. The caller
 // holds the lock.
 func (a *Account) fitsLongLived(p Purpose, n int64) bool {
-	b, own := a.budget, a.usedFor[p]+n
-	free := b.parts(
-		[purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}[p],
-	) - b.longLived - n
+	b := a.budget
+	limitParts := [purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}
+	own := a.usedFor[p] + n                          // what the account would hold for p
+	free := b.parts(limitParts[p]) - b.longLived - n // what would remain below p's limit
+
+	// Operators and an account's first sessions need not leave room for other accounts.
 	if p == Operator && own <= b.shared()/3*2 || p == Session && own <= firstSession {
 		return free >= 0
 	}
@@ -79,7 +83,7 @@ const (
 	NoShortage Shortage = iota
 	// ShareFull means that the account itself holds most of what is in use.
 	ShareFull
-	// NodeFull means that other accounts do.
+	// NodeFull means that other accounts hold most of it.
 	NodeFull
 )
 
@@ -94,8 +98,8 @@ func (a *Account) cause(n int64) Shortage {
 // recordRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
 func (a *Account) recordRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
 
-// Shortage reports whether the account has no free memory for another client, or a request of it
-// has just been refused.
+// Shortage returns the account's shortage, if it has no memory for another client, or one of its
+// requests was refused recently.
 func (a *Account) Shortage() (s Shortage) {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()

@@ -10,19 +10,21 @@ import (
 // overdrawInterval is how long TakeOrOverdraw waits in line before it tries to overdraw again.
 const overdrawInterval = 250 * time.Millisecond
 
-// Reservation is the memory of one request. It follows the request's bytes from the code that
-// builds them to the code that sends them, which closes it. A closed reservation is empty and
-// grants nothing, so work that has outlived its caller stops at its next Take.
+// Reservation is the memory that one request holds in its keyspace's Account. It is handed along
+// with the request's bytes, from the code that builds them to the code that sends them, which
+// closes it. A closed reservation is empty and grants nothing, so work that has outlived its caller
+// stops at its next Take.
 //
-// A reservation that is larger than Small must not wait for more: two of them could wait for each
-// other. Its owner drops what it has built, calls Shrink, and waits for the whole.
+// A reservation that is larger than Small must not wait for more, because two of them could wait
+// for each other. Instead its owner drops what it has built, calls Shrink, and waits for the
+// whole amount.
 type Reservation struct {
 	account   *Account
 	purpose   Purpose
 	size      int64
 	overdrawn int64 // the part of size that Overdraw has granted
-	// state has the bits everUsed and closed. Most reservations of a small request never ask for
-	// memory, and close without the node's lock.
+	// state has the bits everUsed and closed. Most reservations of small requests never ask for
+	// memory, and these bits let them close without taking the budget's lock.
 	state atomic.Uint32
 }
 
@@ -62,14 +64,15 @@ func (r *Reservation) TryTake(n int64) error {
 	if r.takeNow(n) {
 		return nil
 	}
-	if r.purpose == Call && r.open() { // Work may still wait, or do without
+	// a refusal of Work is no shortage yet: it may wait, or do without
+	if r.purpose == Call && r.open() {
 		r.account.recordRefusal(n)
 	}
 	return r.refusal(n)
 }
 
-// TryTakeOptional is TryTake for memory that the caller can do without. However small r is, it
-// leaves the share of small reservations alone.
+// TryTakeOptional is like TryTake, for memory that the caller can do without. Even if r is small,
+// it does not use the extra share that small reservations get.
 func (r *Reservation) TryTakeOptional(n int64) bool {
 	a, b := r.account, r.account.budget
 	b.mu.Lock()
@@ -77,9 +80,9 @@ func (r *Reservation) TryTakeOptional(n int64) bool {
 	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && r.takeNow(n)
 }
 
-// Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in
-// order to go on. It grants a little more than the account's share, which idle streams may have
-// used up permanently.
+// Overdraw is like TryTake, for memory that an admitted stream or a committed command needs briefly
+// in order to go on. It may grant a little more than the account's share, because idle streams may
+// hold all of that share permanently.
 func (r *Reservation) Overdraw(n int64) error {
 	b := r.account.budget
 	b.mu.Lock()
@@ -95,9 +98,9 @@ func (r *Reservation) Overdraw(n int64) error {
 	return nil
 }
 
-// TakeOrOverdraw is Take for what an admitted stream needs in order to go on. Idle streams may hold
-// the account's whole share permanently, so it checks again from time to time whether it can
-// overdraw.
+// TakeOrOverdraw is like Take, for memory that an admitted stream needs in order to go on. Idle
+// streams may hold the account's whole share permanently, so it periodically stops waiting and
+// tries to overdraw.
 func (r *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 	for r.Overdraw(n) != nil {
 		timed, cancel := context.WithTimeout(ctx, overdrawInterval)
@@ -111,14 +114,21 @@ func (r *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 	return nil
 }
 
+// takeNow adds n bytes to r if they fit and r need not wait behind others. The caller holds
+// the lock.
 func (r *Reservation) takeNow(n int64) bool {
-	if !r.open() || r.account.queued > 0 && !r.small(n) && !r.purpose.isLongLived() || !r.fits(n) {
+	if !r.open() {
+		return false
+	}
+	mustWaitInLine := r.account.queued > 0 && !r.small(n) && !r.purpose.isLongLived()
+	if mustWaitInLine || !r.fits(n) {
 		return false
 	}
 	r.add(n)
 	return true
 }
 
+// refusal returns the error for a request of n more bytes. The caller holds the lock.
 func (r *Reservation) refusal(n int64) *Error {
 	a := r.account
 	e := &Error{
@@ -133,9 +143,9 @@ func (r *Reservation) refusal(n int64) *Error {
 	return e
 }
 
-// Take adds n bytes to r, and waits for free memory until ctx ends. It is the only place where
-// anything waits for the budget, and fits has the rule. It returns an *Error if ctx has ended, and
-// at once if there can never be enough.
+// Take adds n bytes to r, and waits for free memory until ctx ends. This is the only place where
+// anything waits for the budget; fits decides when there is enough. Take returns an *Error if ctx
+// ends, or immediately if there can never be enough.
 func (r *Reservation) Take(ctx context.Context, n int64) error {
 	b := r.account.budget
 	b.mu.Lock()
@@ -162,11 +172,12 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 	case <-ctx.Done():
 	}
 
+	// If w is still in line, ctx has ended first.
 	b.mu.Lock()
 	if i := slices.Index(b.waiting, w); i >= 0 {
 		b.waiting = slices.Delete(b.waiting, i, i+1)
 		w.leave()
-		b.grant() // smaller ones may have waited behind it
+		b.grant() // smaller requests may have waited behind w
 	}
 	if !w.got {
 		if time.Since(began) >= longWait {
@@ -178,7 +189,7 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 }
 
 // Count adds n bytes that cannot be refused, because they exist already or a committed command
-// needs them. Others wait longer for it.
+// needs them. Other requests then wait longer.
 func (r *Reservation) Count(n int64) {
 	b := r.account.budget
 	b.mu.Lock()
@@ -199,8 +210,8 @@ func (r *Reservation) Shrink(size int64) {
 	}
 }
 
-// Split returns a new reservation of n bytes, for something that outlives r. It takes them from r
-// as far as r has them, and counts the rest.
+// Split returns a new reservation of n bytes, for something that outlives r. It moves the bytes
+// from r as far as r has them, and adds the rest as Count does.
 func (r *Reservation) Split(n int64) *Reservation {
 	b := r.account.budget
 	b.mu.Lock()
@@ -262,8 +273,8 @@ func From(ctx context.Context) *Reservation {
 	return nil
 }
 
-// Copies returns how many times the answer's size the reservation of ctx must pay. Without one it
-// assumes a copy.
+// Copies returns how many copies of the answer the reservation in ctx must pay for: 1 after With,
+// and 2 after WithCopy or if ctx has no reservation.
 func Copies(ctx context.Context) int64 {
 	if c, ok := ctx.Value(reservationKey{}).(*reservationContext); ok && c.reservation != nil {
 		return c.copies

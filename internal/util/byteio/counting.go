@@ -2,7 +2,7 @@ package byteio
 
 import "io"
 
-// CountingWriter writes to To. N is how many bytes that has taken.
+// CountingWriter writes to To, and counts in N the bytes that To has accepted.
 type CountingWriter struct {
 	To io.Writer
 	N  int64

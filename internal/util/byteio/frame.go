@@ -21,9 +21,10 @@ func SetFrameLength(frame []byte) {
 // FrameLength decodes the prefix at the start of frame.
 func FrameLength(frame []byte) uint32 { return binary.BigEndian.Uint32(frame) }
 
-// ReadFrameBody reads n bytes, reusing the memory of buf. It allocates at most step bytes, step >
-// 0, before any have arrived and then doubles, so a false length costs little memory. On failure it
-// returns the bytes read so far and the error of io.ReadFull.
+// ReadFrameBody reads n bytes, reusing the memory of buf. Before any bytes have arrived it
+// allocates at most step bytes, which must be positive, and then it doubles the buffer. So a false
+// length costs little memory. On failure it returns the bytes read so far and the error of
+// io.ReadFull.
 func ReadFrameBody(r io.Reader, buf []byte, n, step int) ([]byte, error) {
 	buf = buf[:0]
 	for len(buf) < n {

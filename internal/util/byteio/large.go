@@ -2,10 +2,12 @@ package byteio
 
 import "slices"
 
-// step is copied in well under a millisecond, or in a few if its pages are new.
+// step is how many bytes are copied at a time. That takes well under a millisecond, or a few
+// milliseconds if the pages are new.
 const step = 256 << 10
 
-// AppendLarge is append, in steps between which the goroutine can be stopped.
+// AppendLarge is like append, but copies in steps, between which the garbage collector can stop the
+// goroutine.
 func AppendLarge(dst, src []byte) []byte {
 	if len(src) <= step {
 		return append(dst, src...)
@@ -19,7 +21,7 @@ func AppendLarge(dst, src []byte) []byte {
 	return dst
 }
 
-// CloneLarge is bytes.Clone, in such steps.
+// CloneLarge is like bytes.Clone, but copies in steps as AppendLarge does.
 func CloneLarge(b []byte) []byte { return AppendLarge(b[:0:0], b) }
 
 // appendStep is a function of its own, because a goroutine checks at the start of a call whether it

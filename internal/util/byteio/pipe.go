@@ -9,8 +9,8 @@ import (
 // pipeBytes is how much a producer writes before its consumer runs.
 const pipeBytes = 256 << 10
 
-// Pipe lets consume read what produce writes, and returns when both have. An error of produce
-// reaches consume as a read error.
+// Pipe lets consume read what produce writes, and returns when both have returned. An error of
+// produce reaches consume as a read error.
 func Pipe(produce func(io.Writer) error, consume func(io.Reader) error) error {
 	from, to := io.Pipe()
 	var producing sync.WaitGroup

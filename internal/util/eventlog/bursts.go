@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// Within burstWindow, events of one type are logged singly for burstGroups groups.
+// Within burstWindow, events of one type are logged individually for up to burstGroups groups.
 const (
 	burstWindow = 10 * time.Second
 	burstGroups = 128
 )
 
-// Bursts sums up events that happen to many groups at once. The zero value is ready, and safe for
-// concurrent use.
+// Bursts keeps an event that happens to many groups together from flooding the log, by replacing
+// most of its lines with a count. The zero value is ready, and safe for concurrent use.
 type Bursts struct {
 	mu   sync.Mutex
 	open map[reflect.Type]*burst
@@ -23,13 +23,14 @@ type Bursts struct {
 
 // burst is one window of one type of event.
 type burst struct {
-	named map[uint64]bool // the groups that are logged singly
+	named map[uint64]bool // the groups that are logged individually
 	more  int             // events of other groups
 	end   func()          // logs the sum; the caller holds the lock
 }
 
-// Write is the function Write for an event of a group. If too many groups had such an event lately,
-// it logs at debug level, and a later line counts these events. Group 0 is always logged at level.
+// Write is like the function Write, for an event of a group. If too many groups have had such an
+// event lately, it logs at debug level, and a later line counts these events. Group 0 is always
+// logged at level.
 func (b *Bursts) Write(log *slog.Logger, level slog.Level, source string, group uint64, event any) {
 	if group != 0 &&
 		log.Enabled(context.Background(), level) &&
@@ -39,21 +40,15 @@ func (b *Bursts) Write(log *slog.Logger, level slog.Level, source string, group 
 	Write(log, level, source, event)
 }
 
+// admit reports whether the group's event is logged individually, and otherwise counts it.
 func (b *Bursts) admit(log *slog.Logger, level slog.Level, source string, group uint64, kind reflect.Type) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w := b.open[kind]
 	if w == nil {
 		w = b.begin(kind, func(more int) {
-			log.Log(
-				context.Background(),
-				level,
-				source+": "+words(kind.Name(), ' ')+" in more groups",
-				"events",
-				more,
-				"within",
-				burstWindow,
-			)
+			message := source + ": " + words(kind.Name(), ' ') + " in more groups"
+			log.Log(context.Background(), level, message, "events", more, "within", burstWindow)
 		})
 	}
 

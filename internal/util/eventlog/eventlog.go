@@ -2,7 +2,8 @@
 // message and each field an attribute, so operators can filter by field and events need no
 // logging code.
 //
-//	eventlog.Write(log, slog.LevelWarn, "raft", multiraft.DiskFull{Err: err}) // msg="raft: disk full" error="..."
+//	eventlog.Write(log, slog.LevelWarn, "raft", multiraft.DiskFull{Err: err})
+//	// msg="raft: disk full" error="..."
 package eventlog
 
 import (

@@ -6,8 +6,8 @@ import (
 )
 
 // Naming returns a logger that adds the attribute "keyspace" to each line whose attribute "group"
-// is of type ID and has a name. So code that knows only groups needs no catalog to be found under a
-// tenant's name. name returns "" for other groups.
+// is of type ID and has a name. Lines from code that knows only groups can then be found by the
+// keyspace's name. name returns "" for a group that is no keyspace.
 func Naming[ID any](log *slog.Logger, name func(ID) string) *slog.Logger {
 	return slog.New(naming[ID]{log.Handler(), name})
 }

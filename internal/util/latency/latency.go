@@ -32,7 +32,9 @@ type Histogram struct {
 // Observe counts d.
 func (h *Histogram) Observe(d time.Duration) {
 	d = max(d, 0)
-	h.buckets[min(bits.Len64(uint64((d-1)/firstBound)), Buckets)].Add(1)
+	// The bounds double, so the bucket is a binary logarithm. The last one is unbounded.
+	bucket := min(bits.Len64(uint64((d-1)/firstBound)), Buckets)
+	h.buckets[bucket].Add(1)
 	h.micros.Add(uint64(d.Microseconds()))
 }
 
@@ -68,7 +70,8 @@ func (h *Histogram) Counts() Counts {
 // Window is the number of seconds that Recent remembers.
 const Window = 120
 
-// Recent counts durations by the second in which they ended.
+// Recent counts durations by the second in which they ended. It is a ring with one slot for each
+// second, and clears a slot when a new second first uses it.
 type Recent struct {
 	reuse sync.Mutex // held while a slot is cleared
 	slots [Window + 8]struct{ second, count, sum, longest atomic.Int64 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Quantile sorts values in place, and returns the one that the share q of them is below. It returns
-// zero if there are none.
+// Quantile sorts values in place, and returns their q-quantile, for q from 0 to 1. It returns zero
+// if there are no values.
 func Quantile[T cmp.Ordered](values []T, q float64) (zero T) {
 	if len(values) == 0 {
 		return zero

@@ -10,14 +10,15 @@ const (
 	// timeout is how long Gather waits for the next caller, which may be running on another
 	// processor.
 	timeout = 20 * time.Microsecond
-	// maxWait bounds one Gather. So does maxYields, for tests whose clock stands still.
+	// maxWait bounds the time of one Gather. maxYields bounds it in tests whose clock stands still.
 	maxWait   = time.Millisecond
 	maxYields = 512
 )
 
-// Coalescer counts the callers that were answered since the last Gather. The zero value is ready.
+// Coalescer lets the consumer of a queue take the requests of many callers as one batch, without a
+// timer. The consumer calls Expect when it answers callers, and Gather before it takes the next
+// batch. The zero value is ready.
 //
-// It lets the consumer of a queue take the requests of many callers at once, without a timer.
 // Callers that were answered together tend to ask again together. But Go runs a goroutine that was
 // just woken before all others, so the first caller would wake the consumer, and each request would
 // become a batch of its own.
@@ -30,8 +31,9 @@ func (c *Coalescer) Expect(n int) {
 	}
 }
 
-// Gather yields the processor for as long as the queue grows. queued returns its number of
-// requests. If it is empty, or at most one caller was answered, Gather returns at once.
+// Gather yields the processor for as long as the queue grows. queued returns the number of requests
+// in the queue. Gather returns immediately if the queue is empty, or if at most one caller was
+// answered since the last Gather.
 func (c *Coalescer) Gather(queued func() int) {
 	if c.answered.Load() == 0 {
 		return
@@ -45,7 +47,8 @@ func (c *Coalescer) Gather(queued func() int) {
 		return
 	}
 
-	began, grew := time.Now(), time.Duration(0)
+	began := time.Now()
+	grew := time.Duration(0) // how long after began the queue last grew
 	for range maxYields {
 		runtime.Gosched()
 		switch now, waited := queued(), time.Since(began); {
@@ -54,6 +57,7 @@ func (c *Coalescer) Gather(queued func() int) {
 		case now != before:
 			before, grew = now, waited
 		case int64(now) >= c.answered.Load() || waited-grew > timeout:
+			// All answered callers are back, or the next one takes too long.
 			return
 		}
 	}

@@ -6,7 +6,8 @@ import (
 	"sync"
 )
 
-// Topic is something to listen to. The zero value is ready; methods are safe for concurrent use.
+// Topic broadcasts values to listeners. The zero value is ready; methods are safe for
+// concurrent use.
 //
 // It never blocks the sender. Each listener has a bounded queue. A slow listener loses the oldest
 // values and learns how many it lost.
@@ -35,7 +36,7 @@ func (t *Topic[T]) Publish(v T) {
 	for l := range t.listeners {
 		if len(l.queue) == l.limit {
 			l.queue = append(l.queue[:0], l.queue[1:]...)
-			l.missed = l.missed + 1
+			l.missed++
 		}
 		l.queue = append(l.queue, v)
 		Notify(l.wake)
@@ -69,7 +70,7 @@ func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
 		delete(t.listeners, l)
 		t.mu.Unlock()
 	}
-	stop := context.AfterFunc(ctx, leave) // also when nobody ever ranges over it
+	stop := context.AfterFunc(ctx, leave) // even if nobody ranges over the sequence
 	return func(yield func(T, int) bool) {
 		defer leave()
 		defer stop()

@@ -11,27 +11,26 @@ const (
 	// slice is how much work is done between two sleeps, and so about how long a request waits for
 	// a processor because of it.
 	slice = 500 * time.Microsecond
-	// sleepFactor is how many times as long as it has worked a Duty sleeps.
+	// A Duty sleeps sleepFactor times as long as it has worked.
 	sleepFactor = 3
-	// minRate is the rate, in bytes per second, below which sleeps never push the work. It is above
-	// the rate at which the sender of a snapshot expects the receiver to verify it.
+	// minRate is the rate, in bytes per second, below which a Duty never slows the work. It is
+	// above the rate at which the sender of a snapshot expects the receiver to verify it.
 	minRate = 20 << 20
-	// maxLead bounds how far ahead of minRate, or behind it, the work counts as being. So it also
-	// bounds one sleep.
+	// maxLead bounds Duty.lead in both directions, and so also the length of one sleep.
 	maxLead = 250 * time.Millisecond
 )
 
-// Duty paces one pass over a large state by time instead of by bytes. While nobody else needs the
-// node, the pass runs at full speed. Otherwise it works for a quarter of the time, in short slices.
-// A slice takes longer when the disk or the processors are slow or contended, and so does the sleep
-// after it. So a Duty needs to know the speed of neither.
+// Duty paces one pass over a large state by time instead of by bytes, as a duty cycle. While
+// nothing else needs the node, the pass runs at full speed. Otherwise it works for a quarter of the
+// time, in short slices. A slice takes longer when the disk or the processors are slow or
+// contended, and so does the sleep after it. So a Duty need not know the speed of either.
 //
 // Its calls must not overlap. A nil Duty never sleeps.
 type Duty struct {
 	yield func() bool
 	since time.Time     // when the present piece of work began
-	owed  time.Duration // of sleep; negative if a timer was late
-	lead  time.Duration // over minRate
+	owed  time.Duration // sleep that is due; negative if a timer was late
+	lead  time.Duration // how far the work is ahead of a pass at minRate
 }
 
 // NewDuty returns a Duty that sleeps while yield returns true. It returns nil if yield is nil.
@@ -63,7 +62,9 @@ func (d *Duty) Record(ctx context.Context, n int) {
 		return
 	}
 
-	d.lead = min(max(d.lead+time.Duration(n)*time.Second/minRate-worked, -maxLead), maxLead)
+	// Never owe more sleep than the lead, so that the pass keeps at least minRate.
+	timeAtMinRate := time.Duration(n) * time.Second / minRate
+	d.lead = min(max(d.lead+timeAtMinRate-worked, -maxLead), maxLead)
 	d.owed = min(d.owed+sleepFactor*worked, max(d.lead, 0))
 	if d.owed < sleepFactor*slice {
 		return
@@ -72,5 +73,6 @@ func (d *Duty) Record(ctx context.Context, n int) {
 	_ = syncutil.Sleep(ctx, d.owed) // the caller checks ctx itself
 	d.since = time.Now()
 	slept := d.since.Sub(now)
-	d.owed, d.lead = max(d.owed-slept, -slice), d.lead-slept
+	d.owed = max(d.owed-slept, -slice)
+	d.lead -= slept
 }

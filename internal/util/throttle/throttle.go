@@ -3,8 +3,8 @@
 //
 // rate.Limiter does not fit. It refuses a chunk that is larger than its burst, and here the burst
 // must be small: 50 ms at the lowest rate are 100 KiB, less than one chunk of a snapshot. It also
-// makes a chunk wait for its own bytes, which would delay every small snapshot. The bucket that it
-// would replace is the last three lines of reserve; the rest is the backing off, which it lacks.
+// makes a chunk wait for its own bytes, which would delay every small snapshot. And it would only
+// replace the last three lines of Pacer.reserve, since it cannot back off.
 package throttle
 
 import (
@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// steps is the resolution of the rate. The floor is one step, 2 MiB/s of 32 MiB/s, so work ends
-	// under any load.
+	// steps is the resolution of the rate. The rate never falls below one step, such as 2 MiB/s of
+	// 32 MiB/s, so the work finishes under any load.
 	steps = 16
 	// recovery is the time to regain one step. The way up from the floor takes 4 s, the time of
 	// many commits.
@@ -50,8 +50,8 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 }
 
 // NewAdaptive returns a Pacer for work that somebody waits for. It runs at bytesPerSecond while
-// busy returns true, and at 16 times that otherwise. With a gradual recovery, a few late commits a
-// second would keep it at the floor.
+// busy returns true, and at 16 times that otherwise. It does not recover gradually, because a few
+// late commits a second would then keep it at the lowest rate.
 func NewAdaptive(bytesPerSecond int64, busy func() bool) *Pacer {
 	p := New(bytesPerSecond, busy)
 	if p != nil {
@@ -79,7 +79,8 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	defer p.mu.Unlock()
 	now := time.Now()
 	if regained := int(min(now.Sub(p.changed)/recovery, steps)); regained > 0 {
-		p.share, p.changed = min(p.share+regained, steps), now
+		p.share = min(p.share+regained, steps)
+		p.changed = now
 	}
 
 	switch {
@@ -88,7 +89,8 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	case p.adaptive:
 		p.share = steps
 	case busy:
-		p.share, p.changed = max(p.share/2, 1), now
+		p.share = max(p.share/2, 1)
+		p.changed = now
 	}
 	wait := max(p.next.Sub(now), -burst)
 	p.next = now.Add(wait + time.Duration(float64(n)/p.rate()*float64(time.Second)))

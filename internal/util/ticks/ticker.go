@@ -5,15 +5,16 @@ import (
 	"time"
 )
 
-// returnTicks is the most ticks that a Ticker takes to return to the aligned instants. It lengthens
-// each of them by that part of its period.
+// returnTicks is the most ticks that a shifted Ticker takes to return to the aligned instants. Each
+// of those ticks comes 1/returnTicks of a period later than it would have.
 const returnTicks = 16
 
-// Ticker is a time.Ticker whose ticks fall on the aligned instants (see the package comment). Like
-// that, it keeps one tick for a slow receiver and drops the rest. It belongs to one goroutine.
+// Ticker is like a time.Ticker, but its ticks fall on aligned instants, the tenths of a second of
+// the wall clock (see the package comment). It keeps one tick for a slow receiver and drops the
+// rest. It belongs to one goroutine.
 //
-// Some work must not happen on all nodes at once, such as asking for votes. For that a Ticker can
-// shift its ticks for a while.
+// Some work, such as asking for votes, must not happen on all nodes at the same moment. For that,
+// Jitter shifts the ticks for a while.
 //
 // Invariants:
 //
@@ -25,9 +26,9 @@ type Ticker struct {
 
 	timer       *time.Timer
 	period      time.Duration
-	aligned     time.Time     // of the next tick
+	aligned     time.Time     // the aligned instant of the next tick
 	early       time.Duration // how long before their aligned instants the ticks come
-	jitterTicks int           // ticks until the return begins
+	jitterTicks int           // ticks until the return to the aligned instants begins
 }
 
 // NewTicker returns a Ticker whose first tick comes within period, which must be positive.
@@ -58,8 +59,8 @@ func (t *Ticker) Advance() {
 	t.timer.Reset(time.Until(t.aligned) - t.early)
 }
 
-// Jitter keeps the next ticks, at least one, off the aligned instants. The caller draws share at
-// random from [0, 1), and they come early by that share of the period. A Ticker that is shifted
+// Jitter keeps the given number of ticks, at least one, off the aligned instants. They come early
+// by share of the period; the caller draws share at random from [0, 1). A Ticker that is shifted
 // already keeps its phase.
 func (t *Ticker) Jitter(ticks int, share float64) {
 	if t.jitterTicks == 0 {

@@ -1,10 +1,10 @@
 // Package ticks makes periodic work happen at common instants.
 //
-// Waking an idle process costs far more than what a poll does once it is awake. So all periodic
-// work falls on aligned instants, which are the tenths of a second of the wall clock. Nodes whose
-// clocks agree have the same instants, and get each other's heartbeats while they are awake anyway.
-// Only the cost depends on that. The wall clock is read once, when the process starts, so setting
-// it moves nothing.
+// Waking an idle process costs far more than the work that a poll does once it is awake. So all
+// periodic work falls on aligned instants, which are the tenths of a second of the wall clock.
+// Nodes whose clocks agree have the same instants, and get each other's heartbeats while they are
+// awake anyway. Clocks that disagree only cost more wake-ups. The wall clock is read once, when the
+// process starts, so setting it later changes nothing.
 package ticks
 
 import (
@@ -30,9 +30,9 @@ func last(t time.Time, period time.Duration) time.Time {
 	return t.Add(wall.Truncate(period).Sub(wall))
 }
 
-// Sleep is syncutil.Sleep in a loop that polls. It ends at the last aligned instant within period,
-// so it is never longer. If that instant is too close, it lasts half the period instead, and the
-// next Sleep is aligned again.
+// Sleep is like syncutil.Sleep, for a loop that polls. It ends at the last aligned instant within
+// period, so it never lasts longer than period. If that instant is too close, it lasts half the
+// period instead, and the next Sleep is aligned again.
 func Sleep(ctx context.Context, period time.Duration) error {
 	return syncutil.Sleep(ctx, max(time.Until(last(time.Now().Add(period), period)), period/2))
 }

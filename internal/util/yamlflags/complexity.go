@@ -11,16 +11,17 @@ import (
 // So 16 MiB of "{a,a,a" would take almost 3 GiB. These limits are checked on the text, before the
 // parser sees it.
 const (
-	// maxIndicators bounds the characters that begin an entry or a comment. None of them makes more
-	// than two nodes. The JSON of the 20,000 keyspaces that a cluster can have, with all their
-	// fields, has about half as many.
+	// maxIndicators bounds the indicators, the characters that begin an entry or a comment. No
+	// indicator makes more than two nodes. The JSON of the 20,000 keyspaces that a cluster can
+	// have, with all their fields, has about half as many.
 	maxIndicators = 1 << 20
 	// maxTagDirectives bounds the number of %TAG directives. The parser checks each one against all
 	// earlier ones, so its time grows with the square of their number.
 	maxTagDirectives = 16
 )
 
-// longTagDirective matches a prefix that is too long to be copied into each node with its tag.
+// longTagDirective matches a %TAG directive with a long prefix. The parser would copy that prefix
+// into every node that has the tag.
 var longTagDirective = regexp.MustCompile(`%TAG[^\n]{80}`)
 
 var errTooComplex = errors.New("it is too complex to read")
@@ -33,8 +34,9 @@ func checkComplexity(text string) error {
 		switch text[i] {
 		case ',', ':', '?', '[', '{':
 			indicators++
-		case '-', '#': // not those of "team-a", and only the last of "-----"
-			if i+1 == len(text) || text[i+1] <= ' ' || text[i+1] > '~' || text[i] == '#' && text[i+1] != '#' {
+		case '-', '#': // not the dash in "team-a", and only the last of "-----"
+			endsWord := i+1 == len(text) || text[i+1] <= ' ' || text[i+1] > '~'
+			if endsWord || text[i] == '#' && text[i+1] != '#' {
 				indicators++
 			}
 		}

@@ -58,20 +58,23 @@ func Documents(name, text string) ([]*yaml.Node, error) {
 	if err == nil || errors.Is(err, errTooComplex) {
 		return documents, err
 	}
-	if documents, again := parse(name, respell(strings.Map(sanitize, text))); again == nil &&
-		!slices.ContainsFunc(documents, changesValues) {
+	// The parser refuses some valid YAML. Try again with those forms rewritten, and report the
+	// first error if that does not help.
+	documents, retryErr := parse(name, respell(strings.Map(sanitize, text)))
+	if retryErr == nil && !slices.ContainsFunc(documents, changesValues) {
 		return documents, nil
 	}
 	return nil, err
 }
 
-// changesValues reports whether sanitize has changed more than comments.
+// changesValues reports whether sanitize has replaced a character in a value, and not only in
+// comments.
 func changesValues(n *yaml.Node) bool {
 	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, changesValues)
 }
 
-// sanitize replaces what the parser refuses even in a comment. strings.Map does the same to bytes
-// that are not UTF-8.
+// sanitize replaces a control character, which the parser refuses even in a comment. strings.Map
+// replaces bytes that are not UTF-8 in the same way.
 func sanitize(r rune) rune {
 	if unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r) {
 		return utf8.RuneError
@@ -92,7 +95,8 @@ var (
 // respell rewrites the forms of YAML 1.2 that the parser refuses: \/ in double quotes, [:7400], a
 // tab after a dash, and a document that follows "..." without "---".
 func respell(text string) string {
-	text = documentEnd.ReplaceAllString(dashAndTab.ReplaceAllString(text, "$1 "), "---$1")
+	text = dashAndTab.ReplaceAllString(text, "$1 ")
+	text = documentEnd.ReplaceAllString(text, "---$1")
 	slashes := strings.NewReplacer(`\\`, `\\`, `\/`, `/`)
 	return quotedOrList.ReplaceAllStringFunc(text, func(s string) string {
 		switch s[len(s)-1] {
@@ -191,7 +195,7 @@ func explain(name, text string, err error) error {
 // not the line that breaks it.
 var brokenBlock = regexp.MustCompile(`did not find expected (key|'-' indicator)$`)
 
-// failingLine returns the smallest number of lines of text that fail with err.
+// failingLine returns the smallest n for which the first n lines of text fail with err.
 func failingLine(text string, err error) int {
 	lines := strings.SplitAfter(text, "\n")
 	return sort.Search(len(lines), func(n int) bool {
@@ -200,11 +204,13 @@ func failingLine(text string, err error) int {
 	})
 }
 
+// reader turns documents into entries.
 type reader struct {
 	entries []Entry
-	size    int // of the values so far
+	size    int // bytes of all values so far
 }
 
+// document adds the entries of one document. With an error it returns the line at fault.
 func (r *reader) document(body *yaml.Node) (line int, err error) {
 	if body.Tag == "!!null" {
 		return 0, nil
@@ -245,6 +251,7 @@ func IsPlain(n *yaml.Node) bool {
 	return n.Style&yaml.TaggedStyle == 0 || slices.Contains(plainTags, n.Tag)
 }
 
+// flatten returns node n as the value of a flag, and sets Items and Compound in e.
 func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 	if n.Alias != nil {
 		n = n.Alias

@@ -34,10 +34,10 @@ func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 	return lines.Err()
 }
 
-// printEvents prints the result of each package, and the output of each test that has failed or
-// never ended. It copies results to keep.
+// printEvents reads go test -json. It prints the result of each package, and the output of each
+// test that has failed or never ended. It copies the result line of each test to keep.
 func printEvents(in io.Reader, keep, out io.Writer) error {
-	// the output of each package, without that of the tests that have passed
+	// pending holds each package's output, except that of the tests which have passed.
 	pending := map[string][]event{}
 	return readEvents(in, func(e event, line []byte) (err error) {
 		switch {
@@ -54,7 +54,7 @@ func printEvents(in io.Reader, keep, out io.Writer) error {
 					return o.Test == e.Test
 				})
 			}
-			// one write, since several steps append to the file
+			// Use a single write, since several steps of the gate append to the file.
 			_, err = fmt.Fprintf(keep, "%s\n", line)
 		case e.Action != "skip": // a package is skipped if it has no tests
 			for _, o := range pending[e.Package] {
@@ -67,7 +67,7 @@ func printEvents(in io.Reader, keep, out io.Writer) error {
 	})
 }
 
-// allTiers has the build tags of all tiers. Only the tier manual is never run by the gate.
+// allTiers has the build tags of all tiers of tests. The gate runs all of them except manual.
 var allTiers = []string{"integration", "e2e", "programs", "upgrade", "long", "manual"}
 
 // report prints the ten slowest tests and the totals. If tags are given, every test that they

@@ -1,10 +1,14 @@
 // Command tiers is what the gate (.ci/run) knows about tests. It runs in the root of the
 // repository.
 //
-//	tiers list TAG...   prints "PACKAGE TEST" for each test of the main module that needs the first tag, given the others, or no tag
-//	tiers turn N        passes on those lines of stdin, each "PACKAGE NAME", whose turn it is: changed packages, and one in N of the rest
-//	tiers print         reads go test -json, appends it to the file $TEST_EVENTS, and prints it as go test would without -v
-//	tiers report TAG... prints the slowest tests in $TEST_EVENTS. With tags, it fails if a test that they select has not passed
+//	tiers list TAG...     prints "PACKAGE TEST" for each test of the main module that needs the
+//	                      first tag, given the others; without tags, each test that needs none
+//	tiers turn N          reads lines "PACKAGE NAME", and prints those whose turn it is: those of
+//	                      changed packages, and one in N of the rest
+//	tiers print           reads go test -json, appends it to the file $TEST_EVENTS, and prints it
+//	                      as go test would without -v
+//	tiers report TAG...   prints the slowest tests in $TEST_EVENTS; with tags, it fails if a test
+//	                      that they select has not passed
 package main
 
 import (

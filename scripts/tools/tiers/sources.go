@@ -38,7 +38,8 @@ var testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w*)\(\w+ \*testi
 
 // findTests returns the tests of all modules below root.
 func findTests(root string) (tests []test, err error) {
-	files, nested := os.DirFS(root), []string(nil)
+	files := os.DirFS(root)
+	var nested []string // the folders of the other modules
 	err = fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil || name == ".":

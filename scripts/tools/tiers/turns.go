@@ -18,8 +18,8 @@ import (
 // other branch to compare with.
 const recent = 4 * time.Hour
 
-// turns chooses the searches of one run. The choice depends only on the commit and the working
-// tree, so a failure can be repeated.
+// turns chooses which long searches get their turn in one run of the gate, which has no time for
+// all. The choice depends only on the commit and the working tree, so a failure can be repeated.
 type turns struct {
 	commit  string
 	changed map[string]bool // folders
@@ -44,13 +44,8 @@ func turnsFromGit(oneIn uint64) (turns, error) {
 		return turns{}, err
 	}
 
-	files, err := git(
-		"diff",
-		"--name-only",
-		"--no-renames",
-		cmp.Or(os.Getenv("GATE_BASE"), strings.Join(old, ""), "HEAD"),
-		"--",
-	)
+	base := cmp.Or(os.Getenv("GATE_BASE"), strings.Join(old, ""), "HEAD")
+	files, err := git("diff", "--name-only", "--no-renames", base, "--")
 	t := turns{commit: head[0], changed: map[string]bool{}, oneIn: oneIn}
 	for _, file := range files {
 		t.changed[path.Dir(file)] = true
@@ -65,9 +60,10 @@ func git(args ...string) ([]string, error) {
 	return strings.Fields(string(out)), err
 }
 
-// filter passes on the lines of changed packages, and a share of the others. A change that touches
-// everything must not multiply the gate's time, so all together are limited to twice that share of
-// all lines. Changed packages come first, and then take turns too.
+// filter copies from in to out the lines of changed packages, and one in t.oneIn of the others. A
+// change that touches everything must not multiply the gate's time, so the output is limited to
+// twice that share of all lines. Changed packages come first, and take turns too if they exceed
+// the limit.
 func (t turns) filter(in io.Reader, out io.Writer) error {
 	text, err := io.ReadAll(in)
 	if err != nil {
@@ -75,6 +71,7 @@ func (t turns) filter(in io.Reader, out io.Writer) error {
 	}
 
 	lines := slices.Collect(strings.Lines(string(text)))
+	// Shuffle the lines in an order that depends only on the commit.
 	rank := func(line string) string {
 		return fmt.Sprintf("%x", sha256.Sum256([]byte(t.commit+line)))
 	}

@@ -50,7 +50,7 @@ func (p *listed) check(positions *token.FileSet, arch string) error {
 		Importer: p, Sizes: types.SizesFor("gc", arch), IgnoreFuncBodies: p.DepOnly,
 		Error: func(err error) { faults = append(faults, err) },
 	}
-	// the error is the first of faults
+	// Check returns only the first error, and faults has them all.
 	p.checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, files, nil)
 	return errors.Join(faults...)
 }

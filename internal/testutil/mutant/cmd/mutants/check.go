@@ -16,30 +16,32 @@ import (
 	"flotilla/internal/testutil/mutant/active"
 )
 
-// check is one way to detect a mutant: a built binary and what to call it with.
+// check is one way to detect a mutant (a planted fault): a binary to build, and its arguments. A
+// check that fails has found, or killed, the mutant.
 type check struct {
-	// name is what the report says.
+	// name identifies the check in the report.
 	name string
-	// source is what is built: a package relative to the module's root, tests or command.
+	// source is the package to build, relative to the module's root. The suffix ".test" selects
+	// its tests.
 	source string
 	args   []string
-	// passed is a line of output without which a green run has tested nothing: the test was renamed
-	// or skipped.
+	// passed matches a line that a successful run must print. Without it, the run has tested
+	// nothing, because the test was renamed or skipped.
 	passed *regexp.Regexp
 	// broad says that the check searches through many runs, so a timeout does not count as finding
 	// the mutant.
 	broad bool
 }
 
-// timeout is the longest that a check may take. A mutant that makes a named test hang is found as
-// well; a broad check that times out proves nothing.
+// timeout is the longest that a check may take. A mutant that makes a named test hang counts as
+// found. A broad check that times out proves nothing.
 const timeout = 5 * time.Minute
 
-// memory runs a command with 2 GiB of address space at most.
+// memory is a shell script that runs its arguments with at most 2 GiB of address space.
 const memory = `ulimit -v 2097152; exec "$0" "$@"`
 
-// killer returns the check that runs the test which the table names for a mutant, as package
-// and test.
+// killer returns the check for a Mutant.Killer, which is a package and a test with a space
+// between them.
 func killer(s string) (check, error) {
 	pkg, test, ok := strings.Cut(s, " ")
 	if !ok {
@@ -66,8 +68,8 @@ func wholePackage(pkg string) check {
 	}
 }
 
-// broad returns the check of a general search, which knows nothing of single faults, with the
-// budget that each gets to find one.
+// broad returns the check for one of the general searches, which know nothing of single faults. Its
+// arguments limit how long it may search.
 func broad(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
@@ -107,7 +109,7 @@ type outcome struct {
 	output string
 }
 
-// run runs c on n, "" for the code as it is.
+// run runs c with mutant n active, or with none if n is "".
 func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
 	dir, err := os.MkdirTemp(rn.scratch, "run-")
 	if err != nil {
@@ -157,12 +159,12 @@ func firstFailure(output string) string {
 	return strings.TrimSpace(line)
 }
 
-// binary is where the build of source lies.
+// binary returns the path of the binary that is built from source.
 func (rn *runner) binary(source string) string {
 	return filepath.Join(rn.scratch, strings.ReplaceAll(source, "/", "-"))
 }
 
-// directory is where tests of source want to run.
+// directory returns the directory in which source's tests must run.
 func (rn *runner) directory(source string) string {
 	return filepath.Join(rn.root, filepath.FromSlash(strings.TrimSuffix(source, ".test")))
 }

@@ -2,9 +2,9 @@
 // check finds it and how fast. It exits with 1 if a mutant survives, or if a check fails without
 // any mutant.
 //
-//	scripts/mutants.sh                        # everything: named test, package, and the broad proofs of the core
-//	scripts/mutants.sh -quick                 # each mutant against the one test named in the table
-//	scripts/mutants.sh two-votes skip-fsync   # these
+//	scripts/mutants.sh                        # named tests, packages and broad proofs
+//	scripts/mutants.sh -quick                 # only each mutant's named test
+//	scripts/mutants.sh two-votes skip-fsync   # only these mutants
 package main
 
 import (

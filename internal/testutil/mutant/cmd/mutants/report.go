@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// report prints the table and says whether every mutant was found by what the table names.
+// report prints one line for each mutant. It returns an error unless every mutant was found by the
+// checks that its row in the table names.
 func report(out io.Writer, rows []row, took time.Duration) error {
 	var bad []string
 	fmt.Fprintf(out, "%-26s %8s  %-58s %s\n", "mutant", "seconds", "found by", "broad proofs")

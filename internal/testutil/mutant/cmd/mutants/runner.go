@@ -14,11 +14,12 @@ import (
 	"flotilla/internal/testutil/mutant"
 )
 
-// runner builds the checks from the patched source, once for all mutants, and tries them.
+// runner builds the checks once, from a source in which all mutants (planted faults) are patched
+// in, and then runs them with one mutant active at a time.
 type runner struct {
 	root    string // of the module
 	scratch string
-	jobs    chan struct{} // as many as may run at a time
+	jobs    chan struct{} // a semaphore that limits concurrent builds and checks
 }
 
 func newRunner(jobs int) (*runner, error) {
@@ -45,11 +46,11 @@ type row struct {
 	Name    mutant.Name `json:"mutant"`
 	Breaks  string      `json:"breaks"`
 	Package string      `json:"package"`
-	// Killed names the first check that found it, "" for none.
+	// Killed names the first check that found the mutant, or is "".
 	Killed  string  `json:"found_by"`
 	How     string  `json:"how"`
 	Seconds float64 `json:"seconds"`
-	// Broad has the outcome of each broad proof.
+	// Broad has the outcome of each general search (mutant.Proof), by name.
 	Broad map[string]outcome `json:"broad,omitempty"`
 	// Missed are the checks named in the table that found nothing.
 	Missed []string `json:"missed,omitempty"`
@@ -90,7 +91,8 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	return rows, err
 }
 
-// others are the broader checks of a mutant.
+// others returns a mutant's checks besides its named test: its whole package, and the general
+// searches.
 func (rn *runner) others(m mutant.Mutant) []check {
 	list := []check{wholePackage(m.Package())}
 	for _, p := range m.Proofs() {
@@ -134,7 +136,7 @@ func distinct(checks []check, key func(check) string) []check {
 	return slices.CompactFunc(sorted, func(a, b check) bool { return key(a) == key(b) })
 }
 
-// baseline demands that every check is green on the code as it is: a failing one would seem to kill
+// baseline requires every check to pass without a mutant. A failing check would seem to find
 // every mutant.
 func (rn *runner) baseline(checks []check) error {
 	once := distinct(checks, func(c check) string { return c.name })
@@ -147,7 +149,8 @@ func (rn *runner) baseline(checks []check) error {
 	})
 }
 
-// tryMutant tries one mutant.
+// tryMutant runs a mutant's named test. Unless quick is set, it also runs the general searches, and
+// the whole package if the named test has missed the mutant.
 func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error) {
 	r := row{
 		mutant:  m,
@@ -159,7 +162,9 @@ func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, erro
 	runCheck := func(c check) (outcome, error) {
 		o, err := rn.run(c, m.Name)
 		if o.Killed && r.Killed == "" {
-			r.Killed, r.How, r.Seconds = c.name, o.How, o.Seconds
+			r.Killed = c.name
+			r.How = o.How
+			r.Seconds = o.Seconds
 		}
 		return o, err
 	}

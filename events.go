@@ -24,7 +24,7 @@ func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(
 func (h *Host) engineEvent(e multiraft.Event) {
 	level := nodelog.Level(e)
 	if q, ok := e.(multiraft.GroupQuarantined); ok && errors.Is(q.Err, ErrRemoved) {
-		// it happens to all replicas, and the node's own failure says it once
+		// This happens to all replicas, and the node's own failure reports it once.
 		level = slog.LevelDebug
 	}
 
@@ -102,7 +102,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	if e.Err != nil {
 		args = append(args, "error", e.Err)
 	}
-	if e.Kind == quictransport.EventSmallBuffer { // it is about this node, and no peer
+	if e.Kind == quictransport.EventSmallBuffer { // it is about this node, not a peer
 		h.log.Log(context.Background(), level, nodelog.SmallBufferMessage, "addr", e.Addr, "error", e.Err)
 	} else {
 		h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)

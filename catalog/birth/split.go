@@ -12,9 +12,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// splitFile keeps a directory from serving beside the real cluster: it has bootstrapped a cluster
-// in the place of a member of another one, or its cluster has gone on without it. The text names
-// the peer that reported it.
+// splitFile marks a data directory that must not serve, because it would form a second cluster
+// beside the real one (split brain). Either it has bootstrapped a cluster in the place of a member
+// of another cluster, or its cluster has gone on without it. The file's text names the peer that
+// reported this.
 const splitFile = "split"
 
 // The stored text of a Refusal ends with one of these, so they never change. Release 0.4 does not
@@ -56,8 +57,8 @@ func reporterText(peer wire.NodeID, addr string) string {
 	return fmt.Sprintf("node %d at %s", peer, addr)
 }
 
-// writeSplit leaves an empty file if it cannot store the text. That needs no block of a full disk,
-// and keeps the node out too.
+// writeSplit writes splitFile. If it cannot store the text, it leaves an empty file, which needs no
+// space on a full disk and keeps the node out too.
 func writeSplit(dir, text string) error {
 	path := filepath.Join(dir, splitFile)
 	err := fileutil.WriteAtomic(path, []byte(text))
@@ -80,6 +81,7 @@ func CheckSplit(dir string) error {
 	return splitError(dir, string(text))
 }
 
+// splitError returns the error for a directory whose splitFile has this text.
 func splitError(dir, text string) error {
 	path := filepath.Join(dir, splitFile)
 	kept := fmt.Sprintf("its data is kept, and `flotilla offline save` exports it; if that cluster is given up for good, stop all its nodes and remove %s",

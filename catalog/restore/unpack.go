@@ -29,14 +29,14 @@ type Restored struct {
 	// From is the archive's manifest, Sum its checksum.
 	From archive.Manifest
 	Sum  [32]byte
-	// Nodes is the number of nodes, Groups that of groups, Here that of those with a replica on
-	// this node.
+	// Nodes is the number of nodes and Groups the number of groups. Here is the number of groups
+	// with a replica on this node.
 	Nodes, Groups, Here int
 	// Keyspaces is the number of groups that are keyspaces.
 	Keyspaces int
-	// Revision is the highest that a keyspace on this node begins with.
+	// Revision is the highest revision that a keyspace on this node begins with.
 	Revision int64
-	// Bytes of the archive were read.
+	// Bytes is how much of the archive was read.
 	Bytes uint64
 	// Notes says what was not carried over, such as the backup, in one sentence for each line.
 	Notes string
@@ -90,18 +90,18 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	}
 
 	old, _ := src.Catalog()
-	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
-	m.plan = birth.Refounding{
+	b := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
+	b.plan = birth.Refounding{
 		Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)},
 		Old:  old,
 	}
-	m.plan.OldID = src.Manifest().ClusterID
-	m.plan.BumpRevision = cfg.BumpRevision
+	b.plan.OldID = src.Manifest().ClusterID
+	b.plan.BumpRevision = cfg.BumpRevision
 	if !cfg.BumpTime.IsZero() {
-		m.plan.BumpTime = cfg.BumpTime.UnixMicro()
+		b.plan.BumpTime = cfg.BumpTime.UnixMicro()
 	}
 
-	m.plan.Epoch, err = cfg.initialEpoch(m.last)
+	b.plan.Epoch, err = cfg.initialEpoch(b.last)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -111,44 +111,45 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 		return Restored{}, err
 	}
 
-	r, err := m.build(dir.path, dir.building)
+	r, err := b.build(dir.path, dir.building)
 	if err == nil {
 		err = dir.publish()
 	}
 	return r, errors.Join(err, dir.cleanUp())
 }
 
-// builder writes a data directory's contents.
+// builder writes the contents of a data directory: a snapshot of each group that has a replica on
+// this node, a log for each that begins after its snapshot, and the catalog.
 type builder struct {
 	cfg         *Config
 	src         saved.Stream
 	plan        birth.Refounding
-	last        epoch.Epoch // the highest of the archive
+	last        epoch.Epoch // the highest epoch in the archive
 	bases       []birth.Base
 	spaceNeeded spaceNeeded
-	revision    int64 // the highest that a keyspace has got
+	revision    int64 // the highest revision that a keyspace has got
 	// keyspaceNotes has the names of the keyspaces to which each note applies.
 	keyspaceNotes map[string][]string
 }
 
-// build writes the parts into dir, and the catalog into building.
-func (m *builder) build(dir, building string) (Restored, error) {
-	if err := m.writeSnapshots(dir, filepath.Join(building, scratchName)); err != nil {
+// build writes the snapshots and logs into dir, and the catalog into building.
+func (b *builder) build(dir, building string) (Restored, error) {
+	if err := b.writeSnapshots(dir, filepath.Join(building, scratchName)); err != nil {
 		return Restored{}, err
 	}
-	m.plan.Old, _ = m.src.Catalog()
-	m.plan.Archive = m.src.Sum()
-	groups := m.plan.Groups()
-	store, err := logstore.Open(logstore.Options{Dir: filepath.Join(dir, "log"), FreeBytes: m.cfg.Free})
+	b.plan.Old, _ = b.src.Catalog()
+	b.plan.Archive = b.src.Sum()
+	groups := b.plan.Groups()
+	store, err := logstore.Open(logstore.Options{Dir: filepath.Join(dir, "log"), FreeBytes: b.cfg.Free})
 	if err != nil {
 		return Restored{}, err
 	}
 
-	if err := errors.Join(birth.CreateBases(store, groups, m.bases), store.Close()); err != nil {
+	if err := errors.Join(birth.CreateBases(store, groups, b.bases), store.Close()); err != nil {
 		return Restored{}, err
 	}
-	id, view := m.plan.Of(m.cfg.NodeID)
-	c, err := catalog.Open(filepath.Join(building, catalogName), catalog.Options{FreeBytes: m.cfg.Free})
+	id, view := b.plan.Of(b.cfg.NodeID)
+	c, err := catalog.Open(filepath.Join(building, catalogName), catalog.Options{FreeBytes: b.cfg.Free})
 	if err != nil {
 		return Restored{}, err
 	}
@@ -158,14 +159,14 @@ func (m *builder) build(dir, building string) (Restored, error) {
 	}
 	r := Restored{
 		Identity: id,
-		Epoch:    m.plan.Epoch,
-		From:     m.src.Manifest(),
-		Sum:      m.src.Sum(),
-		Bytes:    m.src.Bytes(),
-		Nodes:    len(m.cfg.Nodes),
-		Here:     len(m.bases),
-		Revision: m.revision,
-		Notes:    carry.JoinNotes(m.notes()),
+		Epoch:    b.plan.Epoch,
+		From:     b.src.Manifest(),
+		Sum:      b.src.Sum(),
+		Bytes:    b.src.Bytes(),
+		Nodes:    len(b.cfg.Nodes),
+		Here:     len(b.bases),
+		Revision: b.revision,
+		Notes:    carry.JoinNotes(b.notes()),
 	}
 	for g := range view.Live() {
 		r.Groups++
@@ -177,9 +178,9 @@ func (m *builder) build(dir, building string) (Restored, error) {
 }
 
 // writeSnapshots reads the source to its end and writes the snapshots of this node's groups. Group
-// 0's state is the catalog; it needs none.
-func (m *builder) writeSnapshots(dir, scratch string) error {
-	store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, Free: m.cfg.Free})
+// 0 needs no snapshot, because its state is the catalog.
+func (b *builder) writeSnapshots(dir, scratch string) error {
+	store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, Free: b.cfg.Free})
 	if err == nil {
 		err = os.Mkdir(scratch, 0o700)
 	}
@@ -187,52 +188,52 @@ func (m *builder) writeSnapshots(dir, scratch string) error {
 		return err
 	}
 
-	view := catalog.View{Groups: m.plan.Groups()}
-	_, meta := m.src.Catalog()
-	m.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
-	err = m.src.Each(scratch, func(g saved.Snapshot) error {
-		if _, err := m.cfg.initialEpoch(max(m.last, g.Epoch)); err != nil {
+	view := catalog.View{Groups: b.plan.Groups()}
+	_, meta := b.src.Catalog()
+	b.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
+	err = b.src.Each(scratch, func(g saved.Snapshot) error {
+		if _, err := b.cfg.initialEpoch(max(b.last, g.Epoch)); err != nil {
 			return err
 		}
 		group, _ := view.FindGroup(g.Group)
 		if group.Kind == catalog.KeyspaceKind {
-			g.Body, err = m.noteKeyspace(&group, g.Body)
+			g.Body, err = b.noteKeyspace(&group, g.Body)
 			if err != nil {
 				return fmt.Errorf("group %d: %w", g.Group, err)
 			}
 		}
-		if !group.Origin.Contains(m.cfg.NodeID) {
+		if !group.Origin.Contains(b.cfg.NodeID) {
 			return nil
 		}
 
-		if err := m.writeSnapshot(store, g, group.Origin); err != nil {
+		if err := b.writeSnapshot(store, g, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
-		m.bases = append(m.bases, birth.Base{Group: g.Group, Index: g.Index, Term: g.Term})
+		b.bases = append(b.bases, birth.Base{Group: g.Group, Index: g.Index, Term: g.Term})
 		return nil
 	})
 	err = cmp.Or(err, os.RemoveAll(scratch))
 	if err != nil {
 		return err
 	}
-	return m.checkSpace(dir)
+	return b.checkSpace(dir)
 }
 
 // writeSnapshot writes one group's snapshot with the new membership.
-func (m *builder) writeSnapshot(store *snapshotstream.Store, g saved.Snapshot, origin wire.Membership) error {
+func (b *builder) writeSnapshot(store *snapshotstream.Store, g saved.Snapshot, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
 		Group:      g.Group,
 		Index:      g.Index,
 		Term:       g.Term,
 		Membership: origin,
-		Epoch:      snapshotstream.Epoch(m.plan.Epoch),
+		Epoch:      snapshotstream.Epoch(b.plan.Epoch),
 	})
 	if err != nil {
 		return err
 	}
 
-	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind {
-		err = m.writeKeyspace(w, g, origin)
+	if old, _ := b.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind {
+		err = b.writeKeyspace(w, g, origin)
 	} else {
 		_, err = io.Copy(w, g.Body)
 	}

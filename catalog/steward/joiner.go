@@ -128,7 +128,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	reported := map[string]string{}
 	for {
 		var final error
-		open := false // some member may admit the node later
+		mayRetry := false // some member may admit the node later
 		for _, addr := range j.Members {
 			if addr == j.Addr {
 				continue // that is this node
@@ -137,8 +137,8 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			// A member's answer explains more than another's silence, and a call that the end of
-			// ctx has interrupted explains nothing.
+			// Keep the most telling error. A member's answer explains more than another member's
+			// silence, and a call that was interrupted by the end of ctx explains nothing.
 			if ctx.Err() == nil && (wire.CodeOf(err) != 0 || wire.CodeOf(last) == 0) {
 				last = err
 			}
@@ -147,7 +147,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			switch {
 			case !errors.As(err, &refused): // no answer
 			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup:
-				open = true
+				mayRetry = true
 			default:
 				final = err
 			}
@@ -157,7 +157,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			}
 		}
 
-		if final != nil && !open {
+		if final != nil && !mayRetry {
 			return final
 		}
 		if err := syncutil.Sleep(ctx, joinBackoff); err != nil {

@@ -62,7 +62,8 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 		return 0, err
 	}
 
-	c.Name, c.Leader = name, a.s.firstUp(append([]wire.NodeID{c.Leader}, c.Voters...))
+	c.Name = name
+	c.Leader = a.s.firstUp(append([]wire.NodeID{c.Leader}, c.Voters...))
 	r, err := a.s.propose(ctx, c)
 	switch {
 	case err != nil:
@@ -81,8 +82,8 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	return wire.GroupID(r.Value), nil
 }
 
-// firstUp returns the first of nodes that is connected or this one, or NoNode. A new group whose
-// preferred leader is down would wait for an election timeout.
+// firstUp returns the first of nodes that is connected or is this node, or NoNode. A new group
+// whose preferred leader is down would wait for an election timeout.
 func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
 	if i := slices.IndexFunc(nodes, s.alive()); i >= 0 {
 		return nodes[i]
@@ -144,6 +145,8 @@ func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) 
 	return a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes)
 }
 
+// find catches up with group 0, and then looks up the keyspace's name with in. It returns
+// ErrNoKeyspace if the name is unknown.
 func (a *Admin) find(
 	ctx context.Context,
 	name string,
@@ -166,6 +169,7 @@ func (a *Admin) find(
 	return id, nil
 }
 
+// administersKeyspaces returns why this node cannot change keyspaces now, or nil.
 func (a *Admin) administersKeyspaces() error {
 	if a.s.cfg.Keyspaces == nil {
 		return &wire.Error{
@@ -205,9 +209,9 @@ func nameTaken(name string, holder wire.GroupID) error {
 	}
 }
 
-// allHostKeyspaces returns an error that names the nodes which might not read a command with a
-// name. Such a command would stop group 0 there. Once the cluster uses keyspaces, no such node can
-// join it.
+// allHostKeyspaces returns an error that names the nodes whose program may not have keyspaces. Such
+// a node cannot read a command with a keyspace's name, which would stop group 0 there. Once the
+// cluster uses keyspaces, no such node can join it.
 func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil

@@ -18,8 +18,8 @@ import (
 )
 
 // RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that
-// have shown it. It may be one of the cluster, or of a CA that a keyspace trusts. See Revoke for
-// the errors.
+// have shown it. The certificate may be from the cluster's CA, or from a CA that a keyspace trusts.
+// See Revoke for the errors.
 func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
 	if c.IsCA {
 		return badRequest("%.100q is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA", c.Subject)
@@ -54,7 +54,8 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 	}
 
 	now := time.Now()
-	r.At, r.Origin = min(r.At, uint64(now.Unix())), 0
+	r.At = min(r.At, uint64(now.Unix()))
+	r.Origin = 0
 	if r.Until == 0 {
 		for _, ca := range a.s.cfg.TLS.Current().CAs {
 			r.Until = max(r.Until, uint64(ca.NotAfter.Unix()))
@@ -68,9 +69,10 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 		return revocationRefusal(result)
 	}
 
-	// a certificate has only whole seconds, so one that is issued in this second is revoked too
+	// Wait for the next second. A certificate's time has only whole seconds, so one that is issued
+	// in this second would be revoked too.
 	if r.Kind == catalog.RevokedKeyspace {
-		// the revocation holds either way
+		// The revocation holds even if the wait is interrupted.
 		_ = syncutil.Sleep(ctx, time.Until(time.Unix(int64(r.At)+1, 0)))
 	}
 	return nil
@@ -100,8 +102,8 @@ func checkSpareRevocations(v *catalog.View) error {
 	return nil
 }
 
-// checkRoomForPastTenant refuses to delete a keyspace with a revocation that would take what is
-// kept for emergencies.
+// checkRoomForPastTenant refuses to delete a keyspace if the revocation of its name would use the
+// space that is kept for emergencies.
 func checkRoomForPastTenant(v *catalog.View, name string) error {
 	if _, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
 		return nil
@@ -118,7 +120,8 @@ func checkRoomForPastTenant(v *catalog.View, name string) error {
 	return nil
 }
 
-// checkNotNodeCertificate refuses to revoke what would still let its holder take part as a node.
+// checkNotNodeCertificate refuses to revoke the certificate of a node that is not removed. Peers do
+// not check revocations, so its holder could still take part as a node.
 func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocation) error {
 	id := r.Node
 	if id == wire.NoNode && r.Kind == catalog.RevokedSerial && a.s.cfg.NodeOfSerial != nil {
@@ -143,6 +146,7 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 
 // Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
+	// The revocation may be the only trace of a deleted keyspace's name, so record the name first.
 	var keepName []catalog.Change
 	err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
 		keepName = certauth.BeforeUnrevoke(v, r)
@@ -162,12 +166,13 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	if err != nil || !full {
 		return err
 	}
-	// the name takes the place of its revocation
+	// The list was too full to record the deleted keyspace's name. Try again, in the place that the
+	// revocation has freed.
 	return a.bind(ctx, func(*catalog.View) []catalog.Change { return keepName })
 }
 
-// Revocations returns those whose certificates have not expired, sorted. It sees every change that
-// was acknowledged before the call.
+// Revocations returns the revocations whose certificates have not expired, sorted. It sees every
+// change that was acknowledged before the call.
 func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -175,8 +180,8 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	return reported(slices.Clone(a.s.cfg.Meta.View().Revocations())), nil
 }
 
-// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the
-// named ones. So its cost does not grow with past tenants.
+// RevocationsInUse is Revocations, but may leave out the revocations of deleted keyspaces, except
+// those named in deleted. So its cost does not grow with past tenants.
 func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -196,7 +201,8 @@ func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]cata
 	return reported(slices.Compact(list)), nil
 }
 
-// reported changes list in place to what a client is told.
+// reported filters list in place for a client. It drops expired revocations, and the records of
+// package certauth, which revoke nothing.
 func reported(list []catalog.Revocation) []catalog.Revocation {
 	now := uint64(time.Now().Unix())
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
@@ -229,7 +235,8 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 		return err
 	}
 	if v := a.s.cfg.Meta.View(); !v.Upgraded {
-		// so that nothing is deleted where nothing can be revoked
+		// Check first that the level can rise, so that nothing is deleted where nothing can be
+		// revoked.
 		if _, err := a.s.decideLevel3(v); err != nil {
 			return err
 		}

@@ -162,18 +162,23 @@ type partCommand[Request, Reply any] struct {
 	handler func(context.Context, Parts, Request) (Reply, error)
 }
 
+// Row implements PartCommand.
 func (p *partCommand[Request, Reply]) Row() *Op { return p.command.Op }
 
+// Registered implements PartCommand.
 func (p *partCommand[Request, Reply]) Registered() bool { return p.handler != nil }
 
+// DecodeRequest implements PartCommand.
 func (p *partCommand[Request, Reply]) DecodeRequest(encoded []byte) (any, error) {
 	return p.command.DecodeRequest(encoded)
 }
 
+// EncodeReply implements PartCommand.
 func (p *partCommand[Request, Reply]) EncodeReply(reply any) ([]byte, error) {
 	return p.command.EncodeReply(reply.(Reply))
 }
 
+// Subject implements PartCommand.
 func (p *partCommand[Request, Reply]) Subject(request any) (keyspace, target string) {
 	if p.subject == nil {
 		return "", ""
@@ -181,6 +186,7 @@ func (p *partCommand[Request, Reply]) Subject(request any) (keyspace, target str
 	return p.subject(request.(Request))
 }
 
+// Do implements PartCommand.
 func (p *partCommand[Request, Reply]) Do(ctx context.Context, at Node, request any) (any, error) {
 	q := request.(Request)
 	if p.admit != nil {

@@ -25,8 +25,6 @@ import (
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
 	"flotilla/raft/wire"
-	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 )
 
 var (
@@ -48,6 +46,8 @@ const (
 // serve with their keys, users and leases, and once new nodes have joined, status must be healthy.
 // Tenants that keep their quorum write throughout. It prints what each stage takes. The bound of 30
 // s needs -timing.
+//
+// TestOneCommandRecoversAllOnFakeTime has two more scenarios.
 func TestOneCommandRecoversAll(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -179,22 +179,7 @@ func (l *loss) connect(nodes []int) {
 // awaitShipped waits until the bucket has the last write of each of the tenants.
 func (l *loss) awaitShipped(tenants []*witness) {
 	l.await("the bucket has all writes", func(ctx context.Context) error {
-		reader, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: l.bucket}})
-		if err != nil {
-			return err
-		}
-		defer reader.Close()
-		spans, err := reader.List(ctx, "")
-		shipped := map[string]int64{}
-		for _, span := range spans {
-			shipped[span.Name] = max(shipped[span.Name], span.ToRevision)
-		}
-		i := slices.IndexFunc(tenants, func(w *witness) bool { return shipped[w.name] < w.last })
-		if err == nil && i >= 0 {
-			err = fmt.Errorf("it has revision %d of %s, want %d",
-				shipped[tenants[i].name], tenants[i].name, tenants[i].last)
-		}
-		return err
+		return checkShipped(ctx, l.bucket, tenants)
 	})
 }
 

@@ -1,4 +1,4 @@
-//go:build e2e && long
+//go:build e2e
 
 package integration
 
@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,6 +25,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/integration/internal/testbed"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
 )
 
 const (
@@ -177,6 +180,9 @@ func inParallel(width, n int, do func(int) error) error {
 // errRevisionFell is an answer that no repetition can make good.
 var errRevisionFell = errors.New("the revision has not risen")
 
+// errBrokenPromise is any other wrong answer, such as a read that lacks an acknowledged write.
+var errBrokenPromise = errors.New("broken promise")
+
 func (w *witness) put(ctx context.Context, key string, lease int64) error {
 	return w.asApp(ctx, func(ctx context.Context) error {
 		put, err := pb.NewKVClient(w.conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key), Lease: lease})
@@ -249,7 +255,8 @@ func (w *witness) verifyKeys(ctx context.Context) error {
 
 	for key, revision := range w.revisions {
 		if found[key] != revision {
-			return fmt.Errorf("%s was acknowledged at revision %d, and is found at %d", key, revision, found[key])
+			return fmt.Errorf("%w: %s was acknowledged at revision %d, and is found at %d",
+				errBrokenPromise, key, revision, found[key])
 		}
 	}
 	return nil
@@ -307,4 +314,24 @@ func (w *witness) briefLeaseEnded(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// checkShipped returns nil if the bucket in dir has the last write of each of the tenants.
+func checkShipped(ctx context.Context, dir string, tenants []*witness) error {
+	reader, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: dir}})
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	spans, err := reader.List(ctx, "")
+	shipped := map[string]int64{}
+	for _, span := range spans {
+		shipped[span.Name] = max(shipped[span.Name], span.ToRevision)
+	}
+	i := slices.IndexFunc(tenants, func(w *witness) bool { return shipped[w.name] < w.last })
+	if err == nil && i >= 0 {
+		err = fmt.Errorf("it has revision %d of %s, want %d",
+			shipped[tenants[i].name], tenants[i].name, tenants[i].last)
+	}
+	return err
 }

@@ -50,9 +50,6 @@ type Config struct {
 	// HostName returns the name by which the others know the node at an address. If it is nil, they
 	// know the address.
 	HostName func(netip.Addr) string
-	// Defaults leaves the nodes their default memory, thresholds and intervals. Otherwise those are
-	// as small as possible.
-	Defaults bool
 	// Disk makes a node's disk: disk.Mount or disk.Plain.
 	Disk func(dir string, seed uint64) (*disk.Disk, error)
 	Seed uint64

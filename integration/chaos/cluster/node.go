@@ -50,9 +50,7 @@ func (n *Node) Start() error {
 	}
 	// The interval is passed as a variable, because the released versions have no such flag and
 	// ignore the variable.
-	if !c.Defaults {
-		launch.Env = append(launch.Env, "FLOTILLA_CHECK_INTERVAL=5s")
-	}
+	launch.Env = append(launch.Env, "FLOTILLA_CHECK_INTERVAL=5s")
 	if c.Env != nil {
 		launch.Env = append(launch.Env, c.Env(n.ID)...)
 	}
@@ -67,13 +65,11 @@ func (n *Node) flags(version string) []string {
 	if version == Etcd {
 		return []string{"--log-level", "warn"}
 	}
-	if !c.Defaults {
-		args = append(args, "--snapshot-threshold", "128KiB", "--snapshot-chunk", "16KiB", "--scrub-interval", "2s")
-	}
+	args = append(args, "--snapshot-threshold", "128KiB", "--snapshot-chunk", "16KiB", "--scrub-interval", "2s")
 	if version != "0.1" {
 		args = append(args, "--etcd-listen", n.Addr, "--etcd-tls")
 	}
-	if version == "" && !c.Defaults {
+	if version == "" {
 		args = append(args, "--memory", fmt.Sprint(MemoryMiB, "MiB"))
 	}
 	if version == "" && n.Zone != "" {

@@ -14,7 +14,7 @@ type History struct {
 
 	mu     sync.Mutex
 	ops    []history.Op
-	counts [3]int // by history.Outcome
+	counts [3]int // indexed by history.Outcome
 }
 
 // NewHistory returns an empty history that begins now.
@@ -32,8 +32,9 @@ func (h *History) Add(op history.Op) {
 	h.counts[op.Outcome]++
 }
 
-// Counts returns how many operations may have had an effect or an answer, how many writes among
-// them have an unknown outcome, and how many others failed for certain.
+// Counts returns three numbers. recorded counts the operations that succeeded or may have had an
+// effect. unknownWrites counts those among them whose outcome is unknown. failed counts the
+// operations that certainly had no effect.
 func (h *History) Counts() (recorded, unknownWrites, failed int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

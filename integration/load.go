@@ -14,9 +14,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Store is the part of the client that loads need. Errors are classed by outcomeOf.
+// Store is the part of a key-value client that a test's load needs. outcomeOf classifies
+// its errors.
 type Store interface {
-	// Put writes and returns the revision; expect nil means unconditionally, 0 "must not exist".
+	// Put writes a key and returns its revision. If expect is not nil, the key must have that
+	// revision, where 0 means that the key must not exist.
 	Put(ctx context.Context, key string, value []byte, expect *uint64) (revision uint64, err error)
 	// Get reads linearizably; found is false for a key that is not there.
 	Get(ctx context.Context, key string) (value []byte, revision uint64, found bool, err error)
@@ -25,8 +27,8 @@ type Store interface {
 // ErrPrecondition is what a Store answers to a write whose expected revision did not match.
 var ErrPrecondition = errors.New("revision does not match")
 
-// outcomeOf says what a write's error means. Only errors that are known to mean "did not happen"
-// count as that; whatever else comes may have happened.
+// outcomeOf classifies the error of a write. The write counts as refused only if the error proves
+// that it had no effect. After any other error its outcome is unknown.
 func outcomeOf(err error) history.Outcome {
 	var refused *wire.Error
 	switch {
@@ -69,8 +71,9 @@ func (l *WriteLoad) recordAck() {
 	l.lastAck = now
 }
 
-// Fill writes n keys named prefix-NNNNNN through the stores in turn, by clients goroutines, until
-// done or ctx ends. n 0 means until ctx ends. The value of a key is "v-" and the key.
+// Fill writes n keys named prefix-NNNNNN, or keeps writing until ctx ends if n is 0. It runs as
+// many goroutines as clients says, and spreads them over the stores. The value of a key is "v-" and
+// the key.
 func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefix string, n int) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -97,8 +100,8 @@ func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefi
 	wg.Wait()
 }
 
-// Verify reads every key whose put was acknowledged or refused. The error names the first that is
-// lost, changed or there in spite of its refusal.
+// Verify reads every key whose put was acknowledged or refused. The error names the first key that
+// is lost or changed, or that exists although its put was refused.
 func (l *WriteLoad) Verify(ctx context.Context, store Store) error {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(32)

@@ -50,8 +50,8 @@ type Cluster struct {
 
 type link struct{ from, to flotilla.NodeID }
 
-// Start founds a cluster of n nodes, with the ids 1 to n, and waits until all are ready. It ends
-// with the test.
+// Start bootstraps a cluster of n nodes, with the ids 1 to n, and waits until all are ready. The
+// cluster ends with the test.
 //
 // Each node gets a copy of cfg, which needs only NewMachine. Start sets the fields that name the
 // node, its directory, its addresses and its certificate. If cfg has a Logger, each line gets the
@@ -133,7 +133,7 @@ func (c *Cluster) check(what string, id flotilla.NodeID, err error) {
 	}
 }
 
-// Node returns a running node. After a Restart it is another value.
+// Node returns a running node. A Restart replaces the Host, so call Node again after it.
 func (c *Cluster) Node(id flotilla.NodeID) *flotilla.Host {
 	c.t.Helper()
 	if c.running[id] == nil {
@@ -223,7 +223,7 @@ func (c *Cluster) Restart(id flotilla.NodeID) {
 }
 
 // Join adds a node to the cluster, waits until it is ready, and returns its id. Replicas then move
-// to it by themselves.
+// to it automatically.
 func (c *Cluster) Join() flotilla.NodeID {
 	c.t.Helper()
 	c.size++

@@ -1,12 +1,15 @@
-// Package fencemodel explores the epoch fence exhaustively: every order in which three nodes of a
-// small world can elect, commit, apply, crash, restart, and receive frames that are late, repeated,
-// from an earlier incarnation of their sender, or forged.
+// Package fencemodel explores the epoch fence exhaustively. The epoch counts the leaders of group
+// 0, every frame between nodes is stamped with it, and a node's fence refuses frames with an old
+// stamp. The model tries every order in which three nodes can elect, commit, apply, crash, restart,
+// and receive frames that are late, repeated, from an earlier incarnation of their sender,
+// or forged.
 //
-// It hides how states are walked and kept. It drives the real code, epoch.Holder and
-// catalog.View.After, by the rules of docs/internals/model/fence.pml and checks it against the
-// properties of the same names, so that specification and code cannot drift apart: what spin proves
-// of the specification is checked here in the code. ExploreRecovery does the same for
+// The package hides how states are visited and stored. It drives the real code, epoch.Holder and
+// catalog.View.After, by the rules of docs/internals/model/fence.pml, and checks the properties of
+// the same names. So the specification and the code cannot drift apart: the properties that spin
+// proves of the specification are checked here in the code. ExploreRecovery does the same for
 // docs/internals/model/recovery.pml, and ExploreInPlace for inplace.pml without its bucket.
 //
-//	broken := fencemodel.World{Terms: 2, Entries: 3, Crashes: 1, Forger: true}.Explore(fencemodel.Real)
+//	world := fencemodel.World{Terms: 2, Entries: 3, Crashes: 1, Forger: true}
+//	states, violation := world.Explore(fencemodel.Real)
 package fencemodel

@@ -11,10 +11,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// World says how large a world is and what can go wrong in it.
+// World bounds the model of the epoch fence, and says what can go wrong in it. Explore tries every
+// order of steps within these bounds.
+//
+// The model has three nodes and the committed log of group 0. A "bump" is the entry with which a
+// new leader raises the epoch. Each node has a disk with the entries that it has applied, and a
+// fence in memory that admits or refuses frames by the epochs in their stamps.
 type World struct {
-	// Terms is the number of elections of group 0, Entries that of its committed entries, Crashes
-	// that of restarts.
+	// Terms is the number of elections of group 0, Entries the number of its committed entries, and
+	// Crashes the number of restarts.
 	Terms   wire.Term
 	Entries int
 	Crashes int
@@ -36,17 +41,19 @@ type Violation struct {
 }
 
 // Error names the property and the steps, in order.
-func (b *Violation) Error() string {
-	return fmt.Sprintf("%s: %s, after:\n  %s", b.Property, b.Detail, strings.Join(b.Steps, "\n  "))
+func (v *Violation) Error() string {
+	return fmt.Sprintf("%s: %s, after:\n  %s", v.Property, v.Detail, strings.Join(v.Steps, "\n  "))
 }
 
-// walk is one exploration, breadth first: so the path to a violation is a shortest one.
+// walk is one exploration. It is breadth first, so the path to a violation is a shortest one.
 type walk struct {
 	World
 	code  *Code
 	seen  map[state]arrival
 	queue []state
-	at    state
+	// at is the present state, whose successors are being explored.
+	at state
+	// found is the first violation, which ends the walk.
 	found *Violation
 }
 
@@ -56,8 +63,8 @@ type arrival struct {
 	step string
 }
 
-// Explore visits every state of w and returns how many there are and the first property found
-// broken, nil if all hold.
+// Explore visits every state of w. It returns the number of states, and the first violation, or nil
+// if all properties hold.
 func (w World) Explore(code Code) (states int, violation *Violation) {
 	x := walk{World: w, code: &code, seen: map[state]arrival{{}: {}}, queue: []state{{}}}
 	for len(x.queue) > 0 && x.found == nil {
@@ -95,9 +102,9 @@ func (x *walk) require(property string, ok bool, format string, args ...any) {
 	}
 }
 
-// log explores the steps of group 0's log. A new leader is elected, or the leader commits an entry:
-// its own bump (perhaps a second time), a bump that was delayed since an earlier term, or any other
-// command (0).
+// log explores the steps of group 0's log. A new leader is elected, or the leader commits an entry.
+// The entry is the leader's own bump (perhaps a second time), a bump that was delayed since an
+// earlier term, or any other command, for which bump is 0.
 func (x *walk) log() {
 	if s := x.at; s.term < x.Terms {
 		s.term++
@@ -111,8 +118,8 @@ func (x *walk) log() {
 	}
 }
 
-// save lets node n apply its next entry: the catalog's transaction, then the fence. A crash may
-// come in the transaction or between the two.
+// save lets node n apply its next entry. The node first commits the catalog's transaction, and then
+// raises its fence. It may crash in the transaction, or between the two.
 func (x *walk) save(n int) {
 	s := x.at
 	before := s.nodes[n].disk
@@ -120,33 +127,34 @@ func (x *walk) save(n int) {
 		return
 	}
 
-	c := s.next(n)
+	command := s.next(n)
 	if x.code.FenceFirst {
-		f := s.fence(x.code, n)
-		f.Apply(apply(before, c).Epoch)
-		s.nodes[n].fence = f.Stamp()
+		fence := s.fence(x.code, n)
+		fence.Apply(apply(before, command).Epoch)
+		s.nodes[n].fence = fence.Stamp()
 	}
 
-	after := x.code.Save(before, c, false)
+	after := x.code.Save(before, command, false)
 	x.require("RisesByOne", after.Epoch == s.expectedEpoch(after.Applied), "epoch %d after entry %d, want %d",
 		after.Epoch, after.Applied, s.expectedEpoch(after.Applied))
 	if after.Epoch > before.Epoch {
-		i := wire.Index(1) // the entry that raised it
-		for ; s.expectedEpoch(i) < after.Epoch && i < after.Applied; i++ {
+		i := wire.Index(1) // find the entry that raised the epoch
+		for s.expectedEpoch(i) < after.Epoch && i < after.Applied {
+			i++
 		}
-		x.require("OneHolder", s.log[i-1].term == c.Term, "epoch %d belongs to the leaders of terms %d and %d",
-			after.Epoch, s.log[i-1].term, c.Term)
+		x.require("OneHolder", s.log[i-1].term == command.Term, "epoch %d belongs to the leaders of terms %d and %d",
+			after.Epoch, s.log[i-1].term, command.Term)
 	}
 
 	torn := s
-	torn.nodes[n].disk = x.code.Save(before, c, true)
-	x.crash(torn, n, "node %v crashes while it saves entry %d", before, c.Index)
+	torn.nodes[n].disk = x.code.Save(before, command, true)
+	x.crash(torn, n, "node %v crashes while it saves entry %d", before, command.Index)
 	s.nodes[n].disk = after
-	x.crash(s, n, "node %v crashes once it has saved entry %d", before, c.Index)
-	f := s.fence(x.code, n)
-	f.Apply(after.Epoch)
-	s.nodes[n].fence = f.Stamp()
-	x.step(s, "node %v applies entry %d", before, c.Index)
+	x.crash(s, n, "node %v crashes once it has saved entry %d", before, command.Index)
+	fence := s.fence(x.code, n)
+	fence.Apply(after.Epoch)
+	s.nodes[n].fence = fence.Stamp()
+	x.step(s, "node %v applies entry %d", before, command.Index)
 }
 
 func (x *walk) restart(n int) { x.crash(x.at, n, "node %v crashes", x.at.nodes[n].disk) }
@@ -166,8 +174,8 @@ func (x *walk) crash(s state, n int, format string, args ...any) {
 	x.step(s, format, args...)
 }
 
-// frames explores the steps of the network at node n: it sends a frame, or receives the one under
-// way or one with a forged stamp.
+// frames explores the steps of the network at node n. The node sends a frame, receives the frame
+// that is under way, or receives a frame with a forged stamp.
 func (x *walk) frames(n int) {
 	s := x.at
 	s.old = s.nodes[n].fence
@@ -194,7 +202,8 @@ func forgedStamps(applied epoch.Epoch) []epoch.Stamp {
 	return all
 }
 
-// deliver lets a frame reach node n: the fence, then, if it is admitted, what is in it.
+// deliver lets a frame with the stamp reach node n. If the node's fence admits the frame, deliver
+// also checks whether the fence accepts the sender's authority, as a forwarded request needs.
 func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	s := x.at
 	f, now := s.fence(x.code, n), s.nodes[n].fence.Applied
@@ -212,35 +221,36 @@ func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	x.step(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
 }
 
-// checkResync lets node n send to each other node. If it is refused, it reads the stamp on the
-// refusal and sends again.
+// checkResync checks that one round trip repairs a stale stamp. Node n sends to each other node. If
+// it is refused, it reads the stamp on the refusal and sends again, which must succeed.
 func (x *walk) checkResync(n int) {
 	for to := range nodes {
 		if to == n {
 			continue
 		}
-		a, b := x.at.fence(x.code, n), x.at.fence(x.code, to)
-		before := a.Stamp()
-		if b.Admit(before) != nil {
-			_ = a.Admit(b.Stamp())
-			err := b.Admit(a.Stamp())
+		sender, receiver := x.at.fence(x.code, n), x.at.fence(x.code, to)
+		before := sender.Stamp()
+		if receiver.Admit(before) != nil {
+			_ = sender.Admit(receiver.Stamp())
+			err := receiver.Admit(sender.Stamp())
 			x.require("HealsInOneRoundTrip", err == nil, "stamp %+v was refused, and after the refusal %+v: %v",
-				before, a.Stamp(), err)
+				before, sender.Stamp(), err)
 		}
 	}
 }
 
-// quiesce follows the present state until nothing moves, with no more elections and crashes, but
-// with the forger if there is one. The leader may be the node that has applied least or the one
-// that has applied most: its log has all entries.
+// quiesce checks that all nodes catch up from the present state, if no more elections and crashes
+// happen. A forger goes on forging. The leader's log has all entries, so the leader may be the node
+// that has applied least or the one that has applied most.
 func (x *walk) quiesce() {
 	for _, lead := range []int{0, nodes - 1} {
 		x.follow(x.at, lead)
 	}
 }
 
-// follow lets each node apply what the leader sends it while each receives the other's frames.
-func (x *walk) follow(s state, lead int) {
+// follow lets each node of s exchange frames with the leader and apply its entries, for enough
+// rounds to catch up. It then checks that every node has caught up.
+func (x *walk) follow(s state, leader int) {
 	var fences [nodes]Fence
 	for n := range fences {
 		fences[n] = s.fence(x.code, n)
@@ -251,8 +261,8 @@ func (x *walk) follow(s state, lead int) {
 			if x.Forger {
 				_ = f.Admit(epoch.Stamp{Observed: f.Stamp().Applied + epoch.MaxJump})
 			}
-			leaderAdmits := fences[lead].Admit(f.Stamp()) == nil
-			nodeAdmits := f.Admit(fences[lead].Stamp()) == nil
+			leaderAdmits := fences[leader].Admit(f.Stamp()) == nil
+			nodeAdmits := f.Admit(fences[leader].Stamp()) == nil
 			if leaderAdmits && nodeAdmits && s.nodes[n].disk.Applied < wire.Index(s.last) {
 				s.nodes[n].disk = x.code.Save(s.nodes[n].disk, s.next(n), false)
 			}
@@ -270,7 +280,7 @@ func (x *walk) follow(s state, lead int) {
 			f.Stamp(),
 			s.last,
 		)
-		err := fences[lead].AdmitAuthority(f.Stamp())
+		err := fences[leader].AdmitAuthority(f.Stamp())
 		x.require("CatchesUp", err == nil, "forwards stamped %+v stay refused: %v", f.Stamp(), err)
 		if !x.Forger {
 			x.require("Administrable", f.Administrable() == nil, "%v", f.Administrable())

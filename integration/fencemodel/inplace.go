@@ -11,7 +11,12 @@ import (
 )
 
 // InPlaceCode is the code that ExploreInPlace drives. Tests plant faults in it.
+//
+// A recovery in place brings back a keyspace that has lost its majority from a surviving replica.
+// The lost nodes may have given out revisions that no survivor has seen. So the new leader must
+// first commit a "bump": an entry that raises the revision beyond those.
 type InPlaceCode struct {
+	// Next plans the next step of the recovery from the survivors' reports.
 	Next func(*catalog.Group, []wire.NodeID, map[wire.NodeID]recovery.ReplicaReport) (ops.GroupRecovery, error)
 	// Revisions applies a log to a new keyspace, and returns the revision after each of its writes
 	// and bumps.
@@ -24,7 +29,8 @@ type InPlaceCode struct {
 // LogEntry is an entry of a keyspace's log.
 type LogEntry uint8
 
-// The entries. NewVoters makes the survivors the only voters.
+// The entries. LostWrite is a write by the lost majority, and NewWrite is a write after the
+// recovery. Bump raises the revision. NewVoters makes the survivors the only voters.
 const (
 	LostWrite LogEntry = iota + 1
 	NewWrite
@@ -37,6 +43,7 @@ const lostWrites, newWrites, elections = 2, 2, 3
 
 var survivingNodes, lostNodes = []wire.NodeID{1, 2}, []wire.NodeID{3, 4, 5}
 
+// keyspaceLog is a replica's log. It has a fixed size, so that states are comparable.
 type keyspaceLog struct {
 	entries [lostWrites + newWrites + 2*elections]LogEntry
 	size    int
@@ -57,21 +64,22 @@ func (l *keyspaceLog) count(e LogEntry) (n int) {
 }
 
 // inPlaceState is one state of the world of docs/internals/model/inplace.pml, without the bucket.
-// The lost nodes have made all their writes, and had is the most of them that a survivor has
-// received.
+// The lost nodes have already made all their writes, which may still reach a survivor.
 type inPlaceState struct {
-	logs         [2]keyspaceLog
-	committed    keyspaceLog
-	shutOut      [2]bool
+	logs      [2]keyspaceLog
+	committed keyspaceLog
+	// shutOut says for each survivor whether it refuses the lost nodes.
+	shutOut [2]bool
+	// had is the most lost writes that a survivor has received, and written counts the new writes.
 	had, written int
 	term         wire.Term
 	leader       wire.NodeID
 }
 
 // ExploreInPlace visits every order in which two survivors of a keyspace can hear its lost
-// majority, crash, and take the steps of a recovery. The survivor that gets an order wins the
-// election, so a wrong choice shows. It returns the number of states, and the first property of
-// docs/internals/model/inplace.pml that is broken.
+// majority, crash, and take the steps of a recovery. The survivor that the plan chooses wins the
+// election, so a wrong choice breaks a property. ExploreInPlace returns the number of states, and
+// the first property of docs/internals/model/inplace.pml that is broken.
 func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 	verdicts := map[keyspaceLog]string{}
 	return search(func(s inPlaceState) []inPlaceState { return s.successors(&code) }, func(s inPlaceState) string {
@@ -85,6 +93,7 @@ func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 	})
 }
 
+// successors returns the states that one step can lead to.
 func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 	step := func(possible bool, change func(*inPlaceState)) {
 		next := s
@@ -101,17 +110,21 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 	step(true, func(s *inPlaceState) { s.leader = wire.NoNode }) // a crash
 	for n, id := range survivingNodes {
 		log, leads := s.logs[n], s.leader == id
+		// The survivor shuts the lost nodes out, or still receives one of their writes.
 		step(true, func(s *inPlaceState) { s.shutOut[n] = true })
 		step(!s.shutOut[n] && log.term == 0 && log.size < lostWrites, func(s *inPlaceState) {
 			s.logs[n].add(LostWrite, 0)
 			s.had = max(s.had, log.size+1)
 		})
-		step(err == nil && plan.Source == id && s.leader == wire.NoNode && s.term < elections, func(s *inPlaceState) {
+		// The survivor that the plan chooses becomes the leader.
+		chosen := err == nil && plan.Source == id
+		step(chosen && s.leader == wire.NoNode && s.term < elections, func(s *inPlaceState) {
 			s.term, s.leader = s.term+1, id
 			if !code.BumpProposed {
 				s.logs[n].add(Bump, s.term)
 			}
 		})
+		// The leader appends its bump, a client's write, or the change of voters.
 		step(leads && log.term < s.term, func(s *inPlaceState) { s.logs[n].add(Bump, s.term) })
 		step(leads && s.written < newWrites, func(s *inPlaceState) {
 			s.written++
@@ -120,6 +133,7 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 		step(leads && log == s.committed && log.term == s.term && log.count(NewVoters) == 0, func(s *inPlaceState) {
 			s.logs[n].add(NewVoters, s.term)
 		})
+		// The leader copies its log to the other survivor, and commits the log that both have.
 		step(leads && log.term == s.term, func(s *inPlaceState) { s.logs[1-n] = log })
 		step(leads && s.logs[1-n].term == s.term, func(s *inPlaceState) {
 			s.committed = s.logs[1-n]

@@ -7,12 +7,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RecoveryCode is the code that ExploreRecovery drives. Tests plant faults in it.
+// RecoveryCode is the code that ExploreRecovery drives: the recovery of group 0 after the loss of
+// its majority. Tests plant faults in it.
 type RecoveryCode struct {
+	// Next plans the next step of the recovery from the survivors' reports.
 	Next func(gone []wire.NodeID, reports []recovery.Report) (recovery.Step, error)
 	// Apply returns the epoch after the command.
 	Apply func(epoch.Epoch, catalog.Recover) epoch.Epoch
-	// Forgetful has a restart forget who is shut out.
+	// Forgetful makes a survivor forget at a restart that it has shut the lost node out.
 	Forgetful bool
 }
 
@@ -34,11 +36,12 @@ const (
 // recoveryState is one state of the world of docs/internals/model/recovery.pml.
 type recoveryState struct {
 	survivors [nodes]survivor
-	// lost is the epoch of the lost node, kept the last one that the recovery keeps, and recovered
-	// the one after it, or 0 before.
+	// lost is the epoch of the lost node. kept is the last epoch that the recovery keeps. recovered
+	// is the epoch after the recovery, or 0 until then.
 	lost, kept, recovered epoch.Epoch
 }
 
+// survivor is a surviving node: the epochs in its fence, and whether it refuses the lost node.
 type survivor struct {
 	fence   epoch.Stamp
 	shutOut bool
@@ -51,12 +54,14 @@ func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
 	return search(func(s recoveryState) []recoveryState { return s.successors(&code) }, recoveryState.violation)
 }
 
+// successors returns the states that one step can lead to.
 func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
-	with := func(n int, v survivor) {
+	addWith := func(n int, v survivor) {
 		next := s
 		next.survivors[n] = v
 		all = append(all, next)
 	}
+	// The lost node goes on, and raises its epoch.
 	next := s
 	if s.lost < lostEpochs {
 		next.lost++
@@ -64,21 +69,24 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 	}
 
 	for n, v := range s.survivors {
-		// a restart
-		with(n, survivor{epoch.NewHolder(v.fence.Applied).Stamp(), v.shutOut && !code.Forgetful})
+		// The survivor restarts.
+		addWith(n, survivor{epoch.NewHolder(v.fence.Applied).Stamp(), v.shutOut && !code.Forgetful})
+		// It admits a frame of the lost node, and may apply an entry from it.
 		if f := v.holder(); !v.shutOut && f.Admit(epoch.Stamp{Observed: s.lost, Applied: s.lost}) == nil {
-			with(n, survivor{fence: f.Stamp()})
+			addWith(n, survivor{fence: f.Stamp()})
 			f.Apply(min(v.fence.Applied+1, s.lost))
-			with(n, survivor{fence: f.Stamp()})
+			addWith(n, survivor{fence: f.Stamp()})
 		}
+		// It applies the recovery, if that has happened.
 		f := v.holder()
 		f.Apply(s.recovered)
-		with(n, survivor{f.Stamp(), v.shutOut})
+		addWith(n, survivor{f.Stamp(), v.shutOut})
 	}
 
+	// The recovery takes its next step.
 	step, _ := code.Next([]wire.NodeID{lostNode}, s.reports()) // a refusal has no step
 	for _, id := range step.ShutOutAt {
-		with(int(id-1), survivor{s.survivors[id-1].fence, true})
+		addWith(int(id-1), survivor{s.survivors[id-1].fence, true})
 	}
 	if step.Leader != wire.NoNode && s.recovered == 0 {
 		s.kept = s.survivors[step.Leader-1].fence.Applied
@@ -88,9 +96,10 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 	return all
 }
 
+// holder rebuilds the survivor's fence.
 func (v survivor) holder() *epoch.Holder {
 	f := epoch.NewHolder(v.fence.Applied)
-	_, _ = f.Observe(v.fence.Observed) // it was plausible before
+	_, _ = f.Observe(v.fence.Observed) // the fence has accepted this epoch before
 	return f
 }
 

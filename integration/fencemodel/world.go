@@ -14,7 +14,8 @@ const (
 	maxEntries = 4
 )
 
-// Fence is the interface of a node's epoch.Holder.
+// Fence is the interface of a node's epoch.Holder, which admits or refuses frames by the epochs in
+// their stamps.
 type Fence interface {
 	Stamp() epoch.Stamp
 	Apply(epoch.Epoch)
@@ -23,7 +24,7 @@ type Fence interface {
 	Administrable() error
 }
 
-// Code is what is explored. Tests plant faults in it.
+// Code is the product's code that World.Explore drives. Tests plant faults in it.
 type Code struct {
 	// Restart makes the fence of a node that starts with the saved epoch.
 	Restart func(saved epoch.Epoch) Fence
@@ -45,7 +46,8 @@ var Real = Code{
 	},
 }
 
-// Disk is the part of a catalog that group 0's bumps move.
+// Disk is the part of a node's stored catalog that a bump changes. A bump is the entry with which a
+// new leader of group 0 raises the epoch.
 type Disk struct {
 	Applied wire.Index
 	Epoch   epoch.Epoch
@@ -62,10 +64,11 @@ func apply(d Disk, c catalog.Command) Disk {
 	return Disk{Applied: next.Applied, Epoch: next.Epoch, Term: next.EpochTerm}
 }
 
-// entry is one of group 0's log: the term of its leader, and the bump it holds, 0 for none.
+// entry is an entry of group 0's log. term is the term of the leader that committed it. bump is the
+// term that its bump names, or 0 if the entry is another command.
 type entry struct{ term, bump wire.Term }
 
-// node is one node: its disk and what its fence says.
+// node is the state of one node: its disk, and the epochs in its fence.
 type node struct {
 	disk  Disk
 	fence epoch.Stamp
@@ -77,7 +80,7 @@ type state struct {
 	last    int
 	term    wire.Term
 	nodes   [nodes]node
-	old     epoch.Stamp // a frame under way, however old
+	old     epoch.Stamp // the stamp of a frame under way, however old
 	crashes int
 }
 
@@ -93,8 +96,8 @@ func (s *state) sort() {
 	})
 }
 
-// expectedEpoch is the epoch after the first n entries: the number of terms that have counted their
-// own bump.
+// expectedEpoch returns the epoch after the first n entries. It is the number of terms whose leader
+// has committed its own bump.
 func (s *state) expectedEpoch(n wire.Index) epoch.Epoch {
 	counted := map[wire.Term]bool{}
 	for _, e := range s.log[:n] {

@@ -17,5 +17,6 @@
 //	members and placement   admin, churn, balance, load, zone, lastvoter
 //	keyspaces               keyspace, keyspacefile, etcdfiles, diskspace
 //	backup and import       backup, import, importrate
-//	damage and repair       corruption, filerepair, statetransfer, majority, hashcheck, hashcheck_edge
+//	damage and repair       corruption, filerepair, statetransfer, majority, hashcheck,
+//	                        hashcheck_edge
 package library

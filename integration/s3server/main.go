@@ -43,10 +43,12 @@ func run(args []string) error {
 	return http.ServeTLS(l, restrict(gofakes3.New(backend).Server()), args[1], args[2])
 }
 
+// restrict refuses the requests that a strict provider would refuse, and passes the others to s3.
 func restrict(s3 http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		refuse := func(status int, code string) {
-			// otherwise the client may see a broken connection instead
+			// Read the body first, or the client may see a broken connection instead of the
+			// refusal.
 			_, _ = io.Copy(io.Discard, r.Body)
 			w.WriteHeader(status)
 			fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)

@@ -20,8 +20,8 @@ const (
 	Restored                // no flag, because the directory exists
 )
 
-// reserveAddresses chooses the ports on this process's loopback, and gives them the address of the
-// node's place.
+// reserveAddresses chooses the node's three ports. It reserves them on this process's loopback, and
+// combines them with the IP address of the node's Place.
 func (n *Node) reserveAddresses() error {
 	c, peerNetwork := n.cluster, "udp"
 	if c.IsEtcd() {
@@ -62,21 +62,21 @@ func (c *Cluster) founders() []*Node {
 	return slices.Clone(c.mu.founders)
 }
 
+// initialCluster returns the value of --initial-cluster. scheme precedes each address, and is empty
+// for flotilla.
 func (c *Cluster) initialCluster(scheme string) string {
-	return strings.Join(
-		Map(c.founders(), func(n *Node) string {
-			return fmt.Sprintf("%d=%s%s", n.ID, scheme, n.advertised())
-		}),
-		",",
-	)
+	entries := Map(c.founders(), func(n *Node) string {
+		return fmt.Sprintf("%d=%s%s", n.ID, scheme, n.advertised())
+	})
+	return strings.Join(entries, ",")
 }
 
 func (n *Node) identityArgs() []string {
 	return []string{"--node-id", strconv.Itoa(n.ID), "--data", n.Data, "--tls-dir", n.TLSDir}
 }
 
-// flotillaArgs needs n.mu. It leaves --etcd-listen to the user, because not every test wants it,
-// and version 0.1 lacks it.
+// flotillaArgs returns the command line of a flotilla node. The caller holds n.mu. The test adds
+// --etcd-listen itself, because not every test wants that flag, and version 0.1 lacks it.
 func (n *Node) flotillaArgs() []string {
 	c := n.cluster
 	args := append([]string{"serve", "--listen", n.Peer, "--http", n.HTTP}, n.identityArgs()...)
@@ -100,24 +100,23 @@ func (n *Node) flotillaArgs() []string {
 }
 
 func (n *Node) etcdArgs() []string {
-	schemes := map[bool]string{false: "http://", true: "https://"}
-	client := schemes[n.cluster.EtcdClientTLS] + n.Addr
-	peerScheme := schemes[n.cluster.EtcdPeerTLS]
+	client := urlScheme(n.cluster.EtcdClientTLS) + n.Addr
+	peerScheme := urlScheme(n.cluster.EtcdPeerTLS)
 	return []string{
-		"--name",
-		strconv.Itoa(n.ID),
-		"--data-dir",
-		n.Data,
+		"--name", strconv.Itoa(n.ID),
+		"--data-dir", n.Data,
 		"--enable-pprof",
-		"--listen-client-urls",
-		client,
-		"--advertise-client-urls",
-		client,
-		"--listen-peer-urls",
-		peerScheme + n.Peer,
-		"--initial-advertise-peer-urls",
-		peerScheme + n.Peer,
-		"--initial-cluster",
-		n.cluster.initialCluster(peerScheme),
+		"--listen-client-urls", client,
+		"--advertise-client-urls", client,
+		"--listen-peer-urls", peerScheme + n.Peer,
+		"--initial-advertise-peer-urls", peerScheme + n.Peer,
+		"--initial-cluster", n.cluster.initialCluster(peerScheme),
 	}
+}
+
+func urlScheme(tls bool) string {
+	if tls {
+		return "https://"
+	}
+	return "http://"
 }

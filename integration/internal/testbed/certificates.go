@@ -8,21 +8,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file writes what `flotilla cert` would. Starting the program for each certificate takes as
-// much CPU time as a short test.
+// This file writes the certificates that `flotilla cert` would write. Starting the program for each
+// certificate would take as much CPU time as a short test.
 
-// clusterName is the default of the program.
+// clusterName is flotilla's default name for a cluster.
 const clusterName = "flotilla"
 
-// lacks reports whether dir is still to be written. Another cluster may have made it, and one
-// without Bin has no certificates.
-func (c *Cluster) lacks(dir string) bool {
+// needsWriting reports whether the directory of a certificate is still to be written. Another
+// cluster with the same CertDir may have written it, and a cluster without Bin has no certificates.
+func (c *Cluster) needsWriting(dir string) bool {
 	_, err := os.Stat(dir)
 	return err != nil && c.Bin != ""
 }
 
 func (c *Cluster) createCA() error {
-	if !c.lacks(c.caDir()) {
+	if !c.needsWriting(c.caDir()) {
 		return nil
 	}
 	ca, err := pki.CreateCA(clusterName)
@@ -49,8 +49,9 @@ func (c *Cluster) issueNode(ctx context.Context, n *Node) error {
 	})
 }
 
+// issue writes the certificate that sign makes with the cluster's CA to dir, unless dir exists.
 func (c *Cluster) issue(ctx context.Context, dir string, sign func(*pki.Authority) (*pki.Bundle, error)) error {
-	if err := ctx.Err(); err != nil || !c.lacks(dir) {
+	if err := ctx.Err(); err != nil || !c.needsWriting(dir) {
 		return err
 	}
 	ca, err := pki.LoadCA(c.caDir())

@@ -49,7 +49,7 @@ type Cluster struct {
 	mu struct {
 		sync.Mutex
 		members  []*Node
-		founders []*Node // stays the same when one of them leaves or is wiped
+		founders []*Node // the initial nodes, including those that have left or were wiped
 		lastID   int
 		ports    []io.Closer
 	}

@@ -67,9 +67,9 @@ func (n *Node) Metric(ctx context.Context, name string, labels ...string) (sum f
 
 	found := false
 	for line := range strings.SplitSeq(string(body), "\n") {
-		lacks := func(label string) bool { return !strings.Contains(line, label) }
-		if !strings.HasPrefix(line, name+" ") && !strings.HasPrefix(line, name+"{") ||
-			slices.ContainsFunc(labels, lacks) {
+		hasName := strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{")
+		isMissing := func(label string) bool { return !strings.Contains(line, label) }
+		if !hasName || slices.ContainsFunc(labels, isMissing) {
 			continue
 		}
 		value, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)

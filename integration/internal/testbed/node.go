@@ -85,7 +85,7 @@ func (n *Node) SetOrigin(origin Origin) {
 	n.mu.origin = origin
 }
 
-// Start runs the node unless it runs, and returns at once.
+// Start starts the node unless it is running, and returns immediately.
 func (n *Node) Start() error { return n.StartWith(Launch{}) }
 
 // StartWith is Start with another program, more flags or more variables.
@@ -126,7 +126,8 @@ func (n *Node) current() *Process {
 	return n.mu.process
 }
 
-// collect notes that a caller has seen p end.
+// collect notes that a caller has seen the process p end. If p is the latest process, Started then
+// reports false.
 func (n *Node) collect(p *Process) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -181,15 +182,15 @@ func (n *Node) Stop(ctx context.Context) error {
 		return fmt.Errorf("node %d after SIGTERM: %w", n.ID, err)
 	}
 	n.collect(p)
-	// etcd cleans up, and then raises the signal again
+	// After SIGTERM, etcd cleans up and then raises the signal again.
 	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) {
 		return fmt.Errorf("node %d ended with code %d after SIGTERM: %s", n.ID, exit.Code, exit.LastLines)
 	}
 	return nil
 }
 
-// Kill is kill -9. If the node had exited by itself, and neither Wait nor NodeConfig.Exited has
-// reported it, that is an error.
+// Kill is kill -9. It returns an error if the node had already exited, and neither Wait nor
+// NodeConfig.Exited has reported that.
 func (n *Node) Kill() error {
 	p, started := n.current(), n.Started()
 	Kill(n)
@@ -215,8 +216,8 @@ func Kill(nodes ...*Node) {
 	}
 }
 
-// CrashAt makes the running process kill itself when it next passes the point. The empty point, or
-// a restart, takes that back.
+// CrashAt makes the running process kill itself when it next passes the point. An empty point or a
+// restart cancels the crash.
 func (n *Node) CrashAt(point crashpoint.Point) error {
 	if err := os.WriteFile(n.crashFile(), []byte(point), 0o600); err != nil {
 		return err

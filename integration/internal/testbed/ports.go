@@ -12,9 +12,11 @@ import (
 // firstKernelPort is the lowest port that Linux gives to sockets that ask for any.
 const firstKernelPort = 32768
 
-// ReservePort returns a loopback address that is free for network, "udp" or "tcp". held is the same
-// port of the other network. Until it is closed, no other cluster takes the address while its node
-// is down. Tests of other packages use lower ports.
+// ReservePort returns a loopback address that is free for network, which is "udp" or "tcp".
+//
+// The reservation is held: a socket on the same port of the other network. ReservePort only takes
+// ports that are free on both networks, so until held is closed no other cluster takes the address,
+// even while its node is down. Tests of other packages use lower ports.
 func ReservePort(network string) (addr string, held io.Closer, err error) {
 	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
 		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)
@@ -31,7 +33,8 @@ func ReservePort(network string) (addr string, held io.Closer, err error) {
 	return "", nil, fmt.Errorf("find a free port: %w", err)
 }
 
-// ReservePort is the function ReservePort, and keeps the port until the cluster is closed.
+// ReservePort calls the function ReservePort, and holds the reservation until the cluster
+// is closed.
 func (c *Cluster) ReservePort(network string) (string, error) {
 	addr, held, err := ReservePort(network)
 	if held != nil {

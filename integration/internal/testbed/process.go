@@ -44,7 +44,8 @@ func StartProcess(bin, logPath string, args ...string) (*Process, error) {
 	return start(Command(context.Background(), bin, args...), logPath, nil)
 }
 
-// start calls exited, unless it is nil, if the process ends by itself.
+// start runs cmd, and appends its output to logPath. If the process ends without Kill or Stop,
+// start calls exited, unless that is nil.
 func start(cmd *exec.Cmd, logPath string, exited func(Exit)) (*Process, error) {
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -83,9 +84,9 @@ func (p *Process) copyOutput(log io.Writer, stdout io.Reader) {
 	_, _ = io.Copy(log, stdout)
 }
 
-// reap waits for the process, and reports whether it has ended by itself. One that fails just
-// before SIGKILL reaches it has.
-func (p *Process) reap() (byItself bool) {
+// reap waits for the process, sets p.exit, and reports whether the process has ended without Kill
+// or Stop. That includes a process that fails just before SIGKILL reaches it.
+func (p *Process) reap() (unasked bool) {
 	_ = p.cmd.Wait() // the state has the result
 	lines := strings.Split(p.logTail(), "\n")
 	p.exit = Exit{Code: p.cmd.ProcessState.ExitCode(), LastLines: strings.Join(lines[max(0, len(lines)-2):], " ")}

@@ -48,7 +48,8 @@ func buildFlotilla(tag string) (string, error) {
 		return "", err
 	}
 	isMain, root, _ := strings.Cut(strings.TrimSpace(module), " ")
-	// go test reuses a result until a file changes that the test itself has touched
+	// go test reuses a cached result until a file changes that the test has touched. Touch the
+	// program's sources, so that a change to them runs the test again.
 	if isMain == "true" {
 		sources, err := testenv.Sources(testenv.ProgramPackage, tag)
 		if err != nil {
@@ -67,11 +68,8 @@ func buildFlotilla(tag string) (string, error) {
 func Build(pkg string, flags ...string) (path string, err error) {
 	const printPath = `/bin/sh -c 'echo "$0"'`
 	for range 2 { // the run that links may name a temporary file
-		path, err = Output(exec.Command("go", slices.Concat(
-			[]string{"run"},
-			flags,
-			[]string{"-exec", printPath, pkg},
-		)...))
+		args := slices.Concat([]string{"run"}, flags, []string{"-exec", printPath, pkg})
+		path, err = Output(exec.Command("go", args...))
 		if err != nil {
 			return "", err
 		}

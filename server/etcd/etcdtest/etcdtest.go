@@ -48,8 +48,8 @@ const Domain = "etcd.test"
 // timeout bounds every wait, generously enough for a starved machine.
 const timeout = 2 * time.Minute
 
-// electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector
-// makes that take seconds of real time.
+// electionTimeout returns the nodes' election timeout, which also bounds a handshake between them.
+// On a starved machine with the race detector, a handshake takes seconds of real time.
 func (c *Cluster) electionTimeout() time.Duration {
 	if c.network == (loopback{}) && testenv.Race() {
 		return 4 * time.Second
@@ -68,7 +68,7 @@ type Options struct {
 	Memory int64
 	// FreeSpace, if set, tells the keyspaces how much space a directory has.
 	FreeSpace func(dir string) (int64, error)
-	// Panics allows them. Otherwise a panic that a node has caught fails the test.
+	// Panics allows nodes to catch panics. Otherwise a caught panic fails the test.
 	Panics bool
 	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP
 	// port and the backup. Simulate always does, except for the HTTP port.
@@ -78,8 +78,8 @@ type Options struct {
 	DialSource func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error)
 	// Validity is that of the nodes' certificates. The default is an hour.
 	Validity time.Duration
-	// Replaces, if set, is a cluster that no longer runs. Each node serves etcd's API where the
-	// node with its id did there.
+	// Replaces, if set, is a cluster that has stopped. Each new node serves etcd's API at the
+	// address of the old node with the same id.
 	Replaces *Cluster
 }
 
@@ -88,7 +88,8 @@ type Node struct {
 	Host      *flotilla.Host
 	Keyspaces *keyspaces.Node
 	Server    *etcd.Server
-	// Links has keyspaces follow sources on the cluster's network. It is for flotilla's own tests.
+	// Links makes keyspaces follow sources on the cluster's network. It is for flotilla's
+	// own tests.
 	Links *link.Manager
 	// Addr is where Server listens. It stays the same after Restart.
 	Addr string
@@ -136,7 +137,7 @@ func startOn(t testing.TB, on network, o Options) *Cluster {
 	t.Helper()
 	ca, err := pki.CreateCA("test")
 	must(t, err)
-	c := found(t, on, ca, o)
+	c := bootstrap(t, on, ca, o)
 	c.Create(etcd.DefaultKeyspace)
 	return c
 }
@@ -147,7 +148,7 @@ func startOn(t testing.TB, on network, o Options) *Cluster {
 func (c *Cluster) Beside(o Options) *Cluster {
 	c.t.Helper()
 	o.Complete = o.Complete || c.options.Complete
-	return found(c.t, c.network, c.CA, o)
+	return bootstrap(c.t, c.network, c.CA, o)
 }
 
 // OtherSite is Beside for a cluster with a CA of its own.
@@ -156,7 +157,7 @@ func (c *Cluster) OtherSite(o Options) *Cluster {
 	ca, err := pki.CreateCA("test")
 	c.check(err)
 	o.Complete = o.Complete || c.options.Complete
-	return found(c.t, c.network, ca, o)
+	return bootstrap(c.t, c.network, ca, o)
 }
 
 // StandbyCredentials returns a directory with which another cluster can be the standby of c.
@@ -169,8 +170,8 @@ func (c *Cluster) StandbyCredentials() (dir string) {
 	return dir
 }
 
-// found starts the first nodes of a cluster, and waits until they are ready.
-func found(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
+// bootstrap starts the first nodes of a cluster, and waits until they are ready.
+func bootstrap(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
 	t.Helper()
 	c := &Cluster{
 		CA:      ca,
@@ -237,6 +238,8 @@ func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
 	return loaded
 }
 
+// start runs a node on its directory and its addresses, and does not wait until it is ready. An
+// initial node starts with the list of founders, and any other joins the running nodes.
 func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	c.t.Helper()
 	ip, _, _ := net.SplitHostPort(c.peers[id])
@@ -275,7 +278,7 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 		}
 	}
 	if cfg.Bare {
-		// Options.Host may wrap it
+		// Options.Host may wrap NewMachine.
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Etcd.ElectionTimeout = time.Second
 	} else if c.network == (loopback{}) {
@@ -343,7 +346,7 @@ func (c *Cluster) URL(id flotilla.NodeID) string {
 	return "http://" + c.addrs[id]
 }
 
-// Kill stops a node as a crash would. Unless it is restarted, it is lost for good.
+// Kill stops a node as a crash would. Unless it is restarted, it is permanently lost.
 func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.t.Helper()
 	n := c.nodes[id]

@@ -26,7 +26,7 @@ type Authority struct {
 
 	t   testing.TB
 	key *ecdsa.PrivateKey
-	// chain is what holders send after their own certificate.
+	// chain has the intermediate certificates that a client of this CA sends after its own.
 	chain [][]byte
 }
 

@@ -29,7 +29,7 @@ type network interface {
 	// ListenUDP opens the socket of a node or a client. An empty addr asks for a new port. Any
 	// goroutine may call it.
 	ListenUDP(t testing.TB, addr string) net.PacketConn
-	// Listen and Dial are those of TCP.
+	// Listen and Dial open TCP sockets.
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
@@ -66,7 +66,7 @@ type simulated struct {
 	*simtcp.Network
 	udp     *quictest.Network
 	sockets atomic.Int32
-	// poolsEmptied says that a native client has been configured.
+	// poolsEmptied says that NativeConfig has emptied the sync.Pools for this bubble.
 	poolsEmptied bool
 }
 
@@ -106,7 +106,8 @@ func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 // NativeConfig returns the configuration of a client of the native protocol at a running node of a
 // complete cluster. It has a new socket on the cluster's network, which the client closes.
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
-	// package client pools channels, which must neither enter nor leave a bubble
+	// Package client keeps channels in a sync.Pool, and a channel must neither enter nor leave a
+	// bubble. Two garbage collections empty every pool.
 	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied {
 		s.poolsEmptied = true
 		emptyPools := func() {

@@ -26,7 +26,8 @@ const chunkBytes = 256 << 10
 // the backup. It wraps the first cause too.
 var ErrPartial = errors.New("the file was written, but is not complete")
 
-// errLeftOut says that a keyspace has left the plan while the archive was written.
+// errLeftOut says that a keyspace proved unrecoverable while the archive was being written, and was
+// removed from the plan.
 var errLeftOut = errors.New("a keyspace is left out")
 
 // Assembled describes an archive that was made from a backup.
@@ -34,18 +35,19 @@ type Assembled struct {
 	Keyspaces int `json:"keyspaces"`
 	// Newest is the time of the last change of any keyspace in it.
 	Newest time.Time `json:"newest,omitzero"`
-	// Lacking names what the cluster had and the archive has not, or not up to the end.
+	// Lacking describes each part of the cluster that is missing from the archive, or ends early.
 	Lacking []string `json:"lacking"`
 	// Avoided names the objects that could not be used, and that were replaced by others.
 	Avoided []string `json:"avoided,omitempty"`
 }
 
-// assembly is one attempt to write the archive of a plan.
+// assembly is one attempt to write an archive (a file as `flotilla snapshot save` writes it) from
+// the backup. Its plan says which stored pieces each group is rebuilt from.
 type assembly struct {
 	*plan
 	result Assembled
-	// truncated has an error for each keyspace that ends before a piece which cannot be used, or
-	// whose moment is in doubt.
+	// truncated has an error for each keyspace that ends early because a piece is unusable, or
+	// whose point in time is uncertain because a clock was wrong.
 	truncated []error
 }
 
@@ -66,9 +68,10 @@ func (r *Reader) Assemble(
 	return r.AssembleAt(ctx, time.Time{}, path, policy, program, report)
 }
 
-// AssembleAt is Assemble for the keyspaces as they were at a time, or for the latest state if that
-// is zero. Other groups are as they were last saved before it. Certificates that were revoked since
-// stay so, and CAs that were distrusted since stay out. The archive counts as saved at that time.
+// AssembleAt is like Assemble, but writes the keyspaces as they were at the given time. The zero
+// time means the latest state. Other groups are as they were last saved before that time.
+// Certificates that were revoked since stay revoked, and CAs that were distrusted since stay
+// distrusted. The archive records the given time as the time at which it was saved.
 func (r *Reader) AssembleAt(
 	ctx context.Context,
 	at time.Time,
@@ -95,7 +98,7 @@ func (r *Reader) AssembleAt(
 		}
 		defer r.beginSpool(chains, needed)()
 
-		// an archive begins with the list of its groups, so it is written again if one drops out
+		// An archive begins with the list of its groups, so start again if a group drops out.
 		for {
 			a = &assembly{plan: p}
 			if err := a.write(ctx, path, policy, program, report); !errors.Is(err, errLeftOut) {
@@ -111,15 +114,16 @@ func (r *Reader) AssembleAt(
 		a.addFault(0, err)
 	}
 	a.result.Lacking = []string{}
-	for _, x := range a.remarks {
-		a.result.Lacking = append(a.result.Lacking, x.text)
-		if x.fault != nil && err == nil {
-			err = fmt.Errorf("%w: %w", ErrPartial, x.fault)
+	for _, remark := range a.remarks {
+		a.result.Lacking = append(a.result.Lacking, remark.text)
+		if remark.fault != nil && err == nil {
+			err = fmt.Errorf("%w: %w", ErrPartial, remark.fault)
 		}
 	}
 	return a.result, err
 }
 
+// write creates the archive at path. It leaves no file if it fails.
 func (a *assembly) write(
 	ctx context.Context,
 	path string,
@@ -127,8 +131,8 @@ func (a *assembly) write(
 	program string,
 	report func(done, all int),
 ) error {
-	name := a.incarnation.name(ctx, a.bucket)
-	first, err := a.catalog.without(a.leftOut())
+	name := a.life.name(ctx, a.bucket)
+	catalogSnapshot, err := a.catalog.without(a.leftOut())
 	if err != nil {
 		return err
 	}
@@ -149,14 +153,21 @@ func (a *assembly) write(
 		return err
 	}
 
-	if err := a.fill(ctx, f, first, report); err != nil {
+	if err := a.fill(ctx, f, catalogSnapshot, report); err != nil {
 		return errors.Join(err, f.Abort())
 	}
 	return f.Commit()
 }
 
-func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, report func(done, all int)) error {
-	if _, err := f.Add(first); err != nil {
+// fill adds the catalog to the archive, and then a snapshot of each group in the order that the
+// archive asks for.
+func (a *assembly) fill(
+	ctx context.Context,
+	f *archive.File,
+	catalogSnapshot io.Reader,
+	report func(done, all int),
+) error {
+	if _, err := f.Add(catalogSnapshot); err != nil {
 		return err
 	}
 	add := func(snapshot io.Reader) error {
@@ -191,8 +202,8 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, r
 	}
 }
 
-// dryRunAfter does a dry run to find the keyspaces after id that drop out too, so that the archive
-// is written twice, and not once for each.
+// dryRunAfter replays the keyspaces after id without writing them, to find all that drop out too.
+// The archive is then written twice in total, and not once for each such keyspace.
 func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 	for _, later := range slices.Sorted(maps.Keys(a.keyspaces)) {
 		if later < id {
@@ -210,23 +221,23 @@ func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 }
 
 // stateOf returns the furthest state of a keyspace that can be recovered. If there is none, it
-// takes the keyspace out of the plan.
+// removes the keyspace from the plan and returns errLeftOut.
 func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err error) {
-	k := a.keyspaces[id]
+	source := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
-		s, err = a.replayWithFallback(ctx, k.history, k.chain, a.moment)
+		s, err = a.replayWithFallback(ctx, source.history, source.chain, a.moment)
 		if !isTransient(err) {
 			return err
 		}
-		if err := a.relist(ctx, k.history); err != nil {
+		if err := a.relist(ctx, source.history); err != nil {
 			return err
 		}
-		if c, lost := a.chainOf([]*keyspaceHistory{k.history}); lost == nil && c.end.To >= k.chain.end.To {
-			k.chain = c
+		if c, lost := a.chainOf([]*keyspaceHistory{source.history}); lost == nil && c.end.To >= source.chain.end.To {
+			source.chain = c
 		}
 		return err
 	})
-	switch name := k.chain.base.Name; {
+	switch name := source.chain.base.Name; {
 	case errors.Is(err, errClock):
 		a.truncated = append(a.truncated, fmt.Errorf(
 			"keyspace %s has revision %d, which may be that of another point in time: %w",
@@ -261,8 +272,9 @@ func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io
 	return a.addState(id, s.index, s.term, s.machine.WriteState, add)
 }
 
-// addState writes the state twice, because a snapshot begins with its length and checksum, and a
-// copy would take scratch space.
+// addState encodes the state that write produces as a snapshot, and passes the snapshot to add. It
+// calls write twice, because a snapshot begins with its length and checksum, and a temporary copy
+// would take scratch space.
 func (a *assembly) addState(
 	id wire.GroupID,
 	index wire.Index,
@@ -270,7 +282,7 @@ func (a *assembly) addState(
 	write func(io.Writer) error,
 	add func(io.Reader) error,
 ) error {
-	at := a.catalog.state // a restore replaces the members
+	at := a.catalog.state // A restore replaces the members, so the catalog's will do.
 	at.Group = id
 	at.Index = max(index, 1)
 	at.Term = max(term, 1)

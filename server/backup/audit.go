@@ -13,30 +13,31 @@ import (
 )
 
 var (
-	// progressService asks a node for the progress of its keyspace replicas.
+	// progressService asks a node how far its keyspace replicas have committed and applied.
 	progressService = peerrpc.NewService("backup.standing", peerrpc.Empty, peerrpc.Record[progressReply](&codec))
 	// auditService tells a node what an audit has found.
 	auditService = peerrpc.NewService("backup.audit", peerrpc.Record[auditMessage](&codec), peerrpc.Empty)
 )
 
 const (
-	// idleAuditInterval is how often the folder is audited while nothing is shipped. Otherwise that
-	// is done as often as the retention is applied.
+	// idleAuditInterval is how often the folder is audited while nothing is shipped. While data is
+	// shipped, audits are as frequent as runs of the retention.
 	idleAuditInterval = 24 * time.Hour
-	// markerCheckInterval is how often the marker is checked while anything is shipped.
+	// markerCheckInterval is how often checkMarker runs while anything is shipped.
 	markerCheckInterval = 5 * time.Minute
 	// An audit that has failed, or has found something missing, is repeated after auditRetryDelay.
 	// The delay doubles up to sortInterval.
 	auditRetryDelay = 3 * shipInterval
 	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many
-	// results then fit one call.
+	// results fit into one call.
 	maxHoles = 32
 	perAudit = 512
 	// steadyTicks is how long a leader must have led before its commit index counts as the group's.
 	steadyTicks = 10
 )
 
-// auditMessage has some results of an audit. With Wanted it asks for one instead.
+// auditMessage carries a batch of audit results. If Wanted is set, it asks the coordinator for an
+// audit instead.
 type auditMessage struct {
 	Series  uint64
 	Wanted  bool
@@ -48,20 +49,21 @@ type auditResult struct {
 	Group flotilla.GroupID
 	// Seen is when the group was last found complete, in Unix milliseconds.
 	Seen int64
-	// Holes are the runs of commands that the folder lacks after its oldest base, in their order.
+	// Holes are the runs of commands that the folder lacks after the group's oldest base, in
+	// log order.
 	Holes []hole
 	// Baseless says that the group needs a base or a snapshot that is later than BaseAt.
 	Baseless bool
 	BaseAt   int64
 }
 
-// hole is the commands after From, up to To.
+// hole is a run of commands that the folder lacks: those after From, up to To.
 type hole struct {
 	From, To flotilla.Index
 	// Time and Before are the time and the revision at From. After is the revision at To, or Before
 	// if that is not known.
 	Time, Before, After int64
-	// Needed says that no base follows, so the newest state cannot be restored.
+	// Needed says that no base follows the hole, so the newest state cannot be restored.
 	Needed bool
 }
 
@@ -69,9 +71,13 @@ func (r *auditResult) isComplete() bool {
 	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
 }
 
-// audit compares the folder with the catalog and with what the nodes have shipped. It has the
-// leaders ship again what is missing, and records how far each keyspace is complete. The positions
-// are taken before the listing, so whatever they count must be in it.
+// audit checks that the backup's folder still has everything that the nodes have shipped (ADR
+// 0050). Objects can vanish, for example through a lifecycle rule of the bucket. The coordinator
+// runs the audit. It has the leaders ship again what is missing, and stores a watermark for each
+// keyspace, which says how far its backup is complete.
+//
+// The positions (how far each group was shipped) are collected before the folder is listed, so
+// everything that they cover must appear in the listing.
 func (s *Shipper) audit(ctx context.Context, t *target) error {
 	began, view := time.Now().UnixMilli(), s.host.View()
 	latest := s.latestIndexes(ctx)
@@ -81,7 +87,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	stored := map[flotilla.GroupID]bool{}
 	for g := range view.Live() {
 		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
-			shipped[g.ID], results[g.ID] = at, auditResult{
+			shipped[g.ID] = at
+			// This result stands if the listing has nothing of the group.
+			results[g.ID] = auditResult{
 				Group:    g.ID,
 				Baseless: true,
 				BaseAt:   at.BaseAt,
@@ -94,15 +102,16 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return err
 	}
 
+	// List the folder, and compare each group with its position.
 	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
-	err = t.eachGroup(ctx, func(l *keyspaceHistory) error {
-		e := l.pieces[0].extent
+	err = t.eachGroup(ctx, func(history *keyspaceHistory) error {
+		e := history.pieces[0].extent
 		if _, exists := view.Keyspace(e.Name); exists {
-			mixtures.add(ctx, l)
+			mixtures.add(ctx, history)
 		}
 		if at, known := shipped[e.Group]; known && at.Name == e.Name {
-			l.pieces = slices.DeleteFunc(l.pieces, s.audits.isDamaged)
-			results[e.Group] = l.compareWith(at, t)
+			history.pieces = slices.DeleteFunc(history.pieces, s.audits.isDamaged)
+			results[e.Group] = history.compareWith(at, t)
 		}
 		stored[e.Group] = true
 		return nil
@@ -112,21 +121,22 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	}
 
 	s.audits.setMixed(mixtures.result(ctx))
+	// Advance the watermarks.
 	var incomplete []string
 	var list []auditResult
-	for g, r := range results {
-		x := watermark{Group: g, To: shipped[g].Index}
-		if index, known := latest[g]; known && index <= x.To {
-			x.Until = began
+	for g, result := range results {
+		mark := watermark{Group: g, To: shipped[g].Index}
+		if index, known := latest[g]; known && index <= mark.To {
+			mark.Until = began
 		}
-		if r.isComplete() {
-			x.Seen = began
+		if result.isComplete() {
+			mark.Seen = began
 		} else {
 			incomplete = append(incomplete, extent{Group: g, Name: shipped[g].Name}.subject())
 		}
-		watermarks.add(x)
-		r.Seen = watermarks[g].Seen
-		list = append(list, r)
+		watermarks.add(mark)
+		result.Seen = watermarks[g].Seen
+		list = append(list, result)
 	}
 
 	slices.Sort(incomplete)
@@ -135,6 +145,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 			"of", abbreviateNames(incomplete))
 	}
 
+	// Tell the nodes, and replace the stored watermarks.
 	for some := range slices.Chunk(list, perAudit) {
 		s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
@@ -148,24 +159,26 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	return t.bucket.Delete(ctx, old)
 }
 
-// compareWith returns what l lacks of all that was shipped up to a position.
-func (l *keyspaceHistory) compareWith(at position, t *target) auditResult {
-	r := auditResult{Group: at.Group, BaseAt: at.BaseAt}
+// compareWith returns what the history lacks, given that its group was shipped up to the
+// position at.
+func (history *keyspaceHistory) compareWith(at position, t *target) auditResult {
+	result := auditResult{Group: at.Group, BaseAt: at.BaseAt}
 	isLatest := func(p piece) bool { return p.Last >= at.BaseAt || p.To >= at.Index }
 	if at.Name == "" {
-		r.Baseless = !slices.ContainsFunc(l.ofKind(kindSnapshot), isLatest)
-		return r
+		result.Baseless = !slices.ContainsFunc(history.ofKind(kindSnapshot), isLatest)
+		return result
 	}
 
-	bases := l.ofKind(kindBase)
-	// An older base will do, unless it may be for another key.
-	r.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest)
+	bases := history.ofKind(kindBase)
+	// An older base is enough, unless the backup is encrypted: that base may be for another key.
+	result.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest)
 	if len(bases) == 0 {
-		return r
+		return result
 	}
 
+	// Walk the changes from the oldest base. An empty piece at the position reveals a lost tail.
 	end, newest := bases[0].extent, bases[len(bases)-1].To
-	for _, p := range append(l.ofKind(kindChanges), piece{extent: extent{From: at.Index}}) {
+	for _, p := range append(history.ofKind(kindChanges), piece{extent: extent{From: at.Index}}) {
 		if to := min(p.From, at.Index); to > end.To {
 			h := hole{
 				From:   end.To,
@@ -178,14 +191,14 @@ func (l *keyspaceHistory) compareWith(at position, t *target) auditResult {
 			if to == at.Index {
 				h.After = at.Revision
 			}
-			r.Holes = append(r.Holes, h)
+			result.Holes = append(result.Holes, h)
 		}
 		if p.To > end.To {
 			end = p.extent
 		}
 	}
-	r.Holes = r.Holes[max(len(r.Holes)-maxHoles, 0):]
-	return r
+	result.Holes = result.Holes[max(len(result.Holes)-maxHoles, 0):]
+	return result
 }
 
 func (s *Shipper) sendAuditResults(ctx context.Context, message auditMessage) {
@@ -213,8 +226,8 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message audit
 // progressReply is the answer of progressService.
 type progressReply struct{ Of []replicaProgress }
 
-// replicaProgress is the progress of one replica. Latest is the index of its last command, if it
-// Leads and has applied all that is committed.
+// replicaProgress is the progress of one replica. Leads says that the replica is a steady leader
+// and has applied all that is committed. Only then is Latest the index of the group's last command.
 type replicaProgress struct {
 	Group          flotilla.GroupID
 	Term           flotilla.Term
@@ -234,8 +247,9 @@ func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) 
 	return all, nil
 }
 
-// latestIndexes returns the index of the last command of each keyspace whose leader a majority
-// agrees with. A leader alone may be deposed. Unlike a read, this wakes no group.
+// latestIndexes returns the index of each keyspace's last command. It includes a keyspace only if a
+// majority of the voters report the leader's term and commit index, because a leader alone may have
+// been deposed. Unlike a linearizable read, this wakes no sleeping group.
 func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotilla.Index {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
@@ -270,30 +284,30 @@ type auditSchedule struct {
 
 // auditIfDue audits at an interval while anything is shipped, and also when the operator or a
 // missing marker asks for it.
-func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval time.Duration) {
+func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, interval time.Duration) {
 	shipments := s.shipments.Load()
-	waited := time.Since(a.last)
-	if !s.audits.wanted.Swap(false) &&
-		!a.due(interval, shipments) &&
-		waited < idleAuditInterval &&
-		(a.retryDelay == 0 || waited < a.retryDelay) {
-		if a.done && a.checkMarker.due(markerCheckInterval, shipments) {
-			a.checkMarker = periodicTask{time.Now(), shipments, s.runWork(workAuditing, settings, s.checkMarker)}
+	waited := time.Since(schedule.last)
+	wanted := s.audits.wanted.Swap(false)
+	retryDue := schedule.retryDelay != 0 && waited >= schedule.retryDelay
+	due := wanted || schedule.due(interval, shipments) || waited >= idleAuditInterval || retryDue
+	if !due {
+		if schedule.done && schedule.checkMarker.due(markerCheckInterval, shipments) {
+			schedule.checkMarker = periodicTask{time.Now(), shipments, s.runWork(workAuditing, settings, s.checkMarker)}
 		}
 		return
 	}
 
-	a.checkMarker = periodicTask{time.Now(), shipments, true}
+	schedule.checkMarker = periodicTask{time.Now(), shipments, true}
 	done := s.runWork(workAuditing, settings, s.audit) && len(s.audits.incompleteGroups()) == 0
-	a.periodicTask = (periodicTask{time.Now(), shipments, done})
-	a.retryDelay = min(max(2*a.retryDelay, auditRetryDelay), sortInterval)
+	schedule.periodicTask = periodicTask{time.Now(), shipments, done}
+	schedule.retryDelay = min(max(2*schedule.retryDelay, auditRetryDelay), sortInterval)
 	if done {
-		a.retryDelay = 0
+		schedule.retryDelay = 0
 	}
 }
 
-// checkMarker asks for an audit if the marker or the entry is gone. They are the oldest objects, so
-// a rule that expires objects takes them first.
+// checkMarker asks for an audit if the marker object or the series entry that register stores is
+// gone. These are the oldest objects, so a rule that expires objects removes them first.
 func (s *Shipper) checkMarker(ctx context.Context, t *target) error {
 	missing, err := s.register(ctx, t)
 	if missing {

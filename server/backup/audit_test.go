@@ -91,7 +91,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 }
 
 // Objects vanish and all nodes crash under load. The newest state comes back in the same
-// incarnation, and no moment restores wrongly.
+// life, and no moment restores wrongly.
 func TestBackupBecomesCompleteAgain(t *testing.T) {
 	for seed := range uint64(testenv.Rounds(9)) {
 		simulate(t, 1+2*int(seed%2), func(t *testing.T, c *cluster) {
@@ -112,7 +112,7 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 			}
 
 			c.wait(time.Minute)
-			c.incarnations(1)
+			c.lives(1)
 			c.expect("a", Moment{}, past[len(past)-1])
 			for _, m := range past {
 				got, err := c.restored("a", Moment{Time: m.time})
@@ -264,6 +264,6 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
 		c.startAll()
 		c.wait(3 * shipInterval)
-		c.incarnations(2)
+		c.lives(2)
 	})
 }

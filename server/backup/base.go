@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// maxJobs bounds the large objects that a node uploads at once. Each takes up to 64 MiB of
-	// memory. The catalog does not wait for them.
+	// maxJobs bounds the large objects that a node uploads concurrently. Each takes up to 64 MiB of
+	// memory. A job that saves the catalog does not wait for a free slot.
 	maxJobs = 2
-	// An upload may take jobTimeout, and a second for each slowestUpload bytes.
+	// An upload may take jobTimeout, plus one second for each slowestUpload bytes.
 	jobTimeout    = 2 * time.Minute
 	slowestUpload = 256 << 10
 	// snapshotTimeout bounds the export of a group, whose size is not known before.
@@ -30,12 +30,15 @@ const (
 	jobBackoff = 4 * shipInterval
 )
 
-// jobs has the uploads that run beside the rounds, one for a group at most.
+// jobs tracks the uploads that are too large for the periodic shipping rounds, and run in the
+// background: the bases (full copies) of large keyspaces, and the snapshots of the other groups. A
+// group has at most one job.
 type jobs struct {
 	mu      sync.Mutex
 	running map[flotilla.GroupID]bool
 	failed  map[flotilla.GroupID]time.Time
-	// saved is the catalog that this node has saved last to the series savedTo, or nil.
+	// saved is the last catalog that this node has saved, or nil. savedTo is the series of the
+	// backup that it was saved to.
 	saved   *catalog.View
 	savedTo uint64
 }
@@ -46,8 +49,8 @@ func (j *jobs) has(g flotilla.GroupID) bool {
 	return j.running[g]
 }
 
-// beginJob runs do for a group, unless that or too many others have a job. The next round
-// asks again.
+// beginJob runs do in the background for a group. It does nothing if the group has a job already,
+// if its last job has just failed, or if too many jobs run. The next round then asks again.
 func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
 	j := &s.jobs
 	j.mu.Lock()
@@ -88,7 +91,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 	s.beginJob(at.Group, workBases, timeout, func(ctx context.Context) error {
 		capture, err := m.Capture()
 		if err != nil {
-			return nil // the replica has left or failed, which is not a failure of the backup
+			return nil // The replica has left or failed, which is not a failure of the backup.
 		}
 		defer capture.Close()
 
@@ -112,9 +115,9 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 	})
 }
 
-// saveOtherGroups begins to save the groups led here that are not keyspaces: the catalog whenever
-// it has changed in what a restored cluster keeps, and the others at the interval of the settings
-// if they have changed at all.
+// saveOtherGroups starts snapshots of the groups that are not keyspaces. The coordinator saves the
+// catalog whenever a part that a restored cluster keeps has changed. Each other group is saved by
+// its leader, at the configured interval, if it has changed.
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
 		s.workErrors.record(workCatalog, nil)
@@ -133,9 +136,9 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		}
 		leads = true
 		at, known, _ := s.tracker.position(g.ID)
-		if !known ||
-			s.audits.of(g.ID).Baseless ||
-			r.Applied > at.Index && at.savedBefore(time.Duration(t.settings.EverySeconds)*time.Second) {
+		missing := !known || s.audits.of(g.ID).Baseless
+		interval := time.Duration(t.settings.EverySeconds) * time.Second
+		if missing || r.Applied > at.Index && at.savedBefore(interval) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				return s.saveGroup(ctx, t, g.ID)
 			})
@@ -146,8 +149,8 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	}
 }
 
-// savedBefore reports whether the last snapshot of a group is at least that old, or has no credible
-// time. BaseAt never falls, so after a clock was ahead only Shipped is of use.
+// savedBefore reports whether the group's last snapshot is at least age old, or has no credible
+// time. BaseAt never decreases, so after a clock was ahead only Shipped is usable.
 func (p position) savedBefore(age time.Duration) bool {
 	last, now := p.BaseAt, time.Now().UnixMilli()
 	if isFuture(last, now) {
@@ -156,12 +159,13 @@ func (p position) savedBefore(age time.Duration) bool {
 	return isFuture(last, now) || now-last >= age.Milliseconds()
 }
 
+// saveCatalog starts a job that saves the catalog, unless the backup has an equivalent one.
 func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	j := &s.jobs
 	j.mu.Lock()
 	current := j.saved != nil && j.savedTo == t.settings.Series && !catalogsDiffer(j.saved, view)
 	if current {
-		j.saved = view // the next comparison skips a table that has not changed
+		j.saved = view // This lets the next comparison skip a table that has not changed.
 	}
 
 	j.mu.Unlock()
@@ -206,8 +210,8 @@ func catalogsDiffer(was, now *catalog.View) bool {
 	return was.Routing.Version != now.Routing.Version
 }
 
-// saveGroup stores the export of a group. Its index is known only afterwards, so the object is
-// named by the one before.
+// saveGroup stores the export of a group. The export's index is known only afterwards, so the
+// object's name has the index that was applied just before.
 func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) error {
 	r, _ := s.host.Replica(id)
 	now := time.Now().UnixMilli()

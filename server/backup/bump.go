@@ -6,15 +6,17 @@ import (
 	"flotilla/internal/recovery/revisions"
 )
 
-// RevisionBump returns the RestoreOptions.Bump with which a state that replaces the keyspace name
-// goes on above every revision that the backup has of that name. saved is State.Revision, and live
-// is the revision of the running keyspace, or 0 if that is unknown.
+// RevisionBump returns the RestoreOptions.Bump for restoring a state over the keyspace name. With
+// that bump, the restored keyspace continues above every revision that the backup has of the name.
+// saved is State.Revision, and live is the revision of the running keyspace, or 0 if that is
+// unknown.
 //
-// A cluster cannot know the last revision of a keyspace that is deleted or lost, and takes its
-// clock for it. That is too low if version 0.3 has restored the keyspace, or if it had a large
-// bump. Do not use the result together with RestoreOptions.Renumber.
+// A cluster cannot know the last revision of a deleted or lost keyspace, and estimates it from its
+// clock. The estimate is too low if version 0.3 has restored the keyspace, or if the keyspace had a
+// large bump. Do not use the result together with RestoreOptions.Renumber.
 func (r *Reader) RevisionBump(ctx context.Context, name string, saved, live int64) (int64, error) {
-	if revisions.FromClock(live) { // it may be renumbered, which the backup need not know yet
+	// The keyspace may have been renumbered, which the backup may not know yet.
+	if revisions.FromClock(live) {
 		return 0, nil
 	}
 	spans, err := r.List(ctx, name)

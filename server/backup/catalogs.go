@@ -18,17 +18,19 @@ import (
 
 var errNoCatalog = fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
 
-// savedCatalog is a snapshot of group 0.
+// savedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
+// backup. It says which groups existed, and has their names, access rules and settings.
 type savedCatalog struct {
 	*catalog.View
 	state snapshotstream.State
-	// saved is in Unix milliseconds.
+	// saved is when the snapshot was taken, in Unix milliseconds.
 	saved int64
 }
 
-// deletions counts the groups that a catalog has seen deleted, with the garbage-collected ones
-// below the id v.Spent. It is the Revision in the extent of its snapshot. From it the retention,
-// which has no key, knows the last catalog that has a deleted keyspace.
+// deletions counts the groups that were ever deleted in a catalog, including the garbage-collected
+// ones below the id v.Spent. The count is stored as the Revision in the name of the catalog's
+// snapshot. The retention cannot decrypt snapshots, and uses the count to find the last catalog
+// that still has a deleted keyspace.
 func deletions(v *catalog.View) int64 {
 	n := int64(v.Spent)
 	for i := range v.Groups {
@@ -46,11 +48,11 @@ func deletions(v *catalog.View) int64 {
 	return n
 }
 
-// allSnapshots returns those of each group that is not a keyspace, oldest first.
+// allSnapshots returns the snapshots of each group that is not a keyspace, oldest first.
 func (r *Reader) allSnapshots(ctx context.Context) (map[wire.GroupID][]piece, error) {
 	all := map[wire.GroupID][]piece{}
-	err := eachHistory(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), func(l *keyspaceHistory) error {
-		if snapshots := l.ofKind(kindSnapshot); len(snapshots) > 0 {
+	err := eachHistory(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), func(history *keyspaceHistory) error {
+		if snapshots := history.ofKind(kindSnapshot); len(snapshots) > 0 {
 			all[snapshots[0].Group] = snapshots
 		}
 		return nil
@@ -85,7 +87,8 @@ func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err 
 	return c, err
 }
 
-// lastCatalog returns the last of the snapshots that can be used, and the faults of those after it.
+// lastCatalog returns the newest usable catalog among the snapshots, and the errors of the newer
+// snapshots that it had to skip.
 func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCatalog, faults []error, err error) {
 	err = errNoCatalog
 	for _, p := range slices.Backward(snapshots) {
@@ -98,11 +101,12 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 	return c, faults, err
 }
 
-// catalogAt returns a catalog that has every keyspace of that time, and perhaps later ones.
+// catalogAt returns a catalog that has every keyspace that existed at the given time, and perhaps
+// later ones.
 //
 // The retention thins the snapshots out, but keeps those on both sides of a deletion. So the first
-// one after the time will do, unless it shows a deletion, and then the one before it was the newest
-// at that time.
+// snapshot after the time is suitable unless it shows a new deletion. In that case the snapshot
+// before it was the newest at that time.
 func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
 	i := savedBy(snapshots, at)
 	after, faults, err := r.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
@@ -118,8 +122,9 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 	return before, faults, err
 }
 
-// lostSuccessor returns the group that has the name in the saved catalog, if that is later than all
-// groups in histories, and otherwise 0.
+// lostSuccessor detects that a name has passed to a group of which the backup has no base. It
+// returns the group that holds the name in the saved catalog, if that group is newer than all
+// groups with a base in histories. Otherwise it returns 0.
 func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory) (wire.GroupID, error) {
 	snapshots, err := r.allSnapshots(ctx)
 	if err != nil {
@@ -127,15 +132,15 @@ func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory
 	}
 
 	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
-	// a single keyspace can be restored without one
+	// A single keyspace can be restored without a catalog.
 	if isPieceError(err) || errors.Is(err, errNoCatalog) {
 		return 0, nil
 	} else if err != nil {
 		return 0, err
 	}
 
-	for _, l := range slices.Backward(histories) {
-		if bases := l.ofKind(kindBase); len(bases) > 0 {
+	for _, history := range slices.Backward(histories) {
+		if bases := history.ofKind(kindBase); len(bases) > 0 {
 			if holder, _ := c.Keyspace(bases[0].Name); holder > bases[0].Group {
 				return holder, nil
 			}
@@ -152,7 +157,7 @@ func savedBy(snapshots []piece, at time.Time) int {
 	})
 }
 
-// without returns the snapshot of c in which some groups are deleted.
+// without returns a snapshot of the catalog in which the groups ids are deleted.
 func (c savedCatalog) without(ids []wire.GroupID) (io.Reader, error) {
 	var state, snapshot bytes.Buffer
 	if _, err := c.WriteState(&state); err != nil {

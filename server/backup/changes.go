@@ -11,14 +11,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// change is a command with its time (timeOf), in Unix milliseconds.
+// change is a command of a keyspace as the backup stores it, with its time in Unix milliseconds
+// (see timeOf). A section of kind kindChanges is a sequence of changes.
 type change struct {
 	flotilla.Command
 	time int64
 }
 
-// leaderTime is c.time, unless that was raised above the time of its leader. Release 0.4 raised it
-// however far the clock had fallen.
+// leaderTime returns the time that the leader gave the command, or c.time if that is earlier.
+// encodeChanges may raise c.time to keep the times in order, and release 0.4 did so however far the
+// clock had fallen.
 func (c change) leaderTime() int64 {
 	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
 		return min(c.time, proposedAt)
@@ -26,17 +28,18 @@ func (c change) leaderTime() int64 {
 	return c.time
 }
 
-// appendChange appends c. Its index and time are written as the distance from those of the change
-// before, or from 0.
+// appendChange encodes c as four varints and the data: index, term, time and length. The index and
+// the time are deltas from the change before, which is zero for the first change.
 func appendChange(b []byte, c, before change) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-before.Index)), uint64(c.Term))
 	b = binary.AppendUvarint(binary.AppendVarint(b, c.time-before.time), uint64(len(c.Data)))
 	return append(b, c.Data...)
 }
 
-// encodeChanges returns the content of a section with the commands, and gives e their times if
-// there are any. It evens out the ordinary skew between leaders. A greater fall stays, so that the
-// extents show it.
+// encodeChanges returns the content of a section with the commands, and sets e.First and e.Last if
+// there are any. Where the time falls by no more than the ordinary skew between leaders, it repeats
+// the previous time. It keeps a greater fall, so that readers can see in the extents that a clock
+// was wrong.
 func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appliedPoint) (content []byte) {
 	now, before := time.Now().UnixMilli(), change{}
 	for i, command := range commands {
@@ -56,17 +59,17 @@ func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appli
 
 var errChanges = errors.New("its commands cannot be read")
 
-// readChanges calls use with each change in r. It may keep the data.
+// readChanges calls use with each change in r. use may keep the change's data.
 func readChanges(r io.Reader, use func(change) error) error {
 	in := bufio.NewReader(r)
 	for c := (change{}); ; {
-		step, err := binary.ReadUvarint(in)
+		indexDelta, err := binary.ReadUvarint(in)
 		if err == io.EOF {
 			return nil
 		}
 
 		term, termErr := binary.ReadUvarint(in)
-		later, timeErr := binary.ReadVarint(in)
+		timeDelta, timeErr := binary.ReadVarint(in)
 		size, sizeErr := binary.ReadUvarint(in)
 		if errors.Join(err, termErr, timeErr, sizeErr) != nil || size > flotilla.MaxKeyspaceCommand {
 			return errChanges
@@ -74,11 +77,11 @@ func readChanges(r io.Reader, use func(change) error) error {
 
 		c = change{
 			flotilla.Command{
-				Index: c.Index + flotilla.Index(step),
+				Index: c.Index + flotilla.Index(indexDelta),
 				Term:  flotilla.Term(term),
 				Data:  make([]byte, size),
 			},
-			c.time + later,
+			c.time + timeDelta,
 		}
 		if _, err := io.ReadFull(in, c.Data); err != nil {
 			return errChanges

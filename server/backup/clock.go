@@ -10,9 +10,9 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// The retention deletes by this node's clock, and a clock that jumps ahead would have it delete the
-// whole history. So it runs only if the other nodes confirm the time. A node that has nobody to ask
-// waits after a jump of its own clock.
+// The retention deletes old objects by this node's clock, so a clock that jumps ahead would delete
+// the whole history. The retention therefore runs only if the other nodes confirm the time. A node
+// that has no peer to ask waits for a while after its own clock has jumped.
 
 const (
 	// maxClockError is how wrong the clock may be for the retention.
@@ -35,15 +35,14 @@ func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (cl
 // jumpWatch compares the wall clock with the time that has really passed.
 type jumpWatch struct {
 	mu sync.Mutex
-	// zero is the wall time at which the process is trusted to have started. It is the zero time
-	// before the first reading.
+	// zero is the trusted wall time of the process's start. It is unset before the first reading.
 	zero time.Time
-	// trustedAt is the uptime at which the clock last agreed with that.
+	// trustedAt is the uptime at which the wall clock last agreed with zero.
 	trustedAt time.Duration
 }
 
-// observe takes a reading, and returns by how much the clock has jumped lately. That is 0 while it
-// is trusted.
+// observe takes a reading of the wall clock, and returns by how much the clock has recently jumped.
+// It returns 0 while the clock is trusted.
 func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -86,7 +85,7 @@ func (s *Shipper) checkClock(ctx context.Context) error {
 
 // retain applies the retention, unless the clock is in doubt.
 func (s *Shipper) retain(ctx context.Context, t *target) (next time.Time, _ error) {
-	now := time.Now() // before the check, which then covers it
+	now := time.Now() // Read the clock before the check, so that the check covers this reading.
 	if err := s.checkClock(ctx); err != nil {
 		return time.Time{}, err
 	}

@@ -16,12 +16,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The survivors of a lost quorum may have been behind, and the lost nodes may have shipped what
-// came later. So a recovery compares each such group with the backup first. That needs only
-// listings and indexes, and so no private key.
+// When a group loses its quorum, the surviving replicas may be behind, and the lost nodes may have
+// shipped later writes to the backup. So a recovery first compares each such group with the backup
+// (ADR 0051). The comparison needs only listings and indexes, and so no private key.
 //
-// The recovery itself may have begun a new life by then. A group without a quorum is not shipped
-// there, so the newest life that has anything of a keyspace has its newest state.
+// A life is one history of the cluster, with a folder of its own in the bucket. The recovery itself
+// may have begun a new life already. A group without a quorum is not shipped to the new life, so
+// the newest life that has anything of a keyspace has its newest state.
 
 const (
 	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
@@ -31,19 +32,21 @@ const (
 	fewNames = 4
 )
 
-// groupEnd is where one life's history of a group ends.
+// groupEnd is the end of one group's history in one life.
 type groupEnd struct {
 	last piece
-	// revision is the highest of all pieces. deleted says that the group was found deleted.
+	// revision is the highest revision of all pieces. deleted says that the group was found
+	// deleted.
 	revision int64
 	deleted  bool
 }
 
-// lifeEnds is what a comparison has listed of one life.
+// lifeEnds records where each group's history ends in one life. earlier is false for the
+// present life.
 type lifeEnds struct {
 	*Reader
 	earlier bool
-	// forks are the recoveries that may have lost something which the life has.
+	// forks are the recoveries of group 0 that may have lost catalog changes which this life has.
 	forks      []catalog.Fork
 	watermarks watermarks
 	// byName has the groups of each name, oldest first. Those that are not keyspaces have the
@@ -51,17 +54,19 @@ type lifeEnds struct {
 	byName map[string][]groupEnd
 }
 
-// remains is a group without a quorum, and the nodes whose replicas count.
+// remains names a group without a quorum, and the nodes whose replicas are compared with
+// the backup.
 type remains struct {
 	group wire.GroupID
 	name  string
 	nodes []wire.NodeID
-	// keptUpTo, if it is not 0, stands in for the log of a node that does not describe it, as one
-	// before version 0.5.
+	// keptUpTo, unless 0, is the index up to which the log is assumed to reach on a node that
+	// cannot describe its log, such as one before version 0.5.
 	keptUpTo wire.Index
 }
 
-// comparison has the present life first, and then the earlier ones from the newest to the oldest.
+// comparison is the listing of the backup that a recovery works from. lives has the present life
+// first, and then the earlier ones from the newest to the oldest.
 type comparison struct {
 	view  *catalog.View
 	lives []*lifeEnds
@@ -89,7 +94,7 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 
 	result := ops.BackupComparison{Copies: copies}
 	for _, k := range c.lostKeyspaces() {
-		// a repeat of the command finds the rest
+		// Running the command again finds the keyspaces beyond this limit.
 		if k.Only && len(result.OnlyInBackup) < ops.MaxGroupsPerRequest {
 			result.OnlyInBackup = append(result.OnlyInBackup, ops.GroupRecovery{
 				Group:    k.Group,
@@ -103,7 +108,10 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 }
 
 // compare lists the backup, and returns what it has of each of the groups.
-func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
+func (s *Shipper) compare(
+	ctx context.Context,
+	groups []remains,
+) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
 	c := &comparison{view: s.host.View()}
 	if c.view.Backup().IsZero() {
 		return c, nil, nil
@@ -114,7 +122,7 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 		ctx,
 		c.view.Backup(),
 		reachTimeout,
-		func(ctx context.Context, t *target, lives map[wire.ClusterID]foundIncarnation) (err error) {
+		func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (err error) {
 			err = s.listLives(ctx, t, c, lives, groups)
 			if err == nil {
 				copies, err = s.findCopies(ctx, c, groups)
@@ -128,14 +136,14 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 	return c, copies, nil
 }
 
-// readLives lists the lives of a backup, which may take as long as reach, and then calls read. It
-// returns before ctx ends even if a directory hangs, so that its caller has the time to say that
-// the backup cannot be read. After an error, read may still be running.
+// readLives lists the lives of a backup, and then calls read. The listing must answer within reach.
+// readLives returns before ctx ends even if a directory hangs, so that its caller has time to
+// report that the backup cannot be read. After an error, read may still be running.
 func (s *Shipper) readLives(
 	ctx context.Context,
 	b catalog.Backup,
 	reach time.Duration,
-	read func(context.Context, *target, map[wire.ClusterID]foundIncarnation) error,
+	read func(context.Context, *target, map[wire.ClusterID]foundLife) error,
 ) error {
 	limit := maintenanceTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -156,13 +164,13 @@ func (s *Shipper) readLives(
 			}
 			defer t.close()
 
-			lives, err := findIncarnations(ctx, t.bucket)
+			lives, err := findLives(ctx, t.bucket)
 			silence.Stop()
 			if err != nil {
 				return err
 			}
 			if _, registered := lives[t.cluster]; !registered && len(earlierLives(lives, t.cluster)) == 0 {
-				// as at a mount point without its volume
+				// An empty location is an error, since it may be a mount point without its volume.
 				if has, err := hasHistory(ctx, t.bucket, t.cluster); !has {
 					return cmp.Or(err, errors.New("it has nothing of this cluster"))
 				}
@@ -182,12 +190,13 @@ func (s *Shipper) readLives(
 	return fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), b.To)
 }
 
-// listLives fills c. It skips an earlier life that can change no answer.
+// listLives fills c.lives and c.shipped. It does not list an earlier life that cannot change
+// any answer.
 func (s *Shipper) listLives(
 	ctx context.Context,
 	t *target,
 	c *comparison,
-	found map[wire.ClusterID]foundIncarnation,
+	found map[wire.ClusterID]foundLife,
 	groups []remains,
 ) error {
 	ids := append([]wire.ClusterID{t.cluster}, earlierLives(found, t.cluster)...)
@@ -199,7 +208,7 @@ func (s *Shipper) listLives(
 	}
 
 	forks := c.view.Recovery().Forks
-	if !s.catalogHasLeader() { // this is what a recovery would record now
+	if !s.catalogHasLeader() { // Assume the fork that a recovery would record now.
 		forks = append(slices.Clip(forks), catalog.Fork{
 			Epoch:     wire.MaxNumber,
 			Shared:    c.view.Applied,
@@ -208,35 +217,36 @@ func (s *Shipper) listLives(
 	}
 
 	for i, id := range ids {
-		l := &lifeEnds{
+		life := &lifeEnds{
 			Reader:  readerOf(t.bucket, id),
 			earlier: i > 0,
 			byName:  map[string][]groupEnd{},
 		}
-		unchecked, settled, err := uncheckedForks(ctx, l.bucket, id, forks)
+		unchecked, settled, err := uncheckedForks(ctx, life.bucket, id, forks)
 		if !settled {
-			l.forks = unchecked
+			life.forks = unchecked
 		}
-		if err == nil && (len(groups) > 0 || len(l.forks) > 0) {
-			err = l.list(ctx, c.view, groups)
+		if err == nil && (len(groups) > 0 || len(life.forks) > 0) {
+			err = life.list(ctx, c.view, groups)
 		}
 		if err != nil {
 			return err
 		}
 
-		c.lives = append(c.lives, l)
+		c.lives = append(c.lives, life)
 		groups = slices.DeleteFunc(slices.Clone(groups), func(r remains) bool {
-			_, has := l.endOf(c.view, r)
+			_, has := life.endOf(c.view, r)
 			return has
 		})
 	}
-	// so that it knows every keyspace that the cluster itself has shipped meanwhile
+	// Take a fresh catalog, which knows every keyspace that the cluster itself has shipped during
+	// the listing.
 	c.view = s.host.View()
 	return nil
 }
 
-// list finds the end of each of the groups, and of all others too unless that costs more and tells
-// nothing.
+// list fills byName. It lists only the folders of the given groups if they are few and the life has
+// no forks to check. Otherwise it lists all keyspaces.
 func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remains) (err error) {
 	l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.cluster)
 	if err != nil {
@@ -284,24 +294,25 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remain
 	return err
 }
 
+// endRank breaks the tie between pieces that end at the same index. The higher rank wins.
 var endRank = map[kind]int{kindSnapshot: 1, kindBase: 1, kindChanges: 2}
 
-// shippedName returns the name under which the backup has the group. One that a restore has
-// replaced keeps its folder.
-func (r remains) shippedName(view *catalog.View) string {
-	g, _ := view.FindGroup(r.group)
-	return cmp.Or(g.FormerName, r.name)
+// shippedName returns the name under which the backup has the group. A group that a restore has
+// replaced keeps the folder of its former name.
+func (s remains) shippedName(view *catalog.View) string {
+	g, _ := view.FindGroup(s.group)
+	return cmp.Or(g.FormerName, s.name)
 }
 
-// endOf returns where the life's history of a group ends, or that of the successor to which a lost
-// change has given its name.
-func (l *lifeEnds) endOf(view *catalog.View, r remains) (groupEnd, bool) {
-	name := r.shippedName(view)
-	if end, lost := l.lostKeyspace(view, name); lost && name == r.name && end.last.Group > r.group {
+// endOf returns the end of a group's history in this life. If a lost catalog change gave the
+// group's name to a successor, it returns the end of the successor's history instead.
+func (l *lifeEnds) endOf(view *catalog.View, group remains) (groupEnd, bool) {
+	name := group.shippedName(view)
+	if end, lost := l.lostKeyspace(view, name); lost && name == group.name && end.last.Group > group.group {
 		return end, true
 	}
 	i := slices.IndexFunc(l.byName[name], func(end groupEnd) bool {
-		return end.last.Group == r.group
+		return end.last.Group == group.group
 	})
 	if i < 0 {
 		return groupEnd{}, false
@@ -309,8 +320,8 @@ func (l *lifeEnds) endOf(view *catalog.View, r remains) (groupEnd, bool) {
 	return l.byName[name][i], true
 }
 
-// lostKeyspace returns the life's last keyspace of a name, and whether that has got the name by a
-// change which the catalog has lost.
+// lostKeyspace returns the life's last keyspace of a name, and whether that keyspace got the name
+// through a change that the catalog has lost.
 func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool) {
 	ends := l.byName[name]
 	if name == "" || len(ends) == 0 || strings.Contains(name, "-restoring-") {
@@ -321,6 +332,7 @@ func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool
 	return end, !end.deleted && holder < end.last.Group && l.isLost(view, end.last.extent)
 }
 
+// isLost reports whether e may stem from a catalog change that a recovery has lost.
 func (l *lifeEnds) isLost(view *catalog.View, e extent) bool {
 	return slices.ContainsFunc(l.forks, func(f catalog.Fork) bool {
 		return lostAt(f, view, e) != ""
@@ -345,12 +357,12 @@ func (l *lifeEnds) copyOf(end groupEnd) ops.BackupCopy {
 // lostKeyspaces returns the keyspaces that lost changes of the catalog have created or restored,
 // by name.
 func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
-	newest := map[string]wire.GroupID{} // of each name in the later lives
-	for _, l := range c.lives {
-		for _, name := range slices.Sorted(maps.Keys(l.byName)) {
-			end, lost := l.lostKeyspace(c.view, name)
+	newest := map[string]wire.GroupID{} // The newest group of each name in the lives seen so far.
+	for _, life := range c.lives {
+		for _, name := range slices.Sorted(maps.Keys(life.byName)) {
+			end, lost := life.lostKeyspace(c.view, name)
 			if lost && newest[name] < end.last.Group {
-				k := l.copyOf(end)
+				k := life.copyOf(end)
 				_, exists := c.view.Keyspace(name)
 				k.Ahead, k.Only = true, !exists
 				list = append(list, k)
@@ -364,16 +376,17 @@ func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
 // laterCatalogs returns the lives that have a catalog with changes which a recovery may have lost,
 // oldest first.
 func (c *comparison) laterCatalogs() (lives []string) {
-	for _, l := range slices.Backward(c.lives) {
-		ends := l.byName[""]
-		if len(ends) > 0 && ends[0].last.Group == wire.MetadataGroup && l.isLost(c.view, ends[0].last.extent) {
-			lives = append(lives, l.Life())
+	for _, life := range slices.Backward(c.lives) {
+		ends := life.byName[""]
+		if len(ends) > 0 && ends[0].last.Group == wire.MetadataGroup && life.isLost(c.view, ends[0].last.extent) {
+			lives = append(lives, life.Life())
 		}
 	}
 	return lives
 }
 
-// findCopies returns the newest copy of each group that the backup has, or should have.
+// findCopies returns the newest copy of each group that the backup has, or should have. It marks a
+// copy as Ahead unless a survivor's log is known to hold all of it.
 func (s *Shipper) findCopies(
 	ctx context.Context,
 	c *comparison,
@@ -381,37 +394,37 @@ func (s *Shipper) findCopies(
 ) (map[wire.GroupID]ops.BackupCopy, error) {
 	copies := map[wire.GroupID]ops.BackupCopy{}
 	var claims []*claim
-	for _, r := range groups {
-		for _, l := range c.lives {
-			end, has := l.endOf(c.view, r)
-			shipped := l.watermarks[r.group].To
-			if at := c.shipped[r.group]; !l.earlier && at.Name != "" {
+	for _, lost := range groups {
+		for _, life := range c.lives {
+			end, has := life.endOf(c.view, lost)
+			shipped := life.watermarks[lost.group].To
+			if at := c.shipped[lost.group]; !life.earlier && at.Name != "" {
 				shipped = max(shipped, at.Index)
 				end.revision = max(end.revision, at.Revision)
 			}
 			if !has {
-				end.last.Group, end.last.Name = r.group, r.shippedName(c.view)
+				end.last.Group, end.last.Name = lost.group, lost.shippedName(c.view)
 			}
 
-			found := l.copyOf(end)
-			err := l.unreadableSince(max(end.last.Last, l.watermarks[r.group].Until))
-			if err != nil && r.name != "" {
+			found := life.copyOf(end)
+			err := life.unreadableSince(max(end.last.Last, life.watermarks[lost.group].Until))
+			if err != nil && lost.name != "" {
 				found.Doubt = err.Error()
 			} else if !has && shipped == 0 {
 				continue
 			}
 
-			found.Ahead = found.Doubt != "" || found.Group != r.group
-			if found.Group == r.group {
+			found.Ahead = found.Doubt != "" || found.Group != lost.group
+			if found.Group == lost.group {
 				found.Index = max(found.Index, shipped)
 				claims = append(claims, &claim{
-					remains: r,
-					from:    l.Reader,
+					remains: lost,
+					from:    life.Reader,
 					last:    end.last,
 					upTo:    found.Index,
 				})
 			}
-			copies[r.group] = found
+			copies[lost.group] = found
 			break
 		}
 	}

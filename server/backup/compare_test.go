@@ -107,7 +107,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 
 		c.recoverWithout(gone)
 		c.wait(2 * followerCheckAfter)
-		lives := c.incarnations(2)
+		lives := c.lives(2)
 		ahead, result = c.compared(left, idle, behind, deposed)
 		if found := result.Copies[behind]; !slices.Equal(ahead, want) || !found.Earlier || found.Life != lives[0].ID {
 			t.Fatalf("in the new life the backup has more of %q, and %+v", ahead, found)
@@ -126,7 +126,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		// The lost nodes start again, out of the survivor's reach.
 		each(gone, c.start)
 		c.wait(6 * shipInterval)
-		c.incarnations(2)
+		c.lives(2)
 		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Findings()), "recovered without this node") {
 			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].Findings())
 		}

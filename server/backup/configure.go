@@ -38,8 +38,8 @@ const (
 	MaxKeep  = 10 * 365 * 24 * time.Hour
 )
 
-// probe asks a node to read the object Key, which another has just written, and to write, list and
-// delete one of its own.
+// probe tests whether a node can use a bucket. The node reads the object Key, which the sender has
+// just written, and then writes, lists and deletes an object of its own.
 type probe struct {
 	Settings catalog.Backup
 	Key      string
@@ -54,18 +54,18 @@ func locationOf(b catalog.Backup) bucket.Location {
 	}
 }
 
-// open makes a target of settings, without a request.
+// open returns a target for the settings. It makes no request to the bucket.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	t = &target{settings: b, cluster: s.cluster(), audits: &s.audits}
-	if incarnation, ok := parseID(b.Life); ok {
-		t.cluster = incarnation
+	if life, ok := parseID(b.Life); ok {
+		t.cluster = life
 	} else if b.Life != "" {
 		return nil, fmt.Errorf("%.64q is not the id of a backup history (see `flotilla backup lives`)", b.Life)
 	}
 	if len(b.Recipients) > 0 {
 		t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n")))
 		if err != nil {
-			// it might be a private one
+			// The error does not quote the key, which might be a private one.
 			return nil, errors.New("an encryption key is not an age public key, which begins with age1")
 		}
 		if _, err := age.Encrypt(io.Discard, t.recipients...); err != nil {
@@ -80,17 +80,18 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	return t, nil
 }
 
-// Configure starts or changes the backup of the cluster, or ends it if b is zero. What the bucket
-// has stays there. Durations of 0 get their defaults. With a Series of 0, the backup continues if
-// its location and keys stay; with any other, every keyspace gets a new base. Life is ignored: the
-// cluster gets a folder of its own if that of its id has another history, which needs upgrade
-// level 4.
+// Configure starts or changes the backup of the cluster, or ends it if b is zero. The objects in
+// the bucket stay. Durations of 0 get their defaults.
+//
+// If b.Series is 0, the backup continues as long as its location and keys are unchanged. With any
+// other Series, every keyspace gets a new base. b.Life is ignored: if the folder of the cluster's
+// id holds another history, the cluster gets a new folder, which needs upgrade level 4.
 //
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong
 // settings are CodeBadRequest. Like a setting, a backup needs every node to run a version
 // after 0.2.
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
-	// this brings the local catalog up to date
+	// Reading the settings brings the local catalog up to date.
 	if _, err := s.host.Admin().Settings(ctx); err != nil {
 		return err
 	}
@@ -102,14 +103,13 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		}
 		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()
-		// for the changes since the last round
+		// Ship the changes since the last round before the backup ends.
 		shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 
-	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(
-		b.EverySeconds, int64(DefaultEvery.Seconds()),
-	)
+	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
+	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
 	b.Life = was.Life
 	if backupLocationOf(b) != backupLocationOf(was) {
 		b.Life = ""
@@ -128,7 +128,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d: %v", s.host.NodeID(), err)}
 	}
 	defer t.close()
-	if onlyShortens(was, b) { // it is the remedy for a full bucket, which would fail the probe
+	// Skip the probe. A shorter retention is the remedy for a full bucket, which would fail it.
+	if onlyShortens(was, b) {
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 
@@ -166,8 +167,8 @@ func checkLimits(b catalog.Backup) error {
 	return nil
 }
 
-// probeNodes has all nodes that are up use the bucket, chooses the folder of t unless that stays as
-// it was, and registers the cluster there.
+// probeNodes checks that every node that is up can use the bucket. If the location differs from
+// was, it then chooses the folder of t. Finally it registers the cluster in the bucket.
 func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -179,7 +180,8 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	if err != nil {
 		return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
 	}
-	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }() // it is a few bytes
+	// A probe that is left behind takes only a few bytes.
+	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }()
 
 	nodes := s.host.Reached()
 	errs := map[flotilla.NodeID]error{}

@@ -38,7 +38,8 @@ func (s *Shipper) mayApplyRetention() bool {
 }
 
 // maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator does
-// so only if the folder has none that is as new.
+// so only if its catalog is newer than the one in the folder, or if an audit has found that one
+// missing.
 func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
 	at, _, _ := s.tracker.position(wire.MetadataGroup)

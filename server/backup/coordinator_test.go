@@ -16,6 +16,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery"
+	"flotilla/internal/recovery/saved"
 	"flotilla/kv"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -99,7 +100,7 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	}
 
 	var empty bytes.Buffer
-	check(c.t, writeEmptyKV(&empty))
+	check(c.t, saved.WriteEmptyKV(&empty))
 	want, err := snapshotstream.HeaderOf(saved[1].State, &empty, 256<<10)
 	if err != nil || want.ID != saved[1].ID {
 		c.t.Errorf("group 1 is no empty group of kv: %v", err)
@@ -129,7 +130,7 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after the recovery"))
 		c.wait(4 * shipInterval)
-		c.incarnations(1)
+		c.lives(1)
 		for _, m := range past {
 			c.expect("a", Moment{Revision: m.revision}, m)
 		}
@@ -157,10 +158,10 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 
 			c.writeAndExpect(g, "beside a keyspace that the catalog lacks")
 			c.recoverWithout(gone)
-			incarnations := c.incarnations(2)
-			c.source.Life = incarnations[1].ID
+			lives := c.lives(2)
+			c.source.Life = lives[1].ID
 			c.writeAndExpect(g, "in the new life")
-			c.source.Life = incarnations[0].ID
+			c.source.Life = lives[0].ID
 			c.expect("b", Moment{}, unknown)
 		})
 	}
@@ -200,7 +201,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		lost := saved()
 		each(gone, c.kill)
 		c.recoverWithout(gone)
-		c.incarnations(1)
+		c.lives(1)
 		plan, err := groupsAt(left.host).PlanOne(ctx, 1)
 		check(t, err)
 		for _, want := range []bool{true, false} { // the command may be repeated
@@ -212,13 +213,13 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		_, err = groupsAt(left.host).RecoverOne(ctx, 1)
 		check(t, err)
 		c.wait(4 * shipInterval)
-		incarnations := c.incarnations(2)
-		c.source.Life = incarnations[0].ID
+		lives := c.lives(2)
+		c.source.Life = lives[0].ID
 		if saved() != lost {
 			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
 		}
 
-		c.source.Life = incarnations[1].ID
+		c.source.Life = lives[1].ID
 		if saved() <= plan.KeptUpTo || saved() >= lost {
 			t.Errorf("the new life ends at %d, not between %d and %d", saved(), plan.KeptUpTo, lost)
 		}

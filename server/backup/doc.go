@@ -22,7 +22,7 @@
 // Objects never change. Sections may overlap, because a new leader can ship again what the old one
 // has shipped; they agree where they do.
 //
-// Each Life (incarnation) of a cluster has a folder of its own
+// Each Life (history) of a cluster has a folder of its own
 // (docs/internals/adr/0029-lives-and-audits-of-the-backup.md).
 //
 // # Files
@@ -33,7 +33,7 @@
 //	keys.go            the names of objects
 //	changes.go         the commands in a section
 //	parenthash.go      the hash that links a section to the history before it
-//	incarnations.go    the incarnations of clusters at a location, and choosing one
+//	lives.go           the lives of clusters at a location, and choosing one
 //	watermarks.go      up to when each keyspace is complete
 //
 // At the nodes:
@@ -46,13 +46,13 @@
 //	pack.go            building and sending a pack
 //	base.go            large bases, and the snapshots of groups that are not keyspaces
 //	configure.go       checking and storing the settings
-//	folder.go          choosing the folder of the cluster's incarnation
+//	folder.go          choosing the folder of the cluster's life
 //	forkdetect.go      detecting a forked history in that folder
 //	unverified.go      checking its last pieces against the Raft logs
 //	reconcile.go       checking it against a recovered catalog
 //	compare.go         comparing it with the survivors of a lost quorum
 //	survivorlogs.go    whether a survivor's log has the backup's last command
-//	leftbehind.go      what a recovery has left in an earlier incarnation
+//	leftbehind.go      what a recovery has left in an earlier life
 //	audit.go           comparing the folder with what was shipped
 //	refill.go          shipping again what is missing
 //	finalflush.go      the last commands of a deleted keyspace
@@ -80,7 +80,7 @@
 //	scratch.go         whether the keyspaces fit on this machine
 //	verify.go          Verify
 //	catalogs.go        the saved catalogs, and which one a moment has
-//	terms.go           a keyspace's saved access rules and settings
+//	policy.go          a keyspace's saved access rules and settings
 //	bump.go            how far a restored revision must rise
 //	past.go            which names have had a keyspace with data
 //	purge.go           removing a deleted keyspace

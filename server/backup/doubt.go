@@ -13,19 +13,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lookAhead is how far a restore reads past its moment for times that fall, in milliseconds. Beyond
-// that it goes by the extents.
+// lookAhead is how far a restore reads commands past its point in time, in milliseconds, to see
+// whether their times go backwards. Beyond that it relies on the times in the extents.
 const lookAhead = 10 * 60 * 1000
 
-// errClock says that a wrong clock keeps the times of the backup from showing which state a
-// moment had.
+// errClock says that a node's clock was wrong, so that the times in the backup do not show which
+// state a keyspace had at the requested time. A restore refuses such a time, and offers revisions
+// to choose from. timeline.go finds the falls: the places in a log where the times go backwards.
 var errClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 
-// checkTimes returns errClock if s, to which the chain c of l has led at the time at, may not be
-// the state of that time. times has the commands of that replay.
+// checkTimes returns errClock if s may not be the state at the time at. s is the result of
+// replaying the chain c up to that time, and times has recorded the commands of that replay.
 func (r *Reader) checkTimes(
 	ctx context.Context,
-	l *keyspaceHistory,
+	history *keyspaceHistory,
 	c chain,
 	s *State,
 	times *timeline,
@@ -39,10 +40,10 @@ func (r *Reader) checkTimes(
 		return nil
 	}
 
-	choices, complete := r.choicesAt(ctx, l, f, at)
+	choices, complete := r.choicesAt(ctx, history, f, at)
 	choices[s.index] = s.Revision
 	if complete && len(choices) == 1 {
-		return nil // whichever clock was wrong
+		return nil // The state is the same whichever clock was wrong.
 	}
 
 	var options []string
@@ -53,8 +54,8 @@ func (r *Reader) checkTimes(
 		errClock, c.base.Name, formatTime(at.UnixMilli()), f, strings.Join(options, " or "))
 }
 
-// readAhead gives times the commands of c that follow an index. The restore does not need those
-// pieces, so it does without one that cannot be used.
+// readAhead adds the commands of c after index to times, for up to lookAhead. The restore does not
+// need those pieces, so an unusable piece is no error.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
 	times.pass(index, true)
 	rest := slices.DeleteFunc(slices.Clone(c.changes), func(p piece) bool { return p.To <= index })
@@ -90,21 +91,23 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 	return err
 }
 
-// choicesAt returns the revisions, by their index, that a keyspace may have had at a time that f
-// puts in doubt: the last before the fall, and on each side of the fall the last that is dated no
-// later. complete says that it could reach them all.
+// choicesAt returns the revisions, by log index, that a keyspace may have had at a time that the
+// fall f puts in doubt. They are the last revision before the fall, and on each side of the fall
+// the last revision that is not dated after at. complete says that the replay reached all of them.
 func (r *Reader) choicesAt(
 	ctx context.Context,
-	l *keyspaceHistory,
+	history *keyspaceHistory,
 	f fall,
 	at time.Time,
 ) (choices map[wire.Index]int64, complete bool) {
 	choices = map[wire.Index]int64{}
-	bases := l.ofKind(kindBase)
-	c := l.chainFrom(bases[0])
+	// Start from the newest base before the doubtful commands, or from a later one if a gap
+	// precedes the fall.
+	bases := history.ofKind(kindBase)
+	c := history.chainFrom(bases[0])
 	for _, base := range bases {
 		if base.To <= f.since || base.To > c.end.To && base.To <= f.after {
-			c = l.chainFrom(base)
+			c = history.chainFrom(base)
 		}
 	}
 
@@ -132,17 +135,18 @@ func (r *Reader) choicesAt(
 	}
 
 	choices[s.index] = s.Revision
-	return choices, s.index >= f.after &&
-		c.base.To <= max(f.since, bases[0].To) &&
-		(passedTime && passedFall || c.afterGap == nil)
+	beganEarlyEnough := c.base.To <= max(f.since, bases[0].To)
+	sawEnough := passedTime && passedFall || c.afterGap == nil
+	return choices, s.index >= f.after && beganEarlyEnough && sawEnough
 }
 
-// checkSuccessors returns errClock if a later keyspace of the name than the one that c restores may
-// have had that name at the time at, because its beginning is dated too late.
+// checkSuccessors returns errClock if the name may already have belonged to a later keyspace than
+// the one that c restores at the time at. That is possible if the beginning of the later keyspace
+// is dated too late.
 func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
-	for _, l := range histories {
-		bases := l.ofKind(kindBase)
-		changes := l.ofKind(kindChanges)
+	for _, history := range histories {
+		bases := history.ofKind(kindBase)
+		changes := history.ofKind(kindChanges)
 		if at.IsZero() || len(bases) == 0 || bases[0].Group <= c.base.Group {
 			continue
 		}
@@ -154,9 +158,9 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 				f.low, f.toNow = p.First, false
 			}
 		}
-		if isFuture(f.high, f.low) &&
-			at.UnixMilli() <= now &&
-			at.UnixMilli() >= max(c.end.Last, f.low-noticedWithin*(f.high-f.low)) {
+		doubtBegins := max(c.end.Last, f.low-noticedWithin*(f.high-f.low))
+		inDoubt := doubtBegins <= at.UnixMilli() && at.UnixMilli() <= now
+		if isFuture(f.high, f.low) && inDoubt {
 			return fmt.Errorf("%w: keyspace %s was replaced at an unknown time: %v; --revision %d gives the end of the old one, and --revision %d the beginning of the new one",
 				errClock, began.Name, f, c.end.Revision, began.Revision)
 		}
@@ -164,11 +168,11 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 	return nil
 }
 
-// explainTimes adds to the error with which no chain was found for a time, if a wrong clock may be
-// the cause.
+// explainTimes takes the error with which no chain was found for a time, and adds an explanation if
+// a wrong clock may be the cause.
 func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
-	for _, l := range slices.Backward(histories) {
-		text := newTimeline(l).describe(0, wire.MaxNumber)
+	for _, history := range slices.Backward(histories) {
+		text := newTimeline(history).describe(0, wire.MaxNumber)
 		if text != "" && !m.Time.IsZero() && errors.Is(err, ErrNoMoment) {
 			return fmt.Errorf("%w; %s", err, text)
 		}
@@ -176,8 +180,8 @@ func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 	return err
 }
 
-// checkSnapshotTimes adds a fault for each group that is no keyspace, if the times of its snapshots
-// do not show which one the moment had.
+// checkSnapshotTimes adds a fault for each group that is not a keyspace, if the times of its
+// snapshots do not show which snapshot was current at the plan's moment.
 func (p *plan) checkSnapshotTimes(snapshots map[wire.GroupID][]piece) {
 	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
 		_, used := p.snapshots[id]

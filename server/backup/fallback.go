@@ -9,11 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fallback finds another chain to restore a moment that avoids pieces that cannot be used.
+// fallback searches for another way to restore a moment when a piece is damaged or unreadable. A
+// chain (a base and the changes after it) can often be replaced by one from another base, or with
+// overlapping changes.
 //
-// The target chain is fixed first, from all pieces. Otherwise a keyspace whose last piece is
-// damaged would seem to end before it, and one whose only base is damaged would be replaced by an
-// earlier keyspace of its name.
+// The target chain is chosen first, from all pieces, and every alternative is measured against it.
+// Otherwise a keyspace whose last piece is damaged would seem to end before that piece, and one
+// whose only base is damaged would be replaced by an earlier keyspace of its name.
 type fallback struct {
 	target chain
 	moment Moment
@@ -23,27 +25,33 @@ type fallback struct {
 	faults []error
 }
 
-// replayWithFallback returns the state to which the chain target of l leads at m, by other bases
-// and overlapping changes where it must. If no chain leads that far, the error is a *pieceError.
-// The state is then the furthest that can be recovered, or nil. With errClock it is the one that
-// the times lead to as they are.
-func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, target chain, m Moment) (*State, error) {
-	d := fallback{target: target, moment: m, usable: *l}
-	for c, found := target, true; found; c, found = d.next() {
-		times := newTimeline(l)
+// replayWithFallback replays the chain target up to m. Where a piece is unusable, it tries other
+// bases and overlapping changes of the history.
+//
+// If no chain reaches m, the error is a *pieceError, and the state is the furthest that can be
+// recovered, or nil. If the error is errClock, the state is the one that the recorded times select.
+func (r *Reader) replayWithFallback(
+	ctx context.Context,
+	history *keyspaceHistory,
+	target chain,
+	m Moment,
+) (*State, error) {
+	search := fallback{target: target, moment: m, usable: *history}
+	for c, found := target, true; found; c, found = search.next() {
+		times := newTimeline(history)
 		s, stopped, err := r.replay(ctx, c, m, target.base.To, times)
 		if f, ok := errors.AsType[*pieceError](err); ok {
-			d.avoid(f)
+			search.avoid(f)
 			continue
 		} else if err != nil {
 			return nil, err
 		}
-		if !stopped && !d.reachesMoment(c, s) {
-			return s, errors.Join(d.faults...)
+		if !stopped && !search.reachesMoment(c, s) {
+			return s, errors.Join(search.faults...)
 		}
 
 		s.Latest = !stopped && target.afterGap == nil && c.end.To >= target.end.To
-		for _, f := range d.faults {
+		for _, f := range search.faults {
 			s.Avoided = append(s.Avoided, fmt.Sprintf(
 				"keyspace %s is complete without an object that cannot be used: %v",
 				target.base.Name,
@@ -54,42 +62,42 @@ func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, tar
 			return s, nil
 		}
 
-		err = r.checkTimes(ctx, l, c, s, times, m.Time)
+		err = r.checkTimes(ctx, history, c, s, times, m.Time)
 		if err != nil && !errors.Is(err, errClock) {
 			return nil, errors.Join(err, s.Close())
 		}
 		return s, err
 	}
-	return nil, errors.Join(d.faults...)
+	return nil, errors.Join(search.faults...)
 }
 
-// avoid replaces a piece by its intact sections.
-func (d *fallback) avoid(f *pieceError) {
-	others := slices.DeleteFunc(slices.Clone(d.usable.pieces), func(p piece) bool {
-		return p.id() == f.piece
+// avoid replaces the piece that has failed by its intact sections.
+func (f *fallback) avoid(failure *pieceError) {
+	others := slices.DeleteFunc(slices.Clone(f.usable.pieces), func(p piece) bool {
+		return p.id() == failure.piece
 	})
-	d.usable.pieces = append(others, f.intact...)
-	d.bad = append(d.bad, f.bad...)
-	d.faults = append(d.faults, f)
+	f.usable.pieces = append(others, failure.intact...)
+	f.bad = append(f.bad, failure.bad...)
+	f.faults = append(f.faults, failure)
 }
 
-// next returns the chain from the newest base that is left and has nothing later than the moment.
-// No older base leads further.
-func (d *fallback) next() (chain, bool) {
-	reachedIndex := d.reachedIndex()
-	for _, base := range slices.Backward(d.usable.ofKind(kindBase)) {
-		if base.To <= reachedIndex || base.To <= d.target.end.To && !d.moment.precedes(base) {
-			return d.usable.chainFrom(base), true
+// next returns the chain from the newest usable base that has nothing later than the moment. No
+// older base leads further.
+func (f *fallback) next() (chain, bool) {
+	reachedIndex := f.reachedIndex()
+	for _, base := range slices.Backward(f.usable.ofKind(kindBase)) {
+		if base.To <= reachedIndex || base.To <= f.target.end.To && !f.moment.precedes(base) {
+			return f.usable.chainFrom(base), true
 		}
 	}
 	return chain{}, false
 }
 
 // reachedIndex returns an index that the keyspace had reached by the moment.
-func (d *fallback) reachedIndex() wire.Index {
-	index := d.target.base.To
-	for _, p := range d.target.changes {
-		if d.moment.Time.IsZero() || p.Last > d.moment.Time.UnixMilli() {
+func (f *fallback) reachedIndex() wire.Index {
+	index := f.target.base.To
+	for _, p := range f.target.changes {
+		if f.moment.Time.IsZero() || p.Last > f.moment.Time.UnixMilli() {
 			break
 		}
 		index = p.To
@@ -97,23 +105,23 @@ func (d *fallback) reachedIndex() wire.Index {
 	return index
 }
 
-// reachesMoment reports whether s, which is the state at the end of c, is that of the moment.
-func (d *fallback) reachesMoment(c chain, s *State) bool {
-	switch m := d.moment; {
-	case c.end.To >= d.target.end.To:
+// reachesMoment reports whether s, the state at the end of c, is the state at the moment.
+func (f *fallback) reachesMoment(c chain, s *State) bool {
+	switch m := f.moment; {
+	case c.end.To >= f.target.end.To:
 		return true
 	case m.Time.IsZero():
 		return m.Revision > 0 && s.Revision == m.Revision
 	}
-	// the next command came after the moment
-	return c.end.To >= d.target.base.To && slices.ContainsFunc(d.bad, func(p piece) bool {
-		return p.Kind == kindChanges && p.From <= c.end.To && c.end.To < p.To && d.moment.precedes(p)
+	// c ends early. That is harmless if the next command, in a bad piece, came after the moment.
+	return c.end.To >= f.target.base.To && slices.ContainsFunc(f.bad, func(p piece) bool {
+		return p.Kind == kindChanges && p.From <= c.end.To && c.end.To < p.To && f.moment.precedes(p)
 	})
 }
 
 // historyOf returns the history that has the chain c.
 func historyOf(histories []*keyspaceHistory, c chain) *keyspaceHistory {
-	return histories[slices.IndexFunc(histories, func(l *keyspaceHistory) bool {
-		return l.pieces[0].Group == c.base.Group
+	return histories[slices.IndexFunc(histories, func(history *keyspaceHistory) bool {
+		return history.pieces[0].Group == c.base.Group
 	})]
 }

@@ -11,11 +11,12 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// errGarbled says that bytes had a wrong checksum once, and the right one when they were fetched
-// again. The reading begins again.
+// errGarbled says that a piece failed its checksum once, and passed when it was fetched again. The
+// caller starts its read again.
 var errGarbled = errors.New("it was corrupted in transit")
 
-// pieceID tells pieces apart. offset is that of a section, or -1 for a whole object.
+// pieceID identifies a piece: an object of the backup, or one section of a pack. offset is the
+// section's offset, or -1 for a whole object.
 type pieceID struct {
 	key    string
 	offset int64
@@ -28,12 +29,13 @@ func (p *piece) id() pieceID {
 	return pieceID{p.object.Key, -1}
 }
 
-// pieceError is the error of a piece that cannot be used, while others may be.
+// pieceError says that one piece is unusable, while the rest of the backup may be fine. A restore
+// then looks for a way around that piece (see fallback).
 type pieceError struct {
 	error
 	piece pieceID
-	// bad and intact are the sections of the piece. Without a readable index, bad is the
-	// piece itself.
+	// bad and intact divide the sections of the piece. If its index is unreadable, bad has the
+	// whole piece.
 	bad, intact []piece
 }
 
@@ -51,31 +53,31 @@ func IsUnsound(err error) bool {
 		errors.Is(err, errChanges)
 }
 
-// classify classifies err, with which reading p has ended. It returns a *pieceError if the piece
-// itself is the cause, and otherwise another error.
+// classify takes the error with which reading p has failed. It returns a *pieceError if the piece
+// itself is the cause, and another error otherwise.
 func (r *Reader) classify(ctx context.Context, p piece, err error) error {
-	f := &pieceError{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
+	failure := &pieceError{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
 	switch {
 	case isPieceError(err) || errors.As(err, new(*ObjectError)):
-		// of a base that was read meanwhile
+		// The error is already classified. It belongs to a base that was read meanwhile.
 		return err
 	case errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrMixed):
-		return f.error
+		return failure.error
 	case errors.Is(err, ErrDamaged):
-		return r.confirmDamage(ctx, p, f)
+		return r.confirmDamage(ctx, p, failure)
 	case errors.Is(err, ErrForeign) || errors.Is(err, ErrKey):
-		return f
+		return failure
 	}
 
-	f.error = fmt.Errorf("read %s: %w", p.object.Key, err)
+	failure.error = fmt.Errorf("read %s: %w", p.object.Key, err)
 	if errors.Is(err, errUndelivered) && r.bucketResponds(ctx) {
-		return f
+		return failure
 	}
-	return f.error
+	return failure.error
 }
 
-// bucketResponds reports whether the bucket delivers other objects. If so, one that it does not
-// deliver may lie on a bad sector.
+// bucketResponds reports whether the bucket delivers the cluster's marker object. If it does, an
+// object that it fails to deliver is a problem of its own, such as a bad sector.
 func (r *Reader) bucketResponds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, maxBackoff)
 	defer cancel()
@@ -83,8 +85,9 @@ func (r *Reader) bucketResponds(ctx context.Context) bool {
 	return err == nil
 }
 
-// confirmDamage fetches a piece again that seems damaged, and finds out which of its sections are.
-func (r *Reader) confirmDamage(ctx context.Context, p piece, f *pieceError) (err error) {
+// confirmDamage fetches a piece that seems damaged again, and finds out which of its sections are
+// damaged. If none is, it returns errGarbled.
+func (r *Reader) confirmDamage(ctx context.Context, p piece, failure *pieceError) (err error) {
 	r.spool.forget(p.object.Key)
 	var sections, bad []locatedSection
 	if p.packed != nil {
@@ -98,25 +101,25 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, f *pieceError) (err
 
 	switch {
 	case errors.Is(err, ErrDamaged):
-		return f
+		return failure
 	case err != nil:
 		return r.classify(ctx, p, err)
-	case len(bad) == 0 && errors.Is(f, errHole):
-		return f
+	case len(bad) == 0 && errors.Is(failure, errHole):
+		return failure
 	case len(bad) == 0:
 		return fmt.Errorf("read %s: %w", p.object.Key, errGarbled)
 	}
 
-	f.bad = nil
+	failure.bad = nil
 	for _, s := range sections {
 		part := piece{extent: s.Extent, object: p.object, packed: &s}
 		if slices.ContainsFunc(bad, func(b locatedSection) bool { return b.offset == s.offset }) {
-			f.bad = append(f.bad, part)
+			failure.bad = append(failure.bad, part)
 		} else {
-			f.intact = append(f.intact, part)
+			failure.intact = append(failure.intact, part)
 		}
 	}
-	return f
+	return failure
 }
 
 // badSections downloads adjacent sections of an object, and returns those with a wrong checksum. It

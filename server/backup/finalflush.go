@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	// finalFlushService tells a member that a keyspace is about to be deleted. CodeConflict
-	// refuses that.
+	// finalFlushService tells a member that a keyspace is about to be deleted. The member answers
+	// CodeConflict to refuse the deletion.
 	finalFlushService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
 	// shipNowService has a node do a round now.
 	shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
@@ -36,18 +36,21 @@ const (
 	maxFinalFlushBytes = maxPackBytes
 )
 
-// finalFlush holds the commands that the backup lacks of a keyspace which is being deleted, because
-// the log goes with the keyspace.
+// finalFlush holds in memory the commands of a keyspace that are not yet shipped when it is
+// deleted, because the Raft log is deleted with the keyspace (ADR 0050). The steps are:
+//  1. BeforeDelete calls serveFinalFlush on each member, which copies the backlog from its log.
+//  2. Commands appends whatever the keyspace applies until it closes.
+//  3. Once the catalog shows the deletion, a round uploads the commands (shipFinalFlushes).
 type finalFlush struct {
 	to    backupLocation
 	began time.Time
-	// The commands are those of the extent, without a hole. Until the backlog is among them, it has
-	// no Kind.
+	// extent describes the commands, which have no hole. Its Kind is 0 until the backlog has
+	// been added.
 	extent     extent
 	parentHash parentHash
 	commands   []flotilla.Command
 	bytes      int
-	// full says that later commands are not taken.
+	// full says that no further commands are accepted.
 	full bool
 	// until is the time up to which the commands are known to be complete, in Unix milliseconds,
 	// or 0.
@@ -55,7 +58,7 @@ type finalFlush struct {
 }
 
 // finalFlushes has the final flushes of one node. Every replica keeps one, so the last commands
-// survive an outage of the bucket unless all stop during it.
+// survive an outage of the bucket unless all replicas stop during the outage.
 type finalFlushes struct {
 	// any lets Apply skip the lock while there are no final flushes.
 	any   atomic.Bool
@@ -78,8 +81,8 @@ func (fs *finalFlushes) set(g flotilla.GroupID, f *finalFlush) {
 	fs.any.Store(len(fs.of) > 0)
 }
 
-// copyLocked returns a copy of the commands that counts towards f, and reports whether there is
-// space for it.
+// copyLocked returns a deep copy of the commands, and charges its size to f. It reports false if
+// that would exceed maxFinalFlushBytes.
 func (fs *finalFlushes) copyLocked(f *finalFlush, commands []flotilla.Command) ([]flotilla.Command, bool) {
 	const overhead = 48
 	size := 0
@@ -89,7 +92,9 @@ func (fs *finalFlushes) copyLocked(f *finalFlush, commands []flotilla.Command) (
 	if fs.bytes+size > maxFinalFlushBytes {
 		return nil, false
 	}
-	f.bytes, fs.bytes, commands = f.bytes+size, fs.bytes+size, slices.Clone(commands)
+	f.bytes += size
+	fs.bytes += size
+	commands = slices.Clone(commands)
 	for i := range commands {
 		commands[i].Data = bytes.Clone(commands[i].Data)
 	}
@@ -97,13 +102,13 @@ func (fs *finalFlushes) copyLocked(f *finalFlush, commands []flotilla.Command) (
 }
 
 // Commands keeps what a keyspace applies between the start of its final flush and its closing.
-func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command) {
-	fs := &t.finalFlushes
+func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command) {
+	fs := &o.finalFlushes
 	if !fs.any.Load() {
 		return
 	}
 
-	m := t.node.Store().Lookup(g)
+	m := o.node.Store().Lookup(g)
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	f := fs.of[g]
@@ -111,7 +116,7 @@ func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 		return
 	}
 
-	f.full = true // if a panic loses this batch, no later one may follow
+	f.full = true // If a panic loses this batch, no later batch may follow it.
 	kept, _ := fs.copyLocked(f, batch)
 	f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To
 	if !f.full {
@@ -121,16 +126,16 @@ func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	}
 }
 
-// BeforeDelete has the members of a keyspace ship or keep what the backup lacks of it. One that
-// does not answer holds up no deletion.
-func (t keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
-	g, _ := t.host.View().FindGroup(id)
-	if t.followSeries() == 0 || g.Name == "" {
+// BeforeDelete asks the members of a keyspace to ship or keep the commands that the backup lacks. A
+// member that does not answer does not delay the deletion.
+func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
+	g, _ := o.host.View().FindGroup(id)
+	if o.followSeries() == 0 || g.Name == "" {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*shipNowTimeout)
 	defer cancel()
-	for a := range finalFlushService.Each(ctx, t.host, t.reachedMembers(&g), id) {
+	for a := range finalFlushService.Each(ctx, o.host, o.reachedMembers(&g), id) {
 		if e, ok := errors.AsType[*wire.Error](a.Err); ok && e.Code == wire.CodeConflict {
 			refusal = e
 		}
@@ -144,13 +149,15 @@ func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
 	})
 }
 
+// serveFinalFlush starts the final flush of a keyspace on this node. The leader first tries to ship
+// the backlog, and refuses the deletion if it cannot keep the rest.
 func (s *Shipper) serveFinalFlush(
 	ctx context.Context,
 	_ flotilla.NodeID,
 	id flotilla.GroupID,
 ) (none peerrpc.None, _ error) {
 	m := s.node.Store().Lookup(id)
-	// a closed replica keeps the final flush that it has
+	// A closed replica keeps the final flush that it has.
 	if r, here := s.host.Replica(id); m == nil || !here || r.Err != nil {
 		return none, nil
 	}
@@ -176,9 +183,10 @@ func (s *Shipper) serveFinalFlush(
 	}
 
 	f.parentHash = s.parentHashAt(id, at.Index)
-	s.finalFlushes.set(id, f) // before Latest, so that no command falls between the two
+	// Register f before calling Latest, so that no command falls between the two.
+	s.finalFlushes.set(id, f)
 	latest, revision := m.Latest()
-	_ = s.host.Group(id).Wait(ctx, latest) // otherwise the backlog comes out short
+	_ = s.host.Group(id).Wait(ctx, latest) // Without this wait, the backlog could come out short.
 	backlog, last, err := s.host.Group(id).Commands(at.Index, latest, maxFinalFlushBytes)
 	if err == nil && last >= latest && s.finalFlushes.addBacklog(f, at, backlog, last, revision) {
 		return none, nil
@@ -197,8 +205,8 @@ func (s *Shipper) serveFinalFlush(
 	}
 }
 
-// addBacklog puts the commands from a position up to last before those that f has taken meanwhile,
-// and reports whether they fit.
+// addBacklog prepends the backlog, which has the commands after the position at up to last, to the
+// commands that f has collected meanwhile. It reports whether the backlog fits.
 func (fs *finalFlushes) addBacklog(
 	f *finalFlush,
 	at position,
@@ -208,7 +216,7 @@ func (fs *finalFlushes) addBacklog(
 ) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if fs.of[at.Group] != f { // a second deletion has taken over
+	if fs.of[at.Group] != f { // A second deletion has taken over.
 		return true
 	}
 
@@ -250,8 +258,8 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	return list
 }
 
-// shipFinalFlushes stores the last commands of deleted keyspaces, and up to when each is
-// complete then.
+// shipFinalFlushes stores the last commands of deleted keyspaces, and watermarks that say up to
+// when each keyspace is complete.
 func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalFlush) error {
 	ctx, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()

@@ -17,41 +17,45 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newIncarnationAdvice is the advice for a cluster that needs a folder of its own, and may still
-// get nodes that would not ship there.
+// newLifeAdvice is the advice for a cluster that needs a new folder, but whose upgrade is not
+// finalized. It may still get older nodes, which would not ship to that folder.
 const newIncarnationAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
 
-// backupLocation is the folder that a backup goes to.
-type backupLocation struct{ to, endpoint, incarnation string }
+// backupLocation identifies the folder that a backup goes to. Each life (one history of a cluster)
+// has a folder of its own, so that two histories never mix. life is empty for the folder that is
+// named after the cluster's id.
+type backupLocation struct{ to, endpoint, life string }
 
 func backupLocationOf(b catalog.Backup) backupLocation {
 	return backupLocation{b.To, b.Endpoint, b.Life}
 }
 
+// newSeries returns a random, nonzero id for a series: a run of the backup with one location and
+// one set of keys.
 func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
 func (s *Shipper) mayBeginIncarnation() bool { return s.host.View().Level() >= level.Numbered }
 
-// chooseFolder chooses the folder of a backup that starts, or moves to another location. That is
-// the last one there that a node remembers shipping to, or else that of the cluster's id if no
-// incarnation has had that id, or else a new one.
+// chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
+// of preference, it takes:
+//  1. the newest life at that location that some node remembers shipping to;
+//  2. the folder of the cluster's id, if no life has used that id;
+//  3. a new life.
 func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
-	incarnations, err := findIncarnations(ctx, t.bucket)
+	lives, err := findLives(ctx, t.bucket)
 	if err != nil {
 		return err
 	}
 
 	peers := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{})
 	idInUse := false
-	var own foundIncarnation
-	for id, l := range incarnations {
-		idInUse = idInUse || l.cluster == s.cluster() && id != l.cluster
+	var own foundLife
+	for id, life := range lives {
+		idInUse = idInUse || life.cluster == s.cluster() && id != life.cluster
 		for _, peer := range peers {
-			if l.began > own.began &&
-				slices.ContainsFunc(l.series, func(series uint64) bool {
-					return slices.Contains(peer.Followed, series)
-				}) {
-				own = l
+			followed := func(series uint64) bool { return slices.Contains(peer.Followed, series) }
+			if life.began > own.began && slices.ContainsFunc(life.series, followed) {
+				own = life
 			}
 		}
 	}
@@ -69,30 +73,37 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 		return fmt.Errorf("%s has a backup under this cluster's id, which may be from before a restore or a recovery: %s",
 			t.settings.To, newIncarnationAdvice)
 	}
-	s.moveTo(t, newIncarnationID())
+	s.moveTo(t, newLifeID())
 	return nil
 }
 
-func newIncarnationID() (id wire.ClusterID) {
-	_, _ = rand.Read(id[:]) // it never fails
+func newLifeID() (id wire.ClusterID) {
+	_, _ = rand.Read(id[:]) // rand.Read never fails.
 	return id
 }
 
-// The id of a life that a recovery begins says which lives came before it. It ends like theirs, and
-// the byte before that end counts the lives. So the link is stored with the id itself, also while
-// the bucket is down, and at a level that has no field for it.
+// generationByte is the position of a counter in the id of a life. When a recovery begins a life,
+// the new id shows which lives came before it:
+//
+//	bytes 0 to 6   random
+//	byte 7         the predecessor's counter plus one
+//	the rest       the same as in the predecessor
+//
+// So the link is stored in the id itself. That works while the bucket is down, and at an upgrade
+// level whose catalog has no field for it.
 const generationByte = 7
 
-// nextIncarnationID returns the id of a life that follows another.
-func nextIncarnationID(earlier wire.ClusterID) wire.ClusterID {
+// nextLifeID returns the id of a life that follows another.
+func nextLifeID(earlier wire.ClusterID) wire.ClusterID {
 	id := earlier
-	_, _ = rand.Read(id[:generationByte]) // it never fails
+	_, _ = rand.Read(id[:generationByte]) // rand.Read never fails.
 	id[generationByte]++
 	return id
 }
 
-// earlierLives returns those of the lives that have led to one by recoveries, newest first.
-func earlierLives(found map[wire.ClusterID]foundIncarnation, of wire.ClusterID) (ids []wire.ClusterID) {
+// earlierLives returns the lives in found from which the life of descends through recoveries,
+// newest first.
+func earlierLives(found map[wire.ClusterID]foundLife, of wire.ClusterID) (ids []wire.ClusterID) {
 	distance := func(id wire.ClusterID) int8 {
 		return int8(of[generationByte] - id[generationByte])
 	}
@@ -107,25 +118,26 @@ func earlierLives(found map[wire.ClusterID]foundIncarnation, of wire.ClusterID) 
 	return ids
 }
 
-func (s *Shipper) moveTo(t *target, incarnation wire.ClusterID) {
-	t.cluster, t.settings.Life = incarnation, incarnation.String()
-	if incarnation == s.cluster() {
+// moveTo points t at the folder of a life.
+func (s *Shipper) moveTo(t *target, life wire.ClusterID) {
+	t.cluster, t.settings.Life = life, life.String()
+	if life == s.cluster() {
 		t.settings.Life = ""
 	}
 }
 
-// register stores the marker object and the entry by which readers find the backup, where they are
-// missing. It reports whether one was.
+// register stores the two objects by which readers find the backup, the marker and the series
+// entry, if they are missing. It reports whether either was missing.
 func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ error) {
-	incarnations, err := findIncarnations(ctx, t.bucket)
+	lives, err := findLives(ctx, t.bucket)
 	if err != nil {
 		return false, err
 	}
 	var keys []string
-	if !slices.Contains(incarnations[t.cluster].series, t.settings.Series) {
+	if !slices.Contains(lives[t.cluster].series, t.settings.Series) {
 		keys = append(keys, seriesEntry{t.cluster, s.cluster(), t.settings.Series, time.Now().UnixMilli()}.key())
 	}
-	if !incarnations[t.cluster].hasMarker {
+	if !lives[t.cluster].hasMarker {
 		keys = append(keys, clustersFolder+t.cluster.String())
 	}
 	for _, key := range keys {
@@ -134,9 +146,9 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	return len(keys) > 0, err
 }
 
-// registerFirst registers a later life before anything is shipped there, because the bucket may
-// have been down when it began. Without its entry, readers would take the life before it for the
-// latest. An entry that is lost afterwards is left for the audit to notice.
+// registerFirst registers a later life before anything is shipped to it, because the bucket may
+// have been down when the life began. Without its entry, readers would take the previous life for
+// the latest. If the entry is lost afterwards, the audit notices.
 func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	if t.registered || t.settings.Life == "" {
 		return nil
@@ -150,9 +162,9 @@ func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	return err
 }
 
-// beginIncarnation leaves the folder of t to the other history that was found there, and has the
-// backup continue in a new one.
-func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.ClusterID) error {
+// beginLife continues the backup in the new life next. The folder of t is left to the other history
+// that was found in it.
+func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
@@ -167,7 +179,7 @@ func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.Clus
 	}
 
 	s.log.Warn("the backup starts a new history, and keeps the earlier one", "life", t.settings.Life)
-	_, err := s.register(ctx, &t) // otherwise registerFirst does it
+	_, err := s.register(ctx, &t) // If this fails, registerFirst does it later.
 	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
 		err = t.bucket.Put(
 			ctx,

@@ -9,14 +9,14 @@ import (
 
 func TestIDOfALifeNamesTheEarlierOnes(t *testing.T) {
 	first := wire.ClusterID{generationByte: 254, 15: 1}
-	second := nextIncarnationID(first)
-	third := nextIncarnationID(second)
-	fourth := nextIncarnationID(third)
-	found := map[wire.ClusterID]foundIncarnation{}
+	second := nextLifeID(first)
+	third := nextLifeID(second)
+	fourth := nextLifeID(third)
+	found := map[wire.ClusterID]foundLife{}
 	for _, id := range []wire.ClusterID{
-		first, third, fourth, nextIncarnationID(third), nextIncarnationID(fourth), newIncarnationID(),
+		first, third, fourth, nextLifeID(third), nextLifeID(fourth), newLifeID(),
 	} {
-		found[id] = foundIncarnation{id: id}
+		found[id] = foundLife{id: id}
 	}
 	// the second was never registered
 	if got := earlierLives(found, fourth); !slices.Equal(got, []wire.ClusterID{third, first}) {

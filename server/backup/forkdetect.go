@@ -19,14 +19,14 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// historyService tells a node that the folder has another history, and answers with what that node
-// knows of the folder.
+// historyService exchanges what two nodes know about the backup's folder: whether it was listed,
+// which groups are unverified, and whether it holds another history.
 var historyService = peerrpc.NewService(
 	"backup.history", peerrpc.Record[historyState](&codec), peerrpc.Record[historyState](&codec),
 )
 
-// maxClockJump is how far the wall clock may jump ahead of the node's own timers. A machine that is
-// reverted with its memory sees more.
+// maxClockJump is how far the wall clock may jump ahead of the monotonic clock before the folder is
+// checked again. A virtual machine that is reverted together with its memory sees a larger jump.
 const maxClockJump = 10 * time.Second
 
 // historyState is the request and the reply of historyService.
@@ -39,15 +39,15 @@ type historyState struct {
 	Fork       string `cut:"text"`
 }
 
-// forkDetector keeps a cluster whose disks were all reverted from shipping into a folder that holds
-// the later history which it has lost. Nothing on such disks looks wrong, so the folder is the only
-// evidence.
-//
-//  1. A node ships, sorts and deletes nothing until it has listed the folder, or has taken over the
-//     result from a running peer.
-//  2. A group of which the folder has more than any node remembers is unverified. It waits until
-//     its log proves to have that too. A group that the local catalog cannot have had is unverified
-//     until group 0 confirms that catalog.
+// forkDetector protects the backup from a cluster whose disks were all reverted to an earlier
+// state. The backup's folder then holds a later history that the cluster has lost (a fork), and
+// shipping into it would mix the two. Nothing on the disks looks wrong, so the folder is the only
+// evidence. The rules are:
+//  1. A node ships, sorts and deletes nothing until it has listed the folder, or has received the
+//     result of a listing from a running peer.
+//  2. A group is unverified if the folder has more of it than any node remembers shipping. The
+//     group waits until its log proves to have those commands too. A group that the local catalog
+//     cannot have had is unverified until group 0 confirms that catalog.
 //  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object
 //     there, because the logs show the fork only for a while.
 type forkDetector struct {
@@ -58,43 +58,46 @@ type forkDetector struct {
 	startedAt, clockCheckedAt time.Time
 	listed                    time.Time
 	unverified                map[flotilla.GroupID]unverifiedPiece
-	// fork says what shows that the folder has another history.
+	// fork describes the evidence that the folder has another history. It is empty without a fork.
 	fork string
 }
 
-// lockForkDetector returns the present settings, and the fork detector of their folder. The caller
-// unlocks that.
+// lockForkDetector locks and returns the fork detector, with the present settings. It resets the
+// detector if the folder has changed or the clock has jumped. The caller must unlock it.
 func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
-	h := &s.forkDetector
-	h.mu.Lock()
+	detector := &s.forkDetector
+	detector.mu.Lock()
 	b, now := s.host.View().Backup(), time.Now()
-	if backupLocationOf(b) != h.of {
-		h.of = backupLocationOf(b)
-		h.fork = ""
-		h.clockCheckedAt = time.Time{}
+	if backupLocationOf(b) != detector.of {
+		detector.of = backupLocationOf(b)
+		detector.fork = ""
+		detector.clockCheckedAt = time.Time{}
 	}
-	if h.clockCheckedAt.IsZero() || now.Round(0).Sub(h.clockCheckedAt)-now.Sub(h.clockCheckedAt) > maxClockJump {
-		h.startedAt = now
-		h.listed = time.Time{}
-		h.unverified = map[flotilla.GroupID]unverifiedPiece{}
+	// Round(0) strips the monotonic reading, so the first difference is that of the wall clock.
+	checkedAt := detector.clockCheckedAt
+	if checkedAt.IsZero() || now.Round(0).Sub(checkedAt)-now.Sub(checkedAt) > maxClockJump {
+		detector.startedAt = now
+		detector.listed = time.Time{}
+		detector.unverified = map[flotilla.GroupID]unverifiedPiece{}
 	}
-	h.clockCheckedAt = now
-	return h, b
+	detector.clockCheckedAt = now
+	return detector, b
 }
 
 // mergeHistoryState merges what another node knows of the present series, and returns all that this
 // node knows.
 func (s *Shipper) mergeHistoryState(state historyState) historyState {
-	h, b := s.lockForkDetector()
-	defer h.mu.Unlock()
+	detector, b := s.lockForkDetector()
+	defer detector.mu.Unlock()
 	if state.Series == b.Series {
-		h.fork = cmp.Or(h.fork, state.Fork)
-		if state.Listed && h.listed.IsZero() {
-			h.listed = time.Now()
-			for _, d := range state.Unverified {
-				// a group may have two names
-				if was, twice := h.unverified[d.Last.Group]; !twice || !isForeign(s.host.View(), was.Last) {
-					h.unverified[d.Last.Group] = d
+		detector.fork = cmp.Or(detector.fork, state.Fork)
+		if state.Listed && detector.listed.IsZero() {
+			detector.listed = time.Now()
+			for _, pending := range state.Unverified {
+				// A group may appear under two names. A foreign piece takes precedence.
+				was, twice := detector.unverified[pending.Last.Group]
+				if !twice || !isForeign(s.host.View(), was.Last) {
+					detector.unverified[pending.Last.Group] = pending
 				}
 			}
 		}
@@ -104,7 +107,13 @@ func (s *Shipper) mergeHistoryState(state historyState) historyState {
 	for series := range s.everFollowed.Range {
 		followed = append(followed, series.(uint64))
 	}
-	return historyState{b.Series, followed, !h.listed.IsZero(), slices.Collect(maps.Values(h.unverified)), h.fork}
+	return historyState{
+		Series:     b.Series,
+		Followed:   followed,
+		Listed:     !detector.listed.IsZero(),
+		Unverified: slices.Collect(maps.Values(detector.unverified)),
+		Fork:       detector.fork,
+	}
 }
 
 func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, state historyState) (historyState, error) {
@@ -112,6 +121,8 @@ func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, state histo
 	return s.mergeHistoryState(state), nil
 }
 
+// exchangeHistory sends state to all reachable nodes, and returns what this node knows after
+// merging their replies.
 func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) historyState {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
@@ -121,23 +132,23 @@ func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) histo
 	return s.mergeHistoryState(state)
 }
 
-// ownsFolder reports whether this node may write to the folder. For a while one unverified replica
-// blocks all groups, because a fork in one group is a fork in all. A group whose majority is out of
-// reach cannot be verified, so it blocks no other.
+// ownsFolder reports whether this node may write to the folder. For a while after the listing, one
+// unverified replica blocks all groups, because a fork in one group is a fork in all. A group whose
+// majority is unreachable cannot be verified, so it blocks no other group.
 func (s *Shipper) ownsFolder() bool {
 	reached := s.host.Reached()
-	h, _ := s.lockForkDetector()
-	defer h.mu.Unlock()
-	for g, d := range h.unverified {
-		if isForeign(s.host.View(), d.Last) {
+	detector, _ := s.lockForkDetector()
+	defer detector.mu.Unlock()
+	for g, pending := range detector.unverified {
+		if isForeign(s.host.View(), pending.Last) {
 			g = wire.MetadataGroup
 		}
 		r, here := s.host.Replica(g)
-		if here && r.Err == nil && hasMajority(r.Voters, reached) && time.Since(h.listed) < followerCheckAfter {
+		if here && r.Err == nil && hasMajority(r.Voters, reached) && time.Since(detector.listed) < followerCheckAfter {
 			return false
 		}
 	}
-	return !h.listed.IsZero() && h.fork == ""
+	return !detector.listed.IsZero() && detector.fork == ""
 }
 
 func hasMajority(ids, reached []flotilla.NodeID) bool {
@@ -153,8 +164,9 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 	return found
 }
 
-// checkHistory does what is left to do for ownsFolder. After a fork it has the cluster begin
-// another incarnation, if its level allows that.
+// checkHistory does the remaining work that ownsFolder waits for: it lists the folder, and verifies
+// the unverified groups. If it finds a fork, it has the cluster begin another life, provided that
+// the upgrade level allows that.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	known := s.mergeHistoryState(historyState{})
 	if known.Series != t.settings.Series {
@@ -187,6 +199,7 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		}
 	}
 
+	// There is a fork. Tell the peers, mark the folder, and move on to a new life.
 	s.exchangeHistory(ctx, historyState{Series: t.settings.Series, Fork: known.Fork})
 	err := fmt.Errorf("the backup has another history of this cluster: %s", known.Fork)
 	if !t.forkMarked {
@@ -199,12 +212,13 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		) == nil
 	}
 	if s.leads(wire.MetadataGroup) && s.mayBeginIncarnation() {
-		next := newIncarnationID()
-		// a recovery takes nothing from a life that was only left by a revert
+		next := newLifeID()
+		// Only a recovered cluster links the new life to the old one. A recovery must take nothing
+		// from a life that was left only because of a revert.
 		if s.host.View().Recovery().Index != 0 {
-			next = nextIncarnationID(t.cluster)
+			next = nextLifeID(t.cluster)
 		}
-		err = errors.Join(err, s.beginIncarnation(ctx, *t, next))
+		err = errors.Join(err, s.beginLife(ctx, *t, next))
 	}
 	return err
 }
@@ -214,14 +228,14 @@ func (s *Shipper) leads(g flotilla.GroupID) bool {
 	return r.Leader == s.host.NodeID() && r.Err == nil
 }
 
-// listHistory finds the last piece of each group in the folder. If the catalog cannot have led to a
-// group's end, it takes that instead.
+// listHistory lists the folder, and returns the last piece of each group as unverified. If the
+// folder marks a group as deleted and the catalog does not, it returns that marker instead.
 func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, error) {
 	ctx, cancel := s.whileFollowed(ctx, t.settings)
 	defer cancel()
-	h, _ := s.lockForkDetector()
-	startedAt := h.startedAt.UnixMilli()
-	h.mu.Unlock()
+	detector, _ := s.lockForkDetector()
+	startedAt := detector.startedAt.UnixMilli()
+	detector.mu.Unlock()
 	state := historyState{Series: t.settings.Series, Listed: true}
 	if err := t.checkNotShutOut(ctx, s.host.View()); err != nil {
 		return state, err
@@ -232,15 +246,15 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		return state, err
 	}
 
-	err := t.eachGroup(ctx, func(l *keyspaceHistory) error {
-		last := slices.MaxFunc(l.pieces, func(a, b piece) int {
+	err := t.eachGroup(ctx, func(history *keyspaceHistory) error {
+		last := slices.MaxFunc(history.pieces, func(a, b piece) int {
 			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
 		})
-		if ends := l.ofKind(kindEnded); len(ends) > 0 && isForeign(s.host.View(), ends[0].extent) {
+		if ends := history.ofKind(kindEnded); len(ends) > 0 && isForeign(s.host.View(), ends[0].extent) {
 			last = ends[0]
 		}
 		state.Unverified = append(state.Unverified, unverifiedPiece{last.extent, startedAt})
-		if readerOf(t.bucket, t.cluster).checkRevisions(ctx, l) != nil {
+		if readerOf(t.bucket, t.cluster).checkRevisions(ctx, history) != nil {
 			state.Fork = "it is mixed in keyspace " + last.Name
 		}
 		return nil
@@ -248,7 +262,8 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	return state, err
 }
 
-// isForeign reports whether no earlier state of the catalog can have led to a piece.
+// isForeign reports whether a piece contradicts the catalog: no earlier state of this catalog can
+// have produced it.
 func isForeign(view *catalog.View, e extent) bool {
 	g, found := view.FindGroup(e.Group)
 	temporary := g.Until != 0 || strings.Contains(e.Name, "-restoring-")
@@ -262,8 +277,8 @@ func (e extent) subject() string {
 	return "keyspace " + e.Name
 }
 
-// readerOf returns a node's reader of a life, which has no private key. If the marker can be read,
-// a pack that cannot stops nothing.
+// readerOf returns a Reader of a life for use on a node, which has no private key. As long as the
+// life's marker can be downloaded, a pack that cannot be downloaded does not fail a listing.
 func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
 	return &Reader{
 		bucket:  retryingBucket{b},
@@ -281,8 +296,8 @@ func (t *target) eachGroup(ctx context.Context, visit func(*keyspaceHistory) err
 	return eachHistory(ctx, t.bucket, t.cluster, groupsFolder(t.cluster), visit)
 }
 
-// whileFollowed returns a context for long work, which ends when the settings change. So a bucket
-// that hangs can be left for another.
+// whileFollowed returns a context for long work, which ends when the backup's settings change. This
+// lets an operator leave a hanging bucket for another.
 func (s *Shipper) whileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	s.tasks.Go(func() {

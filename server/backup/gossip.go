@@ -31,7 +31,10 @@ const (
 	storeInterval = 30 * time.Second
 )
 
-// gossip is the message of a call between two nodes, its answer, and the content of positionsFile.
+// gossip shares positions between nodes. A position says how far a group has been shipped, and
+// every node needs it to continue when it becomes the group's leader. A gossip is the request and
+// the reply of gossipService, and the content of positionsFile. Wanted lists the groups whose
+// positions the sender asks for.
 type gossip struct {
 	Series    uint64
 	Positions []position
@@ -47,8 +50,8 @@ func (s *Shipper) announce(ctx context.Context, t *target, positions []position)
 	}
 }
 
-// fetchPositions learns the positions of groups from the other nodes. This one may be new, or have
-// been down when they were announced.
+// fetchPositions asks the other nodes for the positions of groups. This node may be new, or may
+// have been down when they were announced.
 func (s *Shipper) fetchPositions(ctx context.Context, t *target, groups []flotilla.GroupID) {
 	for some := range slices.Chunk(groups, perGossip) {
 		s.gossip(ctx, gossip{Series: t.settings.Series, Wanted: some})
@@ -90,7 +93,8 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 			reply.Positions = append(reply.Positions, p)
 		}
 		if m := s.node.Store().Lookup(id); m != nil && known {
-			// what a snapshot has brought has opened no backlog
+			// Commands that arrived in a Raft snapshot have not opened a backlog in the tracker, so
+			// open it here.
 			if index, _ := m.Latest(); index > p.Index {
 				s.tracker.markOpen(id, time.Now().UnixMilli())
 			}
@@ -121,9 +125,11 @@ func (s *Shipper) loadPositions() {
 	if err == nil {
 		err = codec.Unmarshal(b, &file)
 	}
-	if err == nil &&
-		(file.Format != 1 || file.CRC != crc32.ChecksumIEEE(file.Gossip) || codec.Unmarshal(file.Gossip, &g) != nil) {
-		err = ErrDamaged
+	if err == nil {
+		intact := file.Format == 1 && file.CRC == crc32.ChecksumIEEE(file.Gossip)
+		if !intact || codec.Unmarshal(file.Gossip, &g) != nil {
+			err = ErrDamaged
+		}
 	}
 	if err != nil {
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
@@ -139,8 +145,8 @@ type positionsFileState struct {
 	at              time.Time
 }
 
-// storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for
-// storeInterval, unless this is the last call or the first of a series.
+// storePositions writes positionsFile if it is outdated, and returns the file's new state. It
+// writes at most once in storeInterval, except on the last call and on the first call of a series.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{s.series.Load(), s.tracker.version(), time.Now()}
 	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {
@@ -152,7 +158,7 @@ func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFil
 	}
 	body := codec.Marshal(&gossip{Series: series, Positions: positions})
 	b := codec.Marshal(&storedPositions{1, s.cluster(), body, crc32.ChecksumIEEE(body)})
-	// the host reports a disk that fails
+	// The host reports a failing disk, so the error can be dropped here.
 	if fileutil.WriteAtomic(filepath.Join(s.dir, positionsFile), b) != nil {
 		return was
 	}

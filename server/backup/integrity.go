@@ -8,8 +8,9 @@ import (
 	"slices"
 )
 
-// withoutMixed returns the histories of the names that are not mixed by a moment, and the error of
-// each other name.
+// withoutMixed sets aside the names for which the folder mixes two cluster histories up to the
+// moment m (see ErrMixed). It returns the histories of all other names, and an error for each name
+// that it has set aside.
 func (r *Reader) withoutMixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -17,8 +18,8 @@ func (r *Reader) withoutMixed(
 ) (intact []*keyspaceHistory, faults map[string]error) {
 	byName := map[string][]*keyspaceHistory{}
 	faults = map[string]error{}
-	for _, l := range histories {
-		byName[l.pieces[0].Name] = append(byName[l.pieces[0].Name], l)
+	for _, history := range histories {
+		byName[history.pieces[0].Name] = append(byName[history.pieces[0].Name], history)
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		if some, err := r.unmixed(ctx, byName[name], m); err != nil {
@@ -30,8 +31,9 @@ func (r *Reader) withoutMixed(
 	return intact, faults
 }
 
-// checkEnds names the keyspaces whose last objects are lost, and those that are not known to be
-// complete up to the moment.
+// checkEnds compares the end of each keyspace with its watermark, which says how far it was
+// shipped. It adds a fault for a keyspace whose last objects are lost, and one warning for all that
+// are not known to be complete up to the moment.
 func (p *plan) checkEnds() {
 	var uncertain []string
 	at, earliest := p.moment.Time, p.moment.Time
@@ -57,21 +59,21 @@ func (p *plan) checkEnds() {
 
 // mixedOrTruncated returns a result for each name that is mixed, and for each keyspace whose last
 // objects are lost.
-func (x *verification) mixedOrTruncated(
+func (v *verification) mixedOrTruncated(
 	ctx context.Context,
 	histories []*keyspaceHistory,
 	watermarks watermarks,
 ) (results []Verdict) {
-	histories, faults := x.withoutMixed(ctx, histories, Moment{})
+	histories, faults := v.withoutMixed(ctx, histories, Moment{})
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
 		results = append(results, Verdict{Span: Span{Name: name}, Err: faults[name]})
 	}
-	if x.latest {
-		histories = x.current(histories)
+	if v.latest {
+		histories = v.current(histories)
 	}
 
-	for _, l := range histories {
-		if c, found := l.newestChain(); found && c.afterGap == nil {
+	for _, history := range histories {
+		if c, found := history.newestChain(); found && c.afterGap == nil {
 			if _, err := watermarks.completeUntil(c); err != nil {
 				results = append(results, Verdict{
 					Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision},
@@ -91,15 +93,16 @@ type mixtureSearch struct {
 	names     []string
 }
 
-// add takes the histories in the order of a listing. Those of one name follow each other there,
-// once their packs are sorted.
-func (m *mixtureSearch) add(ctx context.Context, l *keyspaceHistory) {
-	if len(m.histories) > 0 && m.histories[0].pieces[0].Name != l.pieces[0].Name {
+// add takes the next history of a listing. Once the packs are sorted, a listing has the histories
+// of one name next to each other.
+func (m *mixtureSearch) add(ctx context.Context, history *keyspaceHistory) {
+	if len(m.histories) > 0 && m.histories[0].pieces[0].Name != history.pieces[0].Name {
 		m.result(ctx)
 	}
-	m.histories = append(m.histories, &keyspaceHistory{slices.Clone(l.pieces)})
+	m.histories = append(m.histories, &keyspaceHistory{slices.Clone(history.pieces)})
 }
 
+// result checks the histories that are held, and returns all mixed names found so far.
 func (m *mixtureSearch) result(ctx context.Context) []string {
 	slices.SortFunc(m.histories, compareHistories)
 	if errors.Is(m.reader.checkUnmixed(ctx, m.histories...), ErrMixed) &&

@@ -25,28 +25,27 @@ var kindNames = []string{
 	kindBegan:    "began",
 }
 
-func packsFolder(c wire.ClusterID) string { return c.String() + "/packs/" }
+func packsFolder(life wire.ClusterID) string { return life.String() + "/packs/" }
 
-// keyspacesFolder has a folder for each name, and in it one for each group that has had the name.
-// Without a name it is that of all.
-func keyspacesFolder(c wire.ClusterID, name string) string {
-	return path.Join(c.String(), "keyspaces", name) + "/"
+// keyspacesFolder returns the folder of a keyspace name, which has a subfolder for each group that
+// has had the name. For the empty name it returns the folder of all keyspaces.
+func keyspacesFolder(life wire.ClusterID, name string) string {
+	return path.Join(life.String(), "keyspaces", name) + "/"
 }
 
 // groupsFolder has a folder for each group that is not a keyspace.
-func groupsFolder(c wire.ClusterID) string { return c.String() + "/groups/" }
+func groupsFolder(life wire.ClusterID) string { return life.String() + "/groups/" }
 
-// forksFolder has a marker object once the cluster has been found to have another history than
-// its folder.
-func forksFolder(c wire.ClusterID) string { return c.String() + "/forks/" }
+// forksFolder gets a marker object when the cluster finds that the life's folder holds another
+// history than its own.
+func forksFolder(life wire.ClusterID) string { return life.String() + "/forks/" }
 
-// recoveriesFolder has a marker object for each recovery of group 0 that has lost nothing which the
-// folder has.
-func recoveriesFolder(c wire.ClusterID) string { return c.String() + "/recoveries/" }
+// recoveriesFolder has the marker objects about recoveries of group 0 (see reconcile.go).
+func recoveriesFolder(life wire.ClusterID) string { return life.String() + "/recoveries/" }
 
 // packKey begins with the time, so that packs are listed in their order.
-func packKey(c wire.ClusterID, node wire.NodeID, now time.Time) string {
-	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(c), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
+func packKey(life wire.ClusterID, node wire.NodeID, now time.Time) string {
+	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(life), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
 }
 
 // packTime returns the time in the key of a pack, in Unix milliseconds. It reports false if the key
@@ -57,12 +56,15 @@ func packTime(key string) (int64, bool) {
 	return ms, err == nil && len(parts) == 3
 }
 
-// key names the object that has e and nothing else. It encodes all of e, so a listing shows what
-// can be restored.
-func (e extent) key(c wire.ClusterID) string {
-	folder := groupsFolder(c)
+// key returns the key of the object that holds exactly e. The key encodes all of e, so a listing
+// alone shows what can be restored:
+//
+//	LIFE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
+//	LIFE/groups/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
+func (e extent) key(life wire.ClusterID) string {
+	folder := groupsFolder(life)
 	if e.Name != "" {
-		folder = keyspacesFolder(c, e.Name)
+		folder = keyspacesFolder(life, e.Name)
 	}
 	return fmt.Sprintf(
 		"%s%d/%s-%d-%d-%d-%d-%d",
@@ -79,7 +81,7 @@ func (e extent) key(c wire.ClusterID) string {
 
 // parseKey is the reverse of extent.key. It reports false for any other key, such as that of a file
 // which somebody has put there.
-func parseKey(c wire.ClusterID, key string) (e extent, ok bool) {
+func parseKey(life wire.ClusterID, key string) (e extent, ok bool) {
 	folders := strings.Split(key, "/")
 	fields := strings.Split(folders[len(folders)-1], "-")
 	at := slices.Index(kindNames, fields[0])
@@ -91,11 +93,13 @@ func parseKey(c wire.ClusterID, key string) (e extent, ok bool) {
 	}
 
 	number := func(text string) int64 {
-		n, _ := strconv.ParseInt(text, 10, 64) // a wrong one gives another key
+		n, _ := strconv.ParseInt(text, 10, 64) // A wrong number fails the comparison of keys below.
 		return n
 	}
 	e.Kind, e.Group = kind(at), wire.GroupID(number(folders[len(folders)-2]))
-	e.From, e.To, e.Revision = wire.Index(number(fields[1])), wire.Index(number(fields[2])), number(fields[3])
+	e.From = wire.Index(number(fields[1]))
+	e.To = wire.Index(number(fields[2]))
+	e.Revision = number(fields[3])
 	e.First, e.Last = number(fields[4]), number(fields[5])
-	return e, e.key(c) == key
+	return e, e.key(life) == key
 }

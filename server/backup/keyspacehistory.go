@@ -12,75 +12,102 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// piece is one stored part of a group's history: an object in the group's folder, or a section of
-// a pack.
+// piece is one stored part of a group's history. It is either a whole object in the group's folder,
+// or one section of a pack (an object with the recent data of many keyspaces). Its extent says
+// which log indexes, revision and times it covers.
 type piece struct {
 	extent
 	object bucket.Object
 	// packed is set for a section of a pack.
 	packed *locatedSection
-	// after is set for changes in a chain. The sections that end there or earlier are not needed,
-	// and may be for another key.
+	// after is set for the changes in a chain, to the index that the chain has reached before this
+	// piece. Sections that end at or before it are skipped: they are not needed, and may be
+	// encrypted to another key.
 	after wire.Index
 }
 
-// keyspaceHistory is all that the bucket has of one group under one name. A name has several
-// histories if it was restored, or deleted and made again.
+// keyspaceHistory is everything that the bucket holds of one group under one name. Restores, audits
+// and the retention all work on it. It is built from listings and pack indexes, so it needs no
+// private key. A name has several histories if its keyspace was restored, or deleted and
+// created again.
+//
+// Two kinds of pieces carry a keyspace's data. A base is the whole state at one log index. Changes
+// are the commands after the index From, up to To. A base and the changes that follow it without a
+// hole form a chain, and a restore replays one chain:
+//
+//	index    10         25        40            60         75
+//	bases    B                    B             B
+//	changes  (----------]                       (----------]
+//	                 (------------]
+//	         |----- chain 1 ------|     gap     |- chain 2-|
+//
+// Every state from 10 to 40 and from 60 to 75 can be restored, and none in between. The base at 40
+// only shortens a replay.
+//
+// Invariants:
+//   - All pieces have the same Group and Name. A history from a listing has at least one piece.
+//   - The pieces are in no particular order. ofKind sorts them.
+//   - Pieces may overlap or repeat, because a new leader may ship commands again. Overlapping
+//     pieces agree, unless the folder mixes two histories (see ErrMixed).
 type keyspaceHistory struct{ pieces []piece }
 
-// eachHistory calls visit for the objects of each group below a folder.
+// eachHistory lists a folder, and calls visit with the history of each group in it. It does not
+// look into packs.
 func eachHistory(
 	ctx context.Context,
 	b bucket.Bucket,
-	c wire.ClusterID,
+	life wire.ClusterID,
 	folder string,
 	visit func(*keyspaceHistory) error,
 ) error {
-	var l keyspaceHistory
+	var history keyspaceHistory
 	for o, err := range b.List(ctx, folder) {
 		if err != nil {
 			return fmt.Errorf("list %s: %w", folder, err)
 		}
-		e, ours := parseKey(c, o.Key)
+		e, ours := parseKey(life, o.Key)
 		if !ours {
 			continue
 		}
-		if len(l.pieces) > 0 && (e.Group != l.pieces[0].Group || e.Name != l.pieces[0].Name) {
-			if err := visit(&keyspaceHistory{l.pieces}); err != nil {
+		if len(history.pieces) > 0 && (e.Group != history.pieces[0].Group || e.Name != history.pieces[0].Name) {
+			if err := visit(&keyspaceHistory{history.pieces}); err != nil {
 				return err
 			}
-			l = keyspaceHistory{}
+			history = keyspaceHistory{}
 		}
-		l.pieces = append(l.pieces, piece{extent: e, object: o})
+		history.pieces = append(history.pieces, piece{extent: e, object: o})
 	}
 
-	if len(l.pieces) == 0 {
+	if len(history.pieces) == 0 {
 		return nil
 	}
-	return visit(&l)
+	return visit(&history)
 }
 
-// ofKind returns the pieces of one kind in their order.
-func (l *keyspaceHistory) ofKind(k kind) []piece {
-	pieces := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.Kind != k })
+// ofKind returns the pieces of one kind, in log order.
+func (history *keyspaceHistory) ofKind(k kind) []piece {
+	pieces := slices.DeleteFunc(slices.Clone(history.pieces), func(p piece) bool { return p.Kind != k })
 	slices.SortStableFunc(pieces, func(a, b piece) int {
 		return compareExtents(a.extent, b.extent)
 	})
 	return pieces
 }
 
-// chain is a base with the changes that follow it without a hole. end says where they lead.
+// chain is a base together with the changes that follow it without a hole.
 type chain struct {
 	base    piece
 	changes []piece
-	end     extent
-	// afterGap is the first piece after a hole that follows the end, if there is one.
+	// end has the index, the revision and the time that the chain reaches.
+	end extent
+	// afterGap is the first piece beyond the end of the chain, or nil if there is none. The
+	// commands between the two are missing.
 	afterGap *piece
 }
 
-func (l *keyspaceHistory) chainFrom(base piece) chain {
+// chainFrom returns the longest chain that begins with base.
+func (history *keyspaceHistory) chainFrom(base piece) chain {
 	c := chain{base: base, end: base.extent}
-	for _, p := range l.ofKind(kindChanges) {
+	for _, p := range history.ofKind(kindChanges) {
 		if p.To <= c.end.To {
 			continue
 		}
@@ -89,7 +116,8 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 			break
 		}
 		p.after = c.end.To
-		// a time that was ahead must not hide what follows
+		// If the times fall here, go by the new time. A clock that was ahead must not hide the
+		// changes that follow.
 		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-ordinarySkew {
 			c.end.Last = p.Last
 		}
@@ -100,41 +128,43 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 	}
 
 	lastBase := c.end.Last
-	for _, p := range l.ofKind(kindBase) {
+	for _, p := range history.ofKind(kindBase) {
 		if p.To <= c.end.To {
 			lastBase = max(lastBase, p.Last)
 		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
-			// changes may be older than the base they follow
+			// A base beyond the end also shows a gap. It takes precedence over the changes that
+			// follow it, although their times may be earlier.
 			c.afterGap = &p
 		}
 	}
 
-	// before a gap, a base does not prove that the state still held: its replica may have been
-	// cut off
+	// A later base within the chain shows that the last state still held at the time of that base.
+	// Before a gap it proves nothing, because its replica may have been cut off.
 	if c.afterGap == nil {
 		c.end.Last = lastBase
 	}
 	return c
 }
 
-// chains returns the longest chains of l, oldest first. Between two of them is a gap.
-func (l *keyspaceHistory) chains() (chains []chain) {
-	for _, base := range l.ofKind(kindBase) {
+// chains returns the longest chains of the history, oldest first. A gap separates each chain from
+// the next.
+func (history *keyspaceHistory) chains() (chains []chain) {
+	for _, base := range history.ofKind(kindBase) {
 		if n := len(chains); n == 0 || base.To > chains[n-1].end.To {
-			chains = append(chains, l.chainFrom(base))
+			chains = append(chains, history.chainFrom(base))
 		}
 	}
 	return chains
 }
 
-// Moment says to when a keyspace is restored. The zero value stands for the latest state that the
-// backup has.
+// Moment is the point to which a keyspace is restored. The zero value stands for the latest state
+// in the backup.
 type Moment struct {
-	// Time leads to the state after the last command that was applied until then, by the clock of
-	// the node that led the keyspace.
+	// Time selects the state after the last command that was applied by then, according to the
+	// clock of the keyspace's leader.
 	Time time.Time
-	// Revision leads to the state right after the command that has made it. It counts only if Time
-	// is zero.
+	// Revision selects the state right after the command that created this revision. It is used
+	// only if Time is zero.
 	Revision int64
 }
 
@@ -148,7 +178,7 @@ func timeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 // given as a Moment.
 func formatTime(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
 
-// gapError says that what was asked for lies after the end of c, and before something later.
+// gapError returns the error for a moment that lies in the gap after c.
 func (c *chain) gapError() error {
 	return fmt.Errorf(
 		"%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
@@ -161,46 +191,51 @@ func (c *chain) gapError() error {
 	)
 }
 
-// chooseChain returns the chain that leads to m most quickly. histories are those of one name,
-// oldest first.
+// chooseChain returns the chain that reaches m with the shortest replay. histories are those of one
+// name, oldest first. It tries the newest history first, and in each history the newest base that
+// is not later than m.
 func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
-	for at, l := range slices.Backward(histories) {
-		bases := l.ofKind(kindBase)
-		if len(bases) == 0 && m == (Moment{}) && len(l.ofKind(kindChanges)) > 0 {
+	for age, history := range slices.Backward(histories) {
+		bases := history.ofKind(kindBase)
+		if len(bases) == 0 && m == (Moment{}) && len(history.ofKind(kindChanges)) > 0 {
 			return chain{}, fmt.Errorf("%w: the base snapshot that %s follows is missing",
-				ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
+				ErrNoMoment, history.ofKind(kindChanges)[0].object.Key)
 		}
 
 		for i, base := range slices.Backward(bases) {
 			if m.precedes(base) {
 				continue
 			}
-			c := l.chainFrom(base)
+			c := history.chainFrom(base)
 			switch {
-			case !m.Time.IsZero() || m.Revision == 0:
+			case !m.Time.IsZero() || m.Revision == 0: // m is a time, or the latest state.
 				if c.afterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.end.Last) {
 					return c, c.gapError()
 				}
 				return c, nil
-			case base.Revision == m.Revision && i > 0 && l.chainFrom(bases[i-1]).end.To >= base.To:
-				continue // this base may have later commands that made no revision
+			case base.Revision == m.Revision && i > 0 && history.chainFrom(bases[i-1]).end.To >= base.To:
+				// This base may include later commands that created no revision, so use the base
+				// before it.
+				continue
 			case c.end.Revision >= m.Revision:
 				return c, nil
 			case c.afterGap != nil:
 				return c, c.gapError()
 			}
-			break // an earlier history may have had the revision
+			break // An earlier history may have had the revision.
 		}
 
-		if l.lacksBaseFor(m) && !slices.ContainsFunc(histories[:at], m.isListedFor) {
+		if history.lacksBaseFor(m) && !slices.ContainsFunc(histories[:age], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
-				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{l}))
+				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{history}))
 		}
 	}
 	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
 }
 
-// precedes reports whether m is before the first time, or the revision, of p.
+// precedes reports whether m comes before p. A time is compared with the time of a base's state, or
+// with that of the first command of changes. A revision is compared with the revision at the end
+// of p.
 func (m Moment) precedes(p piece) bool {
 	if !m.Time.IsZero() && p.Kind == kindBase {
 		return m.Time.UnixMilli() < p.Last
@@ -210,30 +245,31 @@ func (m Moment) precedes(p piece) bool {
 	return m.Revision > 0 && m.Revision < p.Revision
 }
 
-// isListedFor reports whether m is, to the millisecond, the beginning or the end of a span of l.
-// Such a time was copied from the list and names that state, even if a successor had the name by
-// then: a replaced keyspace applies its last command just after the swap.
-func (m Moment) isListedFor(l *keyspaceHistory) bool {
-	return slices.ContainsFunc(l.spans(), func(s Span) bool {
+// isListedFor reports whether m is, to the millisecond, the beginning or the end of one of the
+// history's spans. The user has copied such a time from the list of spans, and means that state
+// even if a successor had the name by then. (A replaced keyspace applies its last command just
+// after the swap.)
+func (m Moment) isListedFor(history *keyspaceHistory) bool {
+	return slices.ContainsFunc(history.spans(), func(s Span) bool {
 		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
 	})
 }
 
-// lacksBaseFor reports whether l had begun by m, but has no base that early. An earlier history
-// must not be used in its place then.
-func (l *keyspaceHistory) lacksBaseFor(m Moment) bool {
+// lacksBaseFor reports whether the history had begun by m, but has no base that early. A restore
+// must not fall back to an earlier history of the name then.
+func (history *keyspaceHistory) lacksBaseFor(m Moment) bool {
 	has := func(k kind) bool {
-		return slices.ContainsFunc(l.pieces, func(p piece) bool {
+		return slices.ContainsFunc(history.pieces, func(p piece) bool {
 			return p.Kind == k && !m.precedes(p)
 		})
 	}
 	awaited := func(p piece) bool {
 		return p.Kind == kindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli()
 	}
-	return !has(kindBase) && (has(kindBegan) || has(kindChanges) || slices.ContainsFunc(l.pieces, awaited))
+	return !has(kindBase) && (has(kindBegan) || has(kindChanges) || slices.ContainsFunc(history.pieces, awaited))
 }
 
-// Span is a time through which a keyspace can be restored to any moment.
+// Span is a period within which a keyspace can be restored to any moment.
 type Span struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
@@ -244,7 +280,7 @@ type Span struct {
 	// The revisions at From and at To.
 	FromRevision int64 `json:"from_revision"`
 	ToRevision   int64 `json:"to_revision"`
-	// Gap says that the same group has later changes, to which nothing leads.
+	// Gap says that the group has later changes, but that the commands in between are missing.
 	Gap bool `json:"gap,omitzero"`
 	// Lost says that later changes of the group were shipped, and that none of them is left. Only
 	// List sets it.
@@ -255,8 +291,9 @@ type Span struct {
 	Bytes int64 `json:"bytes"`
 }
 
-func (l *keyspaceHistory) spans() (spans []Span) {
-	for _, c := range l.chains() {
+// spans returns one Span for each chain.
+func (history *keyspaceHistory) spans() (spans []Span) {
+	for _, c := range history.chains() {
 		s := Span{
 			Name:         c.base.Name,
 			Group:        c.base.Group,
@@ -265,9 +302,9 @@ func (l *keyspaceHistory) spans() (spans []Span) {
 			FromRevision: c.base.Revision,
 			ToRevision:   c.end.Revision,
 			Gap:          c.afterGap != nil,
-			Deleted:      len(l.ofKind(kindEnded)) > 0,
+			Deleted:      len(history.ofKind(kindEnded)) > 0,
 		}
-		for _, p := range l.pieces {
+		for _, p := range history.pieces {
 			if c.base.To <= p.To && p.To <= c.end.To && p.Kind != kindEnded {
 				s.Bytes += p.size()
 			}
@@ -287,8 +324,8 @@ func (p *piece) size() int64 {
 // describeSpans says in a few words what can be restored.
 func describeSpans(histories []*keyspaceHistory) string {
 	var spans []Span
-	for _, l := range histories {
-		spans = append(spans, l.spans()...)
+	for _, history := range histories {
+		spans = append(spans, history.spans()...)
 	}
 	if len(spans) == 0 {
 		return "nothing from which a keyspace of this name can be restored"
@@ -302,7 +339,8 @@ func describeSpans(histories []*keyspaceHistory) string {
 	return whole
 }
 
-// compareHistories orders by name and then by age, because the ids of groups rise.
+// compareHistories orders histories by name and then by age. A higher group id means a
+// younger group.
 func compareHistories(a, b *keyspaceHistory) int {
 	return cmp.Or(cmp.Compare(a.pieces[0].Name, b.pieces[0].Name), cmp.Compare(a.pieces[0].Group, b.pieces[0].Group))
 }

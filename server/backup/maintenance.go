@@ -23,21 +23,22 @@ import (
 )
 
 const (
-	// sortInterval is how often packs are sorted into folders. A restore reads the index of every
-	// pack, and sorting costs a request for each keyspace that has changed. retentionInterval is
-	// how often the retention is applied, which lists the whole bucket. With a short retention both
-	// are a quarter of that.
+	// sortInterval is how often the sections of packs are sorted into the folders of their
+	// keyspaces. It is a trade-off: a restore reads the index of every pack, and sorting costs a
+	// request for each keyspace that has changed. retentionInterval is how often the retention is
+	// applied, which lists the whole bucket. Neither interval exceeds a quarter of the
+	// retention period.
 	sortInterval      = 30 * time.Minute
 	retentionInterval = 6 * time.Hour
-	// One batch of packs is held in a temporary file. It has up to maxSpoolBytes, an eighth of the
-	// free space, and maxSpoolSections.
+	// One batch of packs is held in a temporary file. The file is limited to maxSpoolBytes, to an
+	// eighth of the free space, and to maxSpoolSections.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
 	// singlePacks bounds the packs that one run sorts alone, because each then costs a request for
 	// every keyspace in it.
 	singlePacks = 64
-	// maxUndelivered is how many packs a batch leaves behind because the bucket does not deliver
-	// them. More mean that it is down.
+	// maxUndelivered is how many packs a batch may skip because the bucket does not deliver them.
+	// More failures mean that the bucket is down.
 	maxUndelivered = 8
 	// putsAtOnce bounds the uploads of one batch.
 	putsAtOnce = 4
@@ -48,8 +49,8 @@ const (
 // periodicTask is work that is repeated at an interval, but only if something has changed.
 type periodicTask struct {
 	last time.Time
-	// changeCount is the value, at the last success, of a counter that changes when there is work.
-	// done says that there was a success.
+	// changeCount is the value that a counter of changes had at the last run. done says that the
+	// last run has succeeded.
 	changeCount uint64
 	done        bool
 }
@@ -59,7 +60,8 @@ func (c *periodicTask) due(interval time.Duration, changeCount uint64) bool {
 }
 
 // runMaintenance sorts packs, applies the retention and audits while this node is the coordinator.
-// A new one does each once, because it does not know what the old one has left.
+// A new coordinator runs each task once, because it does not know what its predecessor has
+// left undone.
 func (s *Shipper) runMaintenance() {
 	var sorting, retention periodicTask
 	checked := time.Now()
@@ -74,11 +76,12 @@ func (s *Shipper) runMaintenance() {
 			s.sortIfOverdue(view.Backup())
 		}
 		if b := view.Backup(); !s.isCoordinator() || b.IsZero() || !b.Equal(settings) {
-			// The first run comes early, or frequent elections would put it off forever.
+			// Reset the schedule. The first run comes early, or frequent elections would put it off
+			// forever.
 			early := time.Now().Add(-sortInterval * 5 / 6)
-			sorting, retention, settings = periodicTask{last: early}, periodicTask{
-				last: time.Now().Add(sortInterval/6 - retentionInterval),
-			}, b
+			sorting = periodicTask{last: early}
+			retention = periodicTask{last: time.Now().Add(sortInterval/6 - retentionInterval)}
+			settings = b
 			s.workErrors.record(workMaintenance, nil)
 			s.workErrors.record(workAuditing, nil)
 			s.workErrors.record(workLeftBehind, nil)
@@ -100,7 +103,8 @@ func (s *Shipper) runMaintenance() {
 			continue
 		}
 
-		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
+		quarter := time.Duration(settings.KeepSeconds) * time.Second / 4
+		shipments := s.shipments.Load()
 		if sorting.due(min(sortInterval, quarter), shipments) {
 			sorting = periodicTask{time.Now(), shipments, s.runTask(settings, s.sortOrFreeSpace)}
 		}
@@ -108,7 +112,7 @@ func (s *Shipper) runMaintenance() {
 			retention.done = false
 		}
 
-		// a deletion counts as a shipment, of the catalog
+		// A deletion changes the catalog, and so counts as a shipment.
 		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) {
 			retention = periodicTask{
 				time.Now(),
@@ -128,6 +132,8 @@ func (s *Shipper) runTask(settings catalog.Backup, do func(context.Context, *tar
 	return s.runWork(workMaintenance, settings, do)
 }
 
+// runWork opens the bucket, calls do, and records the outcome under the name work. It reports
+// whether do has succeeded.
 func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) bool {
 	t, err := s.open(settings)
 	if err == nil {
@@ -143,8 +149,8 @@ func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.
 }
 
 // sortOrFreeSpace is sortPacks for a bucket or a disk that may be full. Sorting needs space on
-// both, and the retention needs none. So after a failure the retention runs first, and then the
-// oldest packs are sorted one at a time, which needs least.
+// both, and the retention needs none. So after a failure it runs the retention first, and then
+// sorts the oldest packs one at a time, which needs the least space.
 func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if s.sortPacks(ctx, t) == nil {
 		return nil
@@ -163,9 +169,10 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	return cmp.Or(err, sweepErr)
 }
 
-// sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted
-// only when all its sections are there, so a crash, or a second node that does the same, leaves
-// sections twice at worst.
+// sortPacks moves the sections of all packs into the folders of their keyspaces. (A pack is the
+// object that a node uploads in one round, with sections of many keyspaces.) A pack is deleted only
+// when all its sections are in their folders. So a crash, or a second node that sorts too, leaves
+// duplicate sections at worst.
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.cluster)
 	for len(packs) > 0 && err == nil {
@@ -188,8 +195,8 @@ func listPacks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (packs []
 	return packs, nil
 }
 
-// batch is some packs in a temporary file, with their sections by group. Their offsets are those in
-// that file.
+// batch is a set of packs that are sorted together. They are downloaded into the temporary file
+// spool, and the offsets of their sections refer to that file.
 type batch struct {
 	limit    int64
 	log      func(string, ...any)
@@ -198,12 +205,12 @@ type batch struct {
 	count    int
 	sections map[flotilla.GroupID][]locatedSection
 	toDelete []string
-	// damaged are sections that each get an object of their own. They displace no intact copy, and
-	// a restore can name them.
+	// damaged are the sections that fail their checksums. Each gets an object of its own, so that
+	// it displaces no intact copy and a restore can name it.
 	damaged []locatedSection
 }
 
-// sort sorts the first of packs, and returns the rest.
+// sort sorts as many of the packs as fit into the batch, and returns the rest.
 func (b *batch) sort(
 	ctx context.Context,
 	t *target,
@@ -221,8 +228,7 @@ func (b *batch) sort(
 
 	b.sections = map[flotilla.GroupID][]locatedSection{}
 	var readErrs []error
-	for ; len(packs) > 0 &&
-		(b.size == 0 || b.size+packs[0].Size <= b.limit && b.count < maxSpoolSections); packs = packs[1:] {
+	for ; len(packs) > 0 && b.hasRoomFor(packs[0]); packs = packs[1:] {
 		err := b.addPack(ctx, t, packs[0])
 		if errors.Is(err, errUndelivered) && len(readErrs) < maxUndelivered {
 			b.log("a pack of the backup cannot be read", "object", packs[0].Key, "error", err)
@@ -256,14 +262,19 @@ func (b *batch) sort(
 	return packs, t.bucket.Delete(ctx, b.toDelete)
 }
 
-// addPack copies a pack to the file. One that cannot be read stays in the bucket for the retention,
-// where a restore names it.
+// hasRoomFor reports whether a pack fits into the batch. The first pack always fits.
+func (b *batch) hasRoomFor(o bucket.Object) bool {
+	return b.size == 0 || b.size+o.Size <= b.limit && b.count < maxSpoolSections
+}
+
+// addPack downloads a pack into the batch. An unreadable pack stays in the bucket for the retention
+// period, so that a restore can name it.
 func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	sections, bad, err := b.copy(ctx, t, o)
-	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // the copy may be wrong where the pack is not
+	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
 		sections, bad, err = b.copy(ctx, t, o)
 	}
-	if errors.Is(err, bucket.ErrMissing) { // an earlier leader has just sorted it
+	if errors.Is(err, bucket.ErrMissing) { // An earlier leader has just sorted the pack.
 		return nil
 	}
 
@@ -272,7 +283,8 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	}
 	createdAt, _ := packTime(o.Key)
 	old := time.Since(time.UnixMilli(createdAt)) > t.keep()
-	// an old one is sorted, because its intact sections may be bases that are still needed
+	// A damaged pack is sorted once it is old, because its intact sections may be bases that are
+	// still needed.
 	if len(bad) > 0 && !old {
 		err = fmt.Errorf("%w: a section fails its checksum", ErrDamaged)
 	}
@@ -288,7 +300,8 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 
 	for _, s := range sections {
 		if slices.ContainsFunc(bad, func(x locatedSection) bool { return x.offset == s.offset }) {
-			// its object must not take the name, and so the place, of an intact copy
+			// Change the time, so that this object's key differs from that of an intact copy and
+			// cannot overwrite it.
 			s.Extent.Last++
 			s.offset += b.size
 			b.damaged = append(b.damaged, s)
@@ -321,8 +334,9 @@ func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections,
 	return sections, bad, err
 }
 
-// runsOf divides the sections of one group into those of single objects: each base alone, and
-// changes as far as they follow each other. It leaves out the changes that earlier ones cover.
+// runsOf divides the sections of one group into runs, each of which becomes one object. A base is a
+// run of its own, and consecutive changes share a run. Changes that earlier sections cover are
+// dropped.
 func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	slices.SortFunc(sections, func(a, b locatedSection) int {
 		return compareExtents(a.Extent, b.Extent)
@@ -342,8 +356,9 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	return runs
 }
 
-// compareExtents orders by name and kind, and then by position in the log. Of two that begin alike,
-// the one that was shipped first has the better times, and it is the shorter one.
+// compareExtents orders by name and kind, and then by position in the log. Of two extents that
+// begin at the same index, the shorter comes first: it was shipped first, and has the more
+// accurate times.
 func compareExtents(a, b extent) int {
 	return cmp.Or(
 		cmp.Compare(a.Name, b.Name),
@@ -367,7 +382,7 @@ func extentOf(sections []locatedSection) extent {
 func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error {
 	e := run[0].Extent
 	if e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
-		// the name would become a path
+		// Check the name, because it becomes part of a path.
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name)
 	}
 

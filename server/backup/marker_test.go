@@ -26,7 +26,7 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 
 // A cluster that is bootstrapped again with another CA has another id. Its marker's name shows that
 // it is the successor.
-func TestLatestIncarnationIsFoundAcrossClusterIDs(t *testing.T) {
+func TestLatestLifeIsFoundAcrossClusterIDs(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		source := Source{Location: newCluster(t, 1).source.Location, Life: LatestLife}
 		for _, value := range []string{"old", "new"} {
@@ -61,7 +61,7 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 
 // Only the catalog shows that the disks were reverted, because the lost history had nothing but
 // settings.
-func TestRevertedCatalogBeginsANewIncarnation(t *testing.T) {
+func TestRevertedCatalogBeginsANewLife(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.configure(catalog.Backup{})
 		c.killAll()
@@ -76,6 +76,6 @@ func TestRevertedCatalogBeginsANewIncarnation(t *testing.T) {
 		c.replaceDisks(image)
 		c.startAll()
 		c.wait(6 * shipInterval)
-		c.incarnations(2)
+		c.lives(2)
 	})
 }

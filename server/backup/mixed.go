@@ -17,8 +17,8 @@ import (
 // bootstrapped again ship into the folder of the lost one. It is the cause of an ObjectError.
 var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 
-// minBump is less than what a restore adds to a revision, and more than the revision of an extent
-// can be too low.
+// minBump separates ordinary differences between revisions from jumps. A restore raises ("bumps")
+// the revision by more than minBump, and the revision in an extent lags by less.
 const minBump = 500_000_000
 
 func mixedError(p, q piece) error {
@@ -29,14 +29,15 @@ func mixedError(p, q piece) error {
 	}
 }
 
-// continuityCheck verifies that the changes of one section continue what a replay has
-// applied before.
+// continuityCheck verifies that the changes of one section continue the history that a replay has
+// applied so far. It compares parent hashes, which identify the command at an index.
 type continuityCheck struct {
 	// have is the index of the replay, and want its parent hash there.
 	have flotilla.Index
 	want parentHash
-	// got is the section's parent hash at that index. overlaps says that it has that entry itself,
-	// so that no parent hash means no command.
+	// got is the section's parent hash at the index have. overlaps says that the section contains
+	// that entry itself. A zero hash then means that the entry has no command, and not that the
+	// hash is unknown.
 	got      parentHash
 	overlaps bool
 }
@@ -55,7 +56,8 @@ func (s *continuityCheck) skip(c change) {
 	}
 }
 
-// check is called once all applied commands are skipped.
+// check returns ErrMixed if the hashes differ. Call it after skip has seen all commands that the
+// replay has already applied.
 func (s *continuityCheck) check() error {
 	if s.want != (parentHash{}) && s.got != s.want && (s.overlaps || s.got != parentHash{}) {
 		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has",
@@ -64,82 +66,85 @@ func (s *continuityCheck) check() error {
 	return nil
 }
 
-// history returns the bases and the changes of l, by the index at which they end.
-func (l *keyspaceHistory) history() []piece {
-	pieces := append(l.ofKind(kindChanges), l.ofKind(kindBase)...)
+// history returns the bases and the changes, ordered by the index at which they end.
+func (history *keyspaceHistory) history() []piece {
+	pieces := append(history.ofKind(kindChanges), history.ofKind(kindBase)...)
 	slices.SortStableFunc(pieces, func(a, b piece) int { return cmp.Compare(a.To, b.To) })
 	return pieces
 }
 
-// checkRevisions looks for mixed histories in the names of the objects. Within one group the
-// revision never falls, and jumps only where the keyspace was recovered in place or promoted.
-func (r *Reader) checkRevisions(ctx context.Context, l *keyspaceHistory) error {
-	pieces := l.history()
+// checkRevisions looks for mixed histories, using the revisions in the names of the objects. Within
+// one group the revision never falls, and it jumps only where the keyspace was recovered in place
+// or promoted.
+func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) error {
+	pieces := history.history()
 	// The revision in the name of a piece of changes can lag behind the piece's last command. So a
 	// piece that overlaps a jump may be named with a revision from before the jump, and that is no
 	// fall. jumpedFrom is the revision before the last jump, and jumpedTo the first piece after it.
 	// tooLow is the last lagging revision that was accepted, because later pieces may be named with
 	// it too.
-	var p, jumpedTo piece
+	var prev, jumpedTo piece
 	var jumpedFrom, tooLow int64
-	for i, q := range pieces {
-		switch rise := q.Revision - p.Revision; {
+	for i, next := range pieces {
+		switch rise := next.Revision - prev.Revision; {
 		case i == 0:
 		case -rise > minBump &&
-			q.Kind == kindChanges &&
-			q.Revision >= jumpedFrom &&
-			(q.From < jumpedTo.To || q.Revision == tooLow):
-			tooLow = q.Revision
+			next.Kind == kindChanges &&
+			next.Revision >= jumpedFrom &&
+			(next.From < jumpedTo.To || next.Revision == tooLow):
+			tooLow = next.Revision
 			continue
-		case rise < 0 && q.Kind == kindBase || -rise > minBump:
-			return mixedError(q, p)
-		case rise/minBump <= int64(q.To-p.To)>>10:
-		case revisions.Bumped(p.Revision, q.Revision) || r.mayHaveBumped(ctx, l, p, q):
-			jumpedFrom, jumpedTo = p.Revision, q
+		case rise < 0 && next.Kind == kindBase || -rise > minBump:
+			return mixedError(next, prev)
+		case rise/minBump <= int64(next.To-prev.To)>>10:
+			// The rise is no jump, given the number of entries in between.
+		case revisions.Bumped(prev.Revision, next.Revision) || r.mayHaveBumped(ctx, history, prev, next):
+			jumpedFrom, jumpedTo = prev.Revision, next
 		default:
-			return mixedError(q, p)
+			return mixedError(next, prev)
 		}
-		p = q
+		prev = next
 	}
 	return nil
 }
 
-// mayHaveBumped reports whether a command may have raised the revision from that of p to that of q.
-// A long revision can also be that of a second history, which version 0.3 has restored, so only the
-// commands tell.
-func (r *Reader) mayHaveBumped(ctx context.Context, l *keyspaceHistory, p, q piece) bool {
-	reached := q.To
-	for _, c := range slices.Backward(l.ofKind(kindChanges)) {
+// mayHaveBumped reports whether a command may have raised the revision from that of prev to that of
+// next. Such a high revision can also belong to a second history that version 0.3 has restored, so
+// only the commands can tell.
+func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, prev, next piece) bool {
+	reached := next.To
+	for _, c := range slices.Backward(history.ofKind(kindChanges)) {
 		if c.From >= reached || c.To < reached {
 			continue
 		}
 		var found bool
 		err := r.readPieces(ctx, []piece{c}, func(_ extent, content io.Reader) error {
-			return readChanges(content, func(next change) error {
-				found = found || next.Index <= q.To && linkwire.MayBump(next.Data)
+			return readChanges(content, func(command change) error {
+				found = found || command.Index <= next.To && linkwire.MayBump(command.Data)
 				return nil
 			})
 		})
-		// a piece that cannot be read matters only to a replay that needs it
+		// An unreadable piece matters only to a replay that needs it.
 		if found || err != nil {
 			return true
 		}
 
 		reached = c.From
-		// changes may name too low a revision
-		if reached < p.To && (p.Kind == kindBase || c.Revision < p.Revision) {
+		// The search has passed prev. It stops only at a base or at a lower revision, because the
+		// revision in the name of changes may lag.
+		if reached < prev.To && (prev.Kind == kindBase || c.Revision < prev.Revision) {
 			return false
 		}
 	}
 	// The command may be in a gap. But only a long revision is bumped to the time in microseconds,
 	// which is where version 0.3 restores to.
 	const decade = 3650 * dayMillis
-	nearClock := q.Last-decade < q.Revision/1000 && q.Revision/1000 < q.Last+dayMillis
-	return reached > p.To && p.Last <= q.Last && (revisions.Long(p.Revision) || !nearClock)
+	nearClock := next.Last-decade < next.Revision/1000 && next.Revision/1000 < next.Last+dayMillis
+	return reached > prev.To && prev.Last <= next.Last && (revisions.Long(prev.Revision) || !nearClock)
 }
 
-// unmixed returns the histories of one name, unless they are mixed. For a time before the second
-// history began, it returns those of the first.
+// unmixed returns the histories of one name, with an error if they are mixed. If m is a time before
+// the second cluster history began, it returns only the pieces of the first.
 func (r *Reader) unmixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -148,40 +153,39 @@ func (r *Reader) unmixed(
 	if err := r.checkUnmixed(ctx, histories...); err == nil || m.Time.IsZero() {
 		return histories, err
 	}
-	for _, l := range histories {
-		if pieces := slices.DeleteFunc(slices.Clone(l.pieces), m.precedes); len(pieces) > 0 {
+	for _, history := range histories {
+		if pieces := slices.DeleteFunc(slices.Clone(history.pieces), m.precedes); len(pieces) > 0 {
 			earlier = append(earlier, &keyspaceHistory{pieces})
 		}
 	}
 	return earlier, r.checkUnmixed(ctx, earlier...)
 }
 
-// checkUnmixed looks for a second cluster history among the keyspace histories of one name, oldest
-// first. A continuity check sees only the pieces of one chain, and would let a restore follow the
-// longer history although the shorter one is the later.
+// checkUnmixed looks for a second cluster history among the keyspace histories of one name, which
+// are given oldest first. A continuityCheck is not enough. It sees only the pieces of one chain,
+// and would let a restore follow the longer history although the shorter one is more recent.
 func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory) error {
 	var before []piece
-	for _, l := range histories {
-		pieces := l.history()
-		if err := r.checkRevisions(ctx, l); err != nil {
+	for _, history := range histories {
+		pieces := history.history()
+		if err := r.checkRevisions(ctx, history); err != nil {
 			return err
 		}
-		if err := r.checkOverlaps(ctx, l); err != nil {
+		if err := r.checkOverlaps(ctx, history); err != nil {
 			return err
 		}
 		if len(pieces) == 0 {
 			continue
 		}
 
-		// The ids of groups rise, and a revision that version 0.3 has restored is the time of the
-		// restore in microseconds.
+		// A revision that version 0.3 has restored is the time of that restore in microseconds.
+		// Group ids rise, so a group that ended before a group with a lower id was restored belongs
+		// to another history.
 		for _, p := range before {
 			const longestRestore = dayMillis
 			restored, last := p.Revision/1000, pieces[len(pieces)-1]
-			if last.Last < restored &&
-				restored <= p.Last &&
-				p.Last < restored+longestRestore &&
-				last.Revision < p.Revision {
+			isRestoreTime := restored <= p.Last && p.Last < restored+longestRestore
+			if isRestoreTime && last.Last < restored && last.Revision < p.Revision {
 				return mixedError(p, last)
 			}
 		}
@@ -192,14 +196,14 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 
 // checkOverlaps compares changes that overlap in the log but not in time. Clocks can cause that
 // too, so only their commands decide.
-func (r *Reader) checkOverlaps(ctx context.Context, l *keyspaceHistory) error {
+func (r *Reader) checkOverlaps(ctx context.Context, history *keyspaceHistory) error {
 	var furthest piece
-	for _, p := range l.ofKind(kindChanges) {
+	for _, p := range history.ofKind(kindChanges) {
 		if p.From < furthest.To && (p.First > furthest.Last || furthest.First > p.Last) {
 			end := min(p.To, furthest.To)
 			one, err := r.lastParentHash(ctx, p, p.From, end)
 			other, otherErr := r.lastParentHash(ctx, furthest, p.From, end)
-			// a piece that cannot be read matters only to a replay that needs it
+			// An unreadable piece matters only to a replay that needs it.
 			if err == nil && otherErr == nil && one != other {
 				return mixedError(p, furthest)
 			}
@@ -211,7 +215,7 @@ func (r *Reader) checkOverlaps(ctx context.Context, l *keyspaceHistory) error {
 	return ctx.Err()
 }
 
-// lastParentHash returns the parent hash of the last command that a piece has after from, up to to.
+// lastParentHash returns the hash of the piece's last command with an index in (from, to].
 func (r *Reader) lastParentHash(ctx context.Context, p piece, from, to flotilla.Index) (parentHash, error) {
 	var last flotilla.Command
 	err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {

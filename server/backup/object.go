@@ -28,8 +28,8 @@ const (
 	magic = "FLBK\x01"
 	// trailerBytes is what follows the index: its SHA-256, its length, and magic.
 	trailerBytes = sha256.Size + 4 + len(magic)
-	// maxIndexBytes bounds an index. tailBytes is how much is fetched in the hope that it has
-	// the whole.
+	// maxIndexBytes bounds an index. tailBytes is how much of an object's end is fetched first,
+	// which usually includes the whole index.
 	maxIndexBytes = 64 << 20
 	tailBytes     = 128 << 10
 	// window is the memory that decompressing a section may take.
@@ -37,7 +37,7 @@ const (
 )
 
 var codec = record.Codec{Limits: record.Limits{
-	// as in the catalog
+	// The limits are the same as in the catalog.
 	"name":       63,
 	"text":       512,
 	"seconds":    catalog.Never,
@@ -65,12 +65,12 @@ const (
 type extent struct {
 	Kind  kind
 	Group wire.GroupID
-	// Name is the one under which a keyspace was first shipped, and empty for other groups.
+	// Name is the name under which a keyspace was first shipped. It is empty for other groups.
 	Name string `max:"name"`
 	// Changes have the commands after From, up to To. A base or a snapshot is the state at To.
 	From, To wire.Index
-	// Revision is the keyspace's at To. For changes that were cut off at a limit, it may be a
-	// little lower.
+	// Revision is the keyspace's revision at To. For changes that were cut off at a size limit, it
+	// may be a little lower.
 	Revision int64
 	// First and Last are the times of the first and the last command, or both that of the state, in
 	// Unix milliseconds. In a group's first base, First is the earliest time at which the group can
@@ -125,11 +125,16 @@ func newEncoder(w io.Writer) *zstd.Encoder {
 		zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(window),
 		zstd.WithZeroFrames(true),
-	) // only a wrong option fails
+	) // Only a wrong option makes NewWriter fail.
 	return e
 }
 
-// objectWriter writes an object. After an error its output is of no use.
+// objectWriter writes an object of the backup, which is laid out as:
+//
+//	section ... | index | SHA-256 of the index | length of the index (4 bytes) | magic
+//
+// Each section is compressed, and optionally encrypted, on its own. The index is never encrypted,
+// so nodes can list and move sections without a private key. After an error the output is unusable.
 type objectWriter struct {
 	out        io.Writer
 	recipients []age.Recipient
@@ -137,9 +142,9 @@ type objectWriter struct {
 }
 
 // add appends a section with the content that write writes.
-func (w *objectWriter) add(e extent, after parentHash, write func(io.Writer) error) error {
+func (w *objectWriter) add(e extent, parent parentHash, write func(io.Writer) error) error {
 	return w.encodeSection(e, func(out io.Writer) error {
-		if _, err := io.Copy(out, bytes.NewReader(after.frame())); err != nil {
+		if _, err := io.Copy(out, bytes.NewReader(parent.frame())); err != nil {
 			return err
 		}
 		compressed := newEncoder(out)
@@ -148,9 +153,9 @@ func (w *objectWriter) add(e extent, after parentHash, write func(io.Writer) err
 }
 
 // addSmall is add for content that is in memory.
-func (w *objectWriter) addSmall(e extent, after parentHash, content []byte) error {
+func (w *objectWriter) addSmall(e extent, parent parentHash, content []byte) error {
 	return w.encodeSection(e, func(out io.Writer) error {
-		_, err := out.Write(smallEncoder().EncodeAll(content, after.frame()))
+		_, err := out.Write(smallEncoder().EncodeAll(content, parent.frame()))
 		return err
 	})
 }
@@ -186,7 +191,11 @@ func (w *objectWriter) addEncoded(s section, stored io.Reader) error {
 func (w *objectWriter) close() error {
 	b := codec.Marshal(&w.index)
 	sum := sha256.Sum256(b)
-	_, err := w.out.Write(append(binary.BigEndian.AppendUint32(append(b, sum[:]...), uint32(len(b))), magic...))
+	length := uint32(len(b))
+	b = append(b, sum[:]...)
+	b = binary.BigEndian.AppendUint32(b, length)
+	b = append(b, magic...)
+	_, err := w.out.Write(b)
 	return err
 }
 
@@ -213,7 +222,8 @@ type locatedSection struct {
 	offset int64
 }
 
-// readIndex returns the sections of an object of size bytes, of which read returns a part.
+// readIndex returns the sections of an object of size bytes. It calls read to fetch parts of
+// the object.
 func readIndex(
 	cluster wire.ClusterID,
 	size int64,
@@ -301,8 +311,8 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 }
 
 // decodeSection passes the content of a section to use. The checksum is known only afterwards, so
-// the work of use is valid only if the result is nil. Damage comes before any other error, because
-// it may be their cause.
+// whatever use has done is valid only if the result is nil. A failed checksum is reported in
+// preference to an error of use, because the damage may have caused that error.
 func decodeSection(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
 	sum := sha256.New()
 	source := &watchedReader{r: io.LimitReader(stored, s.Length)}
@@ -336,15 +346,15 @@ func decode(r io.Reader, encrypted bool, identities []age.Identity, use func(io.
 
 	d, pooled := decoders.Get().(*zstd.Decoder)
 	if !pooled {
-		// only a wrong option fails
+		// Only a wrong option makes NewReader fail.
 		d, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(2*maxPackBytes))
 	}
 	defer decoders.Put(d)
 
 	compressed := bufio.NewReader(r)
-	after := peekParentHash(compressed)
+	parent := peekParentHash(compressed)
 	if err := d.Reset(compressed); err != nil {
 		return err
 	}
-	return use(sectionContent{d, after})
+	return use(sectionContent{d, parent})
 }

@@ -15,35 +15,37 @@ import (
 )
 
 const (
-	// maxPackBytes bounds the content of a pack, and so the memory of a round. One keyspace gets
-	// maxShareBytes of it, so that a tenant with a backlog holds up no other. While the bucket
-	// fails, a round tries only probeBytes.
+	// maxPackBytes bounds the content of a pack, and so the memory of a round. One keyspace gets at
+	// most maxShareBytes of it, so that a tenant with a backlog delays no other. While uploads
+	// fail, a round tries only probeBytes.
 	maxPackBytes  = 16 << 20
 	maxShareBytes = 4 << 20
 	probeBytes    = 64 << 10
 	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	maxPackedBase = 256 << 10
-	// A base is renewed when the commands since are as large as the keyspace, and at least
-	// minRenewal. That bounds the time of a restore. It is also renewed after a quarter of the
-	// retention, or maxBaseAge, so that the old one can go.
+	// A keyspace gets a new base when the commands since the last base are as large as the
+	// keyspace, and at least minRenewal. This bounds the time of a restore. It also gets one after
+	// a quarter of the retention period or after maxBaseAge, so that the old base can expire.
 	minRenewal = 4 << 20
 	maxBaseAge = 7 * 24 * time.Hour
 	// putTimeout bounds the upload of a pack.
 	putTimeout = time.Minute
-	// followerCheckAfter is the time after which a follower asks whether its commands are shipped,
-	// and one without a leader ships them itself.
+	// followerCheckAfter is how long a follower holds unshipped commands before it asks its peers
+	// whether they are shipped. If it has no leader, it then ships them itself.
 	followerCheckAfter = 3 * shipInterval
 )
 
-// pack is one under construction.
+// pack is the object that a node builds and uploads in one round. It holds the new commands of all
+// keyspaces that the node ships, and the bases (full copies) of small keyspaces. One object for all
+// keyspaces keeps the number of requests low.
 type pack struct {
 	objectWriter
 	bytes bytes.Buffer
 	// bytesLeft is how many more bytes of content fit.
 	bytesLeft int
-	// positions are those that hold once it is stored.
+	// positions say how far each keyspace will be shipped once the pack is stored.
 	positions []position
-	// more says that something was left for the next one.
+	// more says that something was left for the next pack.
 	more bool
 }
 
@@ -63,19 +65,20 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	}
 
 	var failures, panics []error
-	for _, d := range s.findDue(ctx, t, view) {
+	for _, due := range s.findDue(ctx, t, view) {
 		if p.bytesLeft <= 0 {
 			p.more = true
 			break
 		}
-		if err := s.addGuarded(p, t, d); guard.Aborted(err) {
+		if err := s.addGuarded(p, t, due); guard.Aborted(err) {
 			panics = append(panics, err)
 		} else {
 			failures = append(failures, err)
 		}
 	}
 
-	// as workShipping, it would make the packs of all others small
+	// Panics are recorded apart from workShipping, whose failure shrinks the packs of all keyspaces
+	// to probeBytes.
 	s.workErrors.record(workKeyspace, errors.Join(panics...))
 	var err error
 	if len(p.positions) > 0 {
@@ -98,14 +101,14 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 
 // addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so
 // the others are still shipped.
-func (s *Shipper) addGuarded(p *pack, t *target, d dueKeyspace) error {
+func (s *Shipper) addGuarded(p *pack, t *target, due dueKeyspace) error {
 	size := p.bytes.Len()
 	sections := p.index.Sections
 	positions := p.positions
 	bytesLeft := p.bytesLeft
 	more := p.more
-	err := s.guard.Attempt(d.group.ID, panicLabel, func() error {
-		return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d))
+	err := s.guard.Attempt(due.group.ID, panicLabel, func() error {
+		return errors.Join(s.addKeyspace(p, t, due), s.refill(p, t, due))
 	})
 	if guard.Aborted(err) {
 		p.bytes.Truncate(size)
@@ -117,17 +120,19 @@ func (s *Shipper) addGuarded(p *pack, t *target, d dueKeyspace) error {
 	return err
 }
 
-// findDue returns the keyspaces that this node is to ship, in random order, and takes those with
-// nothing to ship off the tracker's open groups.
+// findDue returns the keyspaces that this node should ship now, in random order. It marks those
+// with nothing to ship as idle in the tracker.
 func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []dueKeyspace) {
 	var unconfirmed []flotilla.GroupID
 	consider := func(id flotilla.GroupID) {
 		defer s.guard.Recover(id, panicLabel, nil)
 		g, _ := view.FindGroup(id)
 		machine := s.node.Store().Lookup(id)
-		p, known, since := s.tracker.position(id)
-		if machine == nil && g.Hosted(s.host.NodeID()) || g.Name == "" && machine != nil && !isDeleted(view, id) {
-			return // the replica is being made, or the keyspace is being imported
+		at, known, since := s.tracker.position(id)
+		beingCreated := machine == nil && g.Hosted(s.host.NodeID())
+		beingImported := g.Name == "" && machine != nil && !isDeleted(view, id)
+		if beingCreated || beingImported {
+			return // The replica is being created, or the keyspace is being imported.
 		}
 		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadRealName(&g) {
 			s.tracker.markIdle(id, wire.MaxNumber)
@@ -138,19 +143,20 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		}
 
 		index, _ := machine.Latest()
-		if known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
-			s.tracker.markIdle(id, p.Index)
+		if known && index <= at.Index && !renamed(&g, at) && !at.lacksBase() && !s.audits.of(id).asksForWork() {
+			s.tracker.markIdle(id, at.Index)
 			return
 		}
 
 		r, _ := s.host.Replica(id)
-		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > followerCheckAfter
+		leads := r.Leader == s.host.NodeID()
+		old := time.Since(time.UnixMilli(since)) > followerCheckAfter
 		ships := r.Err == nil &&
 			!g.Spreading &&
 			!s.isUnverified(id) &&
 			(leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
-		// An earlier life may have more than a replica without a quorum, and a base in this one
-		// would pass for the newest state.
+		// A replica without a quorum must not ship the first base of a new life. An earlier life
+		// may have more than this replica, and the base would pass for the newest state.
 		if ships && !known && t.settings.Life != "" {
 			ships = leads && hasMajority(r.Voters, s.host.Reached())
 		}
@@ -170,28 +176,29 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 	return list
 }
 
-// renamed reports whether g has got its real name after it was first shipped. One that a restore
-// has replaced keeps its folder.
+// renamed reports whether g got its real name after it was first shipped under a temporary one. A
+// keyspace that a restore has replaced does not count, and keeps its folder.
 func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name != p.Name }
 
 // addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large
 // for that.
-func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
-	index, revision := d.machine.Latest()
-	// after Latest, so that its commands have their applied points
-	at, known, appliedPoints := s.tracker.snapshot(d.group.ID)
-	if !known || renamed(&d.group, at) {
-		return s.addBase(p, t, d, position{Group: d.group.ID, Name: cmp.Or(d.group.FormerName, d.group.Name)}, true)
+func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
+	index, revision := due.machine.Latest()
+	// Read the tracker after Latest, so that all commands up to index have their applied points.
+	at, known, appliedPoints := s.tracker.snapshot(due.group.ID)
+	if !known || renamed(&due.group, at) {
+		start := position{Group: due.group.ID, Name: cmp.Or(due.group.FormerName, due.group.Name)}
+		return s.addBase(p, t, due, start, true)
 	}
 	if index <= at.Index && at.lacksBase() {
-		return s.addBase(p, t, d, at, false)
+		return s.addBase(p, t, due, at, false)
 	} else if index <= at.Index {
 		return nil
 	}
 
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
 	if errors.Is(err, flotilla.ErrCompacted) {
-		if s.findTakeOver(t, d, at) {
+		if s.findTakeOver(t, due, at) {
 			return nil
 		}
 		if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
@@ -199,7 +206,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 			s.log.Warn("the log has lost commands before they were backed up: "+
 				"the backup continues from a new base snapshot", "keyspace", at.Name, "after_revision", at.Revision)
 		}
-		return s.addBase(p, t, d, at, true)
+		return s.addBase(p, t, due, at, true)
 	}
 	if err != nil || last == at.Index {
 		return err
@@ -230,6 +237,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 		return err
 	}
 
+	// Advance the position, and renew the base if that is due.
 	stored := at
 	at.Index = last
 	at.Revision = e.Revision
@@ -237,28 +245,29 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	at.SinceBase = at.SinceBase + int64(len(content))
 	p.bytesLeft = p.bytesLeft - len(content)
 	p.positions = append(p.positions, at)
-	outgrown := at.SinceBase > max(d.machine.Summary().Size, minRenewal)
+	outgrown := at.SinceBase > max(due.machine.Summary().Size, minRenewal)
 	aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, maxBaseAge)
 	if (outgrown || aged) && last == index {
-		// a large base may arrive although this pack does not
-		return s.addBase(p, t, d, stored, false)
+		// Pass the position from before this pack, because a large base may be stored even if the
+		// pack is not.
+		return s.addBase(p, t, due, stored, false)
 	}
 	return nil
 }
 
-// addBase adds a base to the pack if the keyspace is small, and otherwise has a job ship it. With
-// restart, the changes continue from the base. Otherwise they continue from where they are, and
-// pass it.
-func (s *Shipper) addBase(p *pack, t *target, d dueKeyspace, at position, restart bool) error {
+// addBase adds a base to the pack if the keyspace is small, and otherwise starts a job that uploads
+// it. If restart is set, the keyspace's position moves to the base, and later changes follow the
+// base. Otherwise the changes continue from the old position, without a gap.
+func (s *Shipper) addBase(p *pack, t *target, due dueKeyspace, at position, restart bool) error {
 	if s.jobs.has(at.Group) {
 		return nil
 	}
-	if d.machine.Summary().Size > maxPackedBase {
-		s.beginBase(t, d.machine, at, restart)
+	if due.machine.Summary().Size > maxPackedBase {
+		s.beginBase(t, due.machine, at, restart)
 		return nil
 	}
 
-	capture, err := d.machine.Capture()
+	capture, err := due.machine.Capture()
 	if err != nil {
 		return err
 	}

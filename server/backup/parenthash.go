@@ -9,14 +9,17 @@ import (
 	"flotilla"
 )
 
-// parentHash identifies the history that a section continues. It is the hash of the last command in
-// the entry that changes follow, or that a base ends with. That covers the command's index, term
-// and time, so two histories have the same parent hash only before they part. It is zero if that
-// entry has no command, if the log had lost it, or if version 0.3 wrote the section.
+// parentHash identifies the history that a section continues, so that a restore notices pieces of
+// two different histories. It is the hash of the last command in one log entry: the entry just
+// before a section of changes, or the entry at which a base was taken.
+//
+// The hash covers the command's index, term and data, which includes its time. So two histories
+// have equal hashes only before they diverge. The hash is zero if the entry has no command, if the
+// log no longer had the entry, or if version 0.3 wrote the section.
 type parentHash [16]byte
 
-// parentHashHeader begins a frame that decoders of zstd skip, and that has a parent hash. So
-// version 0.3 reads a section with a parent hash as one without.
+// parentHashHeader begins a skippable zstd frame that holds a parent hash. Decoders ignore such
+// frames, so version 0.3 can read sections that have one.
 const parentHashHeader = "\x50\x2a\x4d\x18\x10\x00\x00\x00"
 
 func parentHashOf(c flotilla.Command) parentHash {
@@ -39,30 +42,31 @@ func (s *Shipper) parentHashAt(g flotilla.GroupID, index flotilla.Index) parentH
 }
 
 // frame returns what a section with this parent hash begins with.
-func (t parentHash) frame() []byte {
-	if t == (parentHash{}) {
+func (hash parentHash) frame() []byte {
+	if hash == (parentHash{}) {
 		return nil
 	}
-	return append([]byte(parentHashHeader), t[:]...)
+	return append([]byte(parentHashHeader), hash[:]...)
 }
 
 // peekParentHash returns the parent hash at the beginning of a section, and leaves it there for the
 // decoder to skip.
-func peekParentHash(r *bufio.Reader) (t parentHash) {
-	b, err := r.Peek(len(parentHashHeader) + len(t))
+func peekParentHash(r *bufio.Reader) (hash parentHash) {
+	b, err := r.Peek(len(parentHashHeader) + len(hash))
 	if err == nil && string(b[:len(parentHashHeader)]) == parentHashHeader {
 		return parentHash(b[len(parentHashHeader):])
 	}
-	return t
+	return hash
 }
 
-// sectionContent is the content of a section, as unseal passes it on.
+// sectionContent is the decompressed content of a section with its parent hash, as decode passes
+// it on.
 type sectionContent struct {
 	io.Reader
 	parentHash parentHash
 }
 
 func parentHashIn(content io.Reader) parentHash {
-	t, _ := content.(sectionContent)
-	return t.parentHash
+	hash, _ := content.(sectionContent)
+	return hash.parentHash
 }

@@ -22,9 +22,12 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// An empty keyspace under the name of one that had data looks to its clients as if all keys were
-// deleted. The backup knows such names from its listings, without a private key. Nothing more is
-// stored for that, so the knowledge ends with the retention or a purge.
+// This file answers whether a keyspace name has had data in the past. That matters when a keyspace
+// is created: an empty keyspace under such a name looks to its clients as if all keys were deleted.
+//
+// The answer comes from the listings of the backup, in the present life (history of the cluster)
+// and in earlier ones, and needs no private key. Nothing extra is stored, so a name is forgotten
+// when the retention or a purge removes its objects.
 
 // EmptyRevision is the revision of a keyspace that was never written to.
 const EmptyRevision = 1
@@ -38,8 +41,8 @@ type Written struct {
 	Revision int64
 	Time     time.Time
 
-	// ended says that it was found deleted, and hidden that the life has a later keyspace of the
-	// name, which is empty.
+	// ended says that the keyspace was found deleted. hidden says that the life has a later, empty
+	// keyspace of the same name.
 	ended, hidden bool
 }
 
@@ -68,19 +71,20 @@ func (n namesakes) lastWritten() (Written, bool) {
 	return Written{}, false
 }
 
-// packedNames sums up the indexes of one life's packs. There may be thousands, and those of an
-// earlier life are never sorted. So each is read once, and not for every keyspace that is created.
+// packedNames caches what the indexes of one life's packs say about each name. There may be
+// thousands of packs, and those of an earlier life are never sorted. So each is read once, and not
+// again for every keyspace that is created.
 type packedNames struct {
 	packs  map[string]bool
 	byName map[string]namesakes
 }
 
-// update reads the packs that are new. It starts over if one is gone, because a purge may have
-// removed a keyspace.
+// update reads the packs that are new. It starts over if a known pack is gone, because a purge may
+// have removed a keyspace.
 func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	r.packs = map[string][]locatedSection{}
 	for key := range p.packs {
-		r.packs[key] = []locatedSection{} // readPacks skips it
+		r.packs[key] = []locatedSection{} // An empty, non-nil entry makes readPacks skip the pack.
 	}
 
 	listed, err := r.readPacks(ctx)
@@ -99,7 +103,7 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 		p.byName = map[string]namesakes{}
 	}
 
-	// also after an error, so that the next try has less to read
+	// Keep what was read even after an error, so that the next try has less to read.
 	for key, sections := range r.packs {
 		for _, s := range sections {
 			if p.byName[s.Extent.Name] == nil {
@@ -114,7 +118,8 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 
 // pastSearch finds the keyspaces that have had some names. It is safe for concurrent use.
 type pastSearch struct {
-	// turn guards packed. It is held while packs are read, so a waiter must be able to give up.
+	// turn guards packed. It is a semaphore because it is held while packs are read, and a waiter
+	// must be able to give up.
 	turn   *semaphore.Weighted
 	packed map[wire.ClusterID]*packedNames
 	// lives are those that the last search has found, the present one first.
@@ -154,8 +159,8 @@ func (s *pastSearch) inPacks(
 	return found, nil
 }
 
-// find returns the last keyspace of each name that was written to, from the first of the lives that
-// has one. The packs of the first life are read only if one of the names may be recent there.
+// find returns, for each name, the last keyspace that was written to, from the first of the lives
+// that has one. It reads the packs of the first life only if recent is true for one of the names.
 func (s *pastSearch) find(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -175,7 +180,8 @@ func (s *pastSearch) find(
 
 		r := readerOf(b, life)
 		var packed map[string]namesakes
-		// before the folders, so that a section which moves meanwhile is not missed
+		// Read the packs before the folders, so that a section which is sorted meanwhile is
+		// not missed.
 		if i > 0 || slices.ContainsFunc(names, recent) {
 			var err error
 			packed, err = s.inPacks(ctx, r, lives, names)
@@ -222,55 +228,57 @@ func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesake
 	return w, has, err
 }
 
-// lineage returns a life and those that it has succeeded since a time, newest first. A cluster that
-// is restored, or founded again with another CA, has another id. So a life with the same cluster
-// name counts too, unless it was still written to when its successor began.
+// lineage returns the life own and its predecessors back to the time since, newest first. A cluster
+// that is restored, or bootstrapped again with another CA, has another id. So a life with the same
+// cluster name counts as a predecessor too, unless it was still written to when its
+// successor began.
 func lineage(
 	ctx context.Context,
 	b bucket.Bucket,
-	found map[wire.ClusterID]foundIncarnation,
-	own foundIncarnation,
+	found map[wire.ClusterID]foundLife,
+	own foundLife,
 	name string,
 	since int64,
 ) ([]wire.ClusterID, error) {
 	lives, next := []wire.ClusterID{own.id}, own
-	newestFirst := slices.SortedFunc(maps.Values(found), func(a, b foundIncarnation) int {
+	newestFirst := slices.SortedFunc(maps.Values(found), func(a, b foundLife) int {
 		return cmp.Compare(b.began, a.began)
 	})
-	for _, l := range newestFirst {
+	for _, life := range newestFirst {
 		if next.began < since {
 			break
 		}
-		if l.id == own.id || l.began > own.began {
+		if life.id == own.id || life.began > own.began {
 			continue
 		}
-		if l.cluster != next.cluster {
-			if l.name(ctx, b) != name {
+		if life.cluster != next.cluster {
+			if life.name(ctx, b) != name {
 				continue
 			}
-			times, err := l.times(ctx, b)
+			times, err := life.times(ctx, b)
 			if err != nil {
 				return nil, err
 			} else if len(times) == 0 || slices.Max(times) > next.began {
 				continue
 			}
 		}
-		lives, next = append(lives, l.id), l
+		lives, next = append(lives, life.id), life
 	}
-	return lives, ctx.Err() // a name that could not be read in time is not another name
+	// A name that could not be read in time must not count as a different name.
+	return lives, ctx.Err()
 }
 
 // LastWritten returns the last keyspace of a name that was ever written to, in the life that r
-// reads or in one that this has succeeded. It needs no key.
+// reads or in one of its predecessors. It needs no key.
 func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found bool, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return Written{}, false, err
 	}
-	all, err := findIncarnations(ctx, r.bucket)
+	all, err := findLives(ctx, r.bucket)
 	if err != nil {
 		return Written{}, false, err
 	}
-	lives, err := lineage(ctx, r.bucket, all, r.incarnation, r.incarnation.name(ctx, r.bucket), 0)
+	lives, err := lineage(ctx, r.bucket, all, r.life, r.life.name(ctx, r.bucket), 0)
 	if err != nil {
 		return Written{}, false, err
 	}
@@ -281,9 +289,10 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 	return w, found, err
 }
 
-// Past says which of some free names the backup has data of. Nothing of an earlier life expires, so
-// one counts until the retention has passed since its end. If the backup cannot be read, the result
-// says why, and has the names that it may have. The only error is that of ctx.
+// Past reports which of the requested names are free in the cluster, but have data in the backup.
+// The objects of an earlier life never expire, so such a life counts only for one retention period
+// after its end. If the backup cannot be read, the result says why, and lists the names that may
+// have data. The only error is that of ctx.
 func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
 	view := s.host.View()
 	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool {
@@ -301,11 +310,11 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 		ctx,
 		view.Backup(),
 		shipInterval,
-		func(ctx context.Context, t *target, found map[wire.ClusterID]foundIncarnation) error {
+		func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) error {
 			now := time.Now()
 			own, registered := found[t.cluster]
 			if !registered {
-				own = foundIncarnation{id: t.cluster, cluster: s.cluster(), began: now.UnixMilli()}
+				own = foundLife{id: t.cluster, cluster: s.cluster(), began: now.UnixMilli()}
 			}
 
 			lives, err := lineage(
@@ -338,8 +347,8 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	return pasts, nil
 }
 
-// Flags returns those by which `flotilla keyspace restore` selects w. life is "" if w is in the
-// present one. Otherwise it ends with a space.
+// Flags returns the flags by which `flotilla keyspace restore` selects w. life is "" if w is in the
+// present life. Otherwise it ends with a space.
 func (w Written) Flags(present string) (life, moment string) {
 	if w.Life != present {
 		life = "--life " + w.Life + " "
@@ -359,9 +368,9 @@ func (w Written) describe(name string, present wire.ClusterID, view *catalog.Vie
 	return k
 }
 
-// possiblePasts stands in for a backup that cannot be read. It returns the names that the catalog
-// knows as deleted, or all if there may be earlier lives. So an outage of the bucket does not stop
-// new tenants of a cluster that has lost none.
+// possiblePasts answers when the backup cannot be read. It returns the names that the catalog knows
+// as deleted, or all names if there may be earlier lives. So an outage of the bucket does not block
+// new tenants in a cluster that has lost no keyspace.
 func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
 	present, laterLife := parseID(view.Backup().Life)
 	if lives := s.past.lives.Load(); lives != nil && (*lives)[0] == cmp.Or(present, s.cluster()) {

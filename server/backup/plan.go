@@ -13,12 +13,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// plan says what goes into an archive. A group that is in neither keyspaces nor snapshots is
-// deleted there.
+// plan says from which stored pieces each group is rebuilt when the whole cluster is restored to a
+// moment. Assemble turns a plan into an archive, and Saved hands out its groups one by one. A group
+// of the catalog that is in neither keyspaces nor snapshots is left out, and counts as deleted.
 type plan struct {
 	*Reader
 	moment    Moment
-	catalog   savedCatalog // of the moment
+	catalog   savedCatalog // The catalog at the moment.
 	newest    savedCatalog
 	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
@@ -28,16 +29,16 @@ type plan struct {
 	remarks    []remark
 }
 
-// remark is a sentence for Assembled.Lacking about a group, or about all if that is 0. One with a
-// fault makes the archive partial.
+// remark is a sentence for Assembled.Lacking. It is about one group, or about the cluster if group
+// is 0. A remark with a fault makes the archive partial, and one without is only a warning.
 type remark struct {
 	group wire.GroupID
 	text  string
 	fault error
 }
 
-// keyspaceSource is where a keyspace's state comes from. At an earlier moment that may be a group
-// which it has replaced.
+// keyspaceSource is where a keyspace's state comes from. For an earlier moment, the source may be a
+// group that the keyspace has since replaced.
 type keyspaceSource struct {
 	history *keyspaceHistory
 	chain   chain
@@ -67,7 +68,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 		return nil, err
 	}
 
-	// without them, less counts as complete
+	// An error is tolerated: without watermarks, less of the backup counts as complete.
 	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.cluster)
 	histories, err := r.histories(ctx, "")
 	if err != nil {
@@ -116,9 +117,10 @@ func (p *plan) checkUnreadablePacks() {
 		if g.Name == "" || g.Until != 0 {
 			continue
 		}
-		var complete time.Time // a keyspace that is left out may have its base in any pack
+		// This stays zero for a keyspace that is left out, whose base may be in any pack.
+		var complete time.Time
 		if k := p.keyspaces[g.ID]; k != nil {
-			complete, _ = p.watermarks.completeUntil(k.chain) // checkEnds reports the error
+			complete, _ = p.watermarks.completeUntil(k.chain) // checkEnds reports the error.
 		}
 		if err := p.unreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
 			p.addFault(0, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
@@ -128,8 +130,8 @@ func (p *plan) checkUnreadablePacks() {
 	}
 }
 
-// findCatalog takes the catalog of the moment. Revocations and distrusted CAs are not rolled back
-// with it.
+// findCatalog sets p.newest, and p.catalog to the catalog of the moment. Access rules are not
+// rolled back with the catalog, so that revoked certificates and distrusted CAs stay out.
 func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
@@ -160,7 +162,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || now.Name == g.Name && !g.Deleted {
 			g.Access = now.Access
 		} else if g.Name != "" && g.Until == 0 {
-			last, err := p.lastTerms(ctx, catalogs, newest, g.Name, g.ID)
+			last, err := p.lastPolicy(ctx, catalogs, newest, g.Name, g.ID)
 			if err != nil {
 				p.addFault(0, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 			}
@@ -175,9 +177,10 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	return nil
 }
 
-// fitAccessToLevel makes v valid again after it has got the access rules of newest, which may be
-// from after an upgrade. The level stays, so that the version of that moment can run the restored
-// cluster. It rises only if that version could not hold all revocations.
+// fitAccessToLevel makes the catalog v valid again after it has received the access rules of
+// newest, which may date from after an upgrade. v keeps its upgrade level, so that the version of
+// that moment can run the restored cluster. The level rises only if that version could not hold all
+// revocations.
 func fitAccessToLevel(v, newest *catalog.View) {
 	if v.Level() >= level.Version05 {
 		return
@@ -201,18 +204,18 @@ func fitAccessToLevel(v, newest *catalog.View) {
 // of those that the catalog does not know.
 func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
 	byName := map[string][]*keyspaceHistory{}
-	for _, l := range histories {
-		e, earlier := l.pieces[0].extent, !p.moment.Time.IsZero()
+	for _, history := range histories {
+		e, earlier := history.pieces[0].extent, !p.moment.Time.IsZero()
 		switch g, _ := p.catalog.FindGroup(e.Group); {
 		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name:
-			// not one that was shipped under a temporary name
-			byName[e.Name] = append(byName[e.Name], l)
-		case !p.existedByMoment(l):
+			// This excludes a history that was shipped under a temporary name.
+			byName[e.Name] = append(byName[e.Name], history)
+		case !p.existedByMoment(history):
 		case isLater(e, p.catalog.View):
-			p.later = append(p.later, l)
+			p.later = append(p.later, history)
 			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
 				e.Name)
-		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(l):
+		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(history):
 			p.addWarning(0, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself",
 				e.Name, e.Group, formatTime(p.catalog.saved))
 		}
@@ -220,7 +223,7 @@ func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistor
 	return byName
 }
 
-// isLater reports whether the group of e has got its name after the catalog was as in view.
+// isLater reports whether the group of e got its name after the catalog view was saved.
 func isLater(e extent, view *catalog.View) bool {
 	if isDeleted(view, e.Group) {
 		return false
@@ -230,24 +233,25 @@ func isLater(e extent, view *catalog.View) bool {
 	return !known || exists && owner < e.Group
 }
 
-func (p *plan) existedByMoment(l *keyspaceHistory) bool {
+func (p *plan) existedByMoment(history *keyspaceHistory) bool {
 	return p.moment.Time.IsZero() ||
-		slices.ContainsFunc(l.pieces, func(x piece) bool {
+		slices.ContainsFunc(history.pieces, func(x piece) bool {
 			return x.First <= p.moment.Time.UnixMilli()
 		})
 }
 
 // mayHaveExisted reports whether nothing shows that a deleted keyspace had ended by the moment.
-func (p *plan) mayHaveExisted(l *keyspaceHistory) bool {
+func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 	at := p.moment.Time.UnixMilli()
-	return p.catalog.saved > at && !slices.ContainsFunc(l.ofKind(kindEnded), func(x piece) bool { return x.Last <= at })
+	endedBefore := func(marker piece) bool { return marker.Last <= at }
+	return p.catalog.saved > at && !slices.ContainsFunc(history.ofKind(kindEnded), endedBefore)
 }
 
-// findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have
-// had, so less is a loss. Changes to which nothing leads show a loss too, also before any audit has
-// counted them.
+// findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none. shipped
+// is an index that the backup is known to have had, so a backup with less has lost objects. Changes
+// without a base show a loss too, even before an audit has seen them.
 //
-// A keyspace that still waits for its first base is no loss. That holds for an earlier moment too,
+// A keyspace that still waits for its first base is no loss. That also holds for an earlier moment,
 // whose catalog may have keyspaces that were created afterwards.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
@@ -256,7 +260,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	}
 
 	c, err := p.chainOf(histories)
-	hasChanges := func(l *keyspaceHistory) bool { return len(l.ofKind(kindChanges)) > 0 }
+	hasChanges := func(history *keyspaceHistory) bool { return len(history.ofKind(kindChanges)) > 0 }
 	now, _ := p.newest.FindGroup(id)
 	waitsForBase := now.Name == name && shipped == 0 && !slices.ContainsFunc(histories, hasChanges)
 	switch {
@@ -276,7 +280,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c}
 }
 
-// chainOf is choose, except that the latest state may be one before a gap.
+// chainOf is like chooseChain, but for the latest state it also accepts a chain that ends at a gap.
 func (p *plan) chainOf(histories []*keyspaceHistory) (chain, error) {
 	if p.moment.Time.IsZero() && len(histories) > 0 {
 		if c, found := histories[0].newestChain(); found {
@@ -287,16 +291,16 @@ func (p *plan) chainOf(histories []*keyspaceHistory) (chain, error) {
 }
 
 // newestChain returns the chain from the newest base, if there is one.
-func (l *keyspaceHistory) newestChain() (chain, bool) {
-	bases := l.ofKind(kindBase)
+func (history *keyspaceHistory) newestChain() (chain, bool) {
+	bases := history.ofKind(kindBase)
 	if len(bases) == 0 {
 		return chain{}, false
 	}
-	return l.chainFrom(bases[len(bases)-1]), true
+	return history.chainFrom(bases[len(bases)-1]), true
 }
 
-// findSnapshot takes the last intact snapshot of a group until the moment, or the first one if all
-// are later.
+// findSnapshot adds to the plan the last intact snapshot of a group up to the moment, or the first
+// snapshot if all are later.
 func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []piece) error {
 	if len(snapshots) == 0 {
 		p.addWarning(id, "group %d is left out: it was never saved", id)
@@ -321,8 +325,8 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 	return nil
 }
 
-// leftOut returns the groups of the catalog that the archive does not get. A catalog must route the
-// keys of kv somewhere, so if all their groups are lost, one of them stays, empty.
+// leftOut returns the groups of the catalog that the archive omits. A catalog must route the keys
+// of kv somewhere, so if all groups of kv are lost, one of them stays, empty.
 func (p *plan) leftOut() (ids []wire.GroupID) {
 	for g := range p.catalog.Live() {
 		if _, saved := p.snapshots[g.ID]; !saved && p.keyspaces[g.ID] == nil && g.ID != wire.MetadataGroup {

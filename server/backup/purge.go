@@ -25,8 +25,8 @@ const purgePasses = 8
 
 // Purged says what a purge has removed.
 type Purged struct {
-	// Objects were deleted, and Packs were replaced by ones without the keyspace. Bytes is what it
-	// had in both.
+	// Objects counts the deleted objects, and Packs the packs that were rewritten without the
+	// keyspace. Bytes is the size of the keyspace's data in both.
 	Objects int   `json:"objects"`
 	Packs   int   `json:"packs"`
 	Bytes   int64 `json:"bytes"`
@@ -39,8 +39,8 @@ func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _
 		return nil, err
 	}
 	histories, err := r.histories(ctx, name)
-	for _, l := range histories {
-		ids = append(ids, l.pieces[0].Group)
+	for _, history := range histories {
+		ids = append(ids, history.pieces[0].Group)
 	}
 	return ids, err
 }
@@ -51,7 +51,7 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	if err != nil {
 		return nil, err
 	}
-	// a deletion in an older one holds too
+	// An older catalog will do, because a deletion is permanent.
 	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
 	if err != nil {
 		return nil, err
@@ -61,10 +61,10 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	}), nil
 }
 
-// OtherLives returns the ids of the other incarnations at the same location. A purge leaves them
-// alone, and nothing of an earlier incarnation expires.
+// OtherLives returns the ids of the other lives at the same location. A purge leaves them
+// alone, and nothing of an earlier life expires.
 func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
-	found, err := findIncarnations(ctx, r.bucket)
+	found, err := findLives(ctx, r.bucket)
 	for id := range found {
 		if id != r.cluster {
 			ids = append(ids, id.String())
@@ -74,16 +74,17 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	return ids, err
 }
 
-// Purge removes the data of keyspaces from the backup permanently, under every name that their
-// groups have had. The caller makes sure that they are deleted. It needs no key, and can be
-// repeated after any error. If a pack cannot be read, it removes all else and names that.
+// Purge permanently removes the data of keyspaces from the backup, under every name that their
+// groups have had. The caller must make sure that the keyspaces are deleted. Purge needs no key,
+// and can be repeated after any error. If a pack cannot be read, Purge removes everything else and
+// returns an error that names the pack.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
 	toDelete := func(s locatedSection) bool { return slices.Contains(ids, s.Extent.Group) }
 	for range purgePasses {
 		var keys []string
 		packs := map[string]bucket.Object{}
-		err := r.eachKeyspace(ctx, "", func(l *keyspaceHistory) error {
-			for _, p := range l.pieces {
+		err := r.eachKeyspace(ctx, "", func(history *keyspaceHistory) error {
+			for _, p := range history.pieces {
 				if !slices.Contains(ids, p.Group) {
 					break
 				}
@@ -103,7 +104,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		if len(keys)+len(packs) == 0 {
 			return done, r.unreadableSince(0)
 		}
-		// first, because that needs no space in a full bucket
+		// Delete whole objects first, because that needs no space in a full bucket.
 		if err := r.bucket.Delete(ctx, keys); err != nil {
 			return done, err
 		}
@@ -124,9 +125,9 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 	return done, errors.New("objects of the keyspace keep appearing: is a cluster still backing it up?")
 }
 
-// repack replaces a pack by one without some sections. That gets a new key with the same time,
-// because readers rely on objects never changing. The old one goes only when the new one was
-// read back.
+// repack replaces a pack by a copy without the sections that toDelete selects. The copy gets a new
+// key with the same time, because readers rely on objects never changing. The old pack is deleted
+// only after the copy was read back.
 func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(locatedSection) bool) error {
 	if kept := slices.DeleteFunc(slices.Clone(r.packs[o.Key]), toDelete); len(kept) > 0 {
 		stored, err := r.fetchVerbatim(ctx, o)
@@ -157,8 +158,8 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(loca
 	return r.bucket.Delete(ctx, []string{o.Key})
 }
 
-// fetchVerbatim returns a whole pack. A wrong checksum in it is that of the stored pack, and was
-// not caused in transit.
+// fetchVerbatim returns a whole pack exactly as it is stored. If a checksum fails, it fetches the
+// pack again to rule out corruption in transit.
 func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, error) {
 	stored, err := r.fetch(ctx, o.Key, 0, o.Size)
 	if err != nil {

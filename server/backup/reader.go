@@ -27,8 +27,8 @@ const (
 	// is fetched whole and ahead of its use.
 	fetchesAtOnce = 16
 	maxFetched    = 4 << 20
-	// A reading begins again up to rereads times if a pack has gone, because its sections have been
-	// sorted meanwhile.
+	// A read starts again up to rereads times if a pack has vanished, which happens when the
+	// coordinator sorts its sections into folders meanwhile.
 	rereads     = 3
 	rereadDelay = 200 * time.Millisecond
 	// maxIdentityBytes bounds a file of private keys.
@@ -53,13 +53,14 @@ type Source struct {
 // It is not safe for concurrent use.
 type Reader struct {
 	bucket bucket.Bucket
-	// incarnation is the one that is read, and cluster the id in its keys and objects.
-	incarnation foundIncarnation
-	cluster     wire.ClusterID
-	marker      bucket.Object
-	identities  []age.Identity
-	tempDir     string
-	url         string
+	// life is the history of the cluster that is read. cluster is the id of that life, which
+	// appears in its keys and objects.
+	life       foundLife
+	cluster    wire.ClusterID
+	marker     bucket.Object
+	identities []age.Identity
+	tempDir    string
+	url        string
 	// packs has the sections of the packs that were listed last. unreadable are the packs whose
 	// index is damaged or foreign.
 	packs      map[string][]locatedSection
@@ -79,7 +80,7 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 		}
 		identities, err := age.ParseIdentities(strings.NewReader(trimLines(text)))
 		if err != nil {
-			// the cause may quote it
+			// The parser's error is dropped, because it may quote the key.
 			return nil, fmt.Errorf("%w: %s has no private key of age, which begins with AGE-SECRET-KEY",
 				bucket.ErrLocation, file)
 		}
@@ -94,7 +95,7 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 		r.Close()
 		return nil, err
 	}
-	// only now, so that a wrong address or key is refused at once
+	// Retry only from here on, so that a wrong address or key is refused immediately.
 	r.bucket = retryingBucket{r.bucket}
 	return r, nil
 }
@@ -108,9 +109,9 @@ func trimLines(text string) string {
 }
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
-	r.incarnation, err = chooseIncarnation(ctx, r.bucket, s)
-	r.cluster = r.incarnation.id
-	r.marker = r.incarnation.nameObject
+	r.life, err = chooseLife(ctx, r.bucket, s)
+	r.cluster = r.life.id
+	r.marker = r.life.nameObject
 	return err
 }
 
@@ -118,19 +119,19 @@ func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
 func (r *Reader) Close() { r.bucket.Close() }
 
 // Cluster returns the id of the cluster whose backup this is.
-func (r *Reader) Cluster() wire.ClusterID { return r.incarnation.cluster }
+func (r *Reader) Cluster() wire.ClusterID { return r.life.cluster }
 
-// Life returns the id of the incarnation that is read, in hexadecimal.
+// Life returns the id of the life that is read, in hexadecimal.
 func (r *Reader) Life() string { return r.cluster.String() }
 
 // List returns what can be restored of the keyspace with that name, or of all if it is empty, by
 // name and then by age. It needs no key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
-	// without them, a lost end does not show
+	// An error is tolerated: without watermarks, List only cannot show that an end is lost.
 	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
-	err = r.eachKeyspace(ctx, name, func(l *keyspaceHistory) error {
-		spans = append(spans, l.spans()...)
-		if c, incarnation := l.newestChain(); incarnation && c.afterGap == nil {
+	err = r.eachKeyspace(ctx, name, func(history *keyspaceHistory) error {
+		spans = append(spans, history.spans()...)
+		if c, found := history.newestChain(); found && c.afterGap == nil {
 			_, lost := watermarks.completeUntil(c)
 			spans[len(spans)-1].Lost = lost != nil
 		}
@@ -144,8 +145,8 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error
 
 // histories returns the histories of a name, or of all, by name and then by age.
 func (r *Reader) histories(ctx context.Context, name string) (histories []*keyspaceHistory, err error) {
-	err = r.eachKeyspace(ctx, name, func(l *keyspaceHistory) error {
-		histories = append(histories, l)
+	err = r.eachKeyspace(ctx, name, func(history *keyspaceHistory) error {
+		histories = append(histories, history)
 		return nil
 	})
 	slices.SortFunc(histories, compareHistories)
@@ -177,11 +178,11 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*keys
 		}
 	}
 
-	err = eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(l *keyspaceHistory) error {
-		k := key{l.pieces[0].Name, l.pieces[0].Group}
-		l.pieces = append(l.pieces, packed[k]...)
+	err = eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(history *keyspaceHistory) error {
+		k := key{history.pieces[0].Name, history.pieces[0].Group}
+		history.pieces = append(history.pieces, packed[k]...)
 		delete(packed, k)
-		return visit(l)
+		return visit(history)
 	})
 	for _, pieces := range packed {
 		if err == nil {
@@ -211,7 +212,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 				if sections == nil {
 					sections, err = r.indexOf(failing, o)
 				}
-				if errors.Is(err, ErrDamaged) { // perhaps only in transit
+				if errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
 					sections, err = r.indexOf(failing, o)
 				}
 
@@ -255,8 +256,8 @@ func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]locatedSection
 	})
 }
 
-// openedPiece is a piece that is ready to be read: its sections, and their stored bytes unless
-// those are too many.
+// openedPiece is a piece that is ready to be read. stored has the bytes of its sections, or is nil
+// if the piece is too large to hold and must be streamed.
 type openedPiece struct {
 	sections []locatedSection
 	stored   []byte
@@ -292,11 +293,12 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 	return o
 }
 
-// errStopReading is what a user of sections returns when it needs no more.
+// errStopReading is returned by the callback of readPieces to stop early without an error.
 var errStopReading = errors.New("enough")
 
-// readPieces passes the content of each section of the pieces to use, in order. It fetches the next
-// pieces meanwhile. The work of use on a section is valid only if the result is nil.
+// readPieces passes the content of each section of the pieces to use, in order, while it prefetches
+// the next pieces. Checksums are verified afterwards, so whatever use has done is valid only if the
+// result is nil.
 func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var fetching sync.WaitGroup

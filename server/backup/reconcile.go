@@ -16,17 +16,19 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
+// This file checks the backup's folder against a recovered catalog (ADR 0052).
+//
 // A recovery of group 0 may lose the last changes of the catalog, and the lost nodes may have
 // shipped their effects: a later catalog, a new keyspace, or one that has replaced another. A
 // restore would take those for the newest state, and the retention could erase them.
 //
 // So after a recovery the coordinator compares the folder with the catalog, before it saves a
-// catalog there or deletes anything. If the folder knows more, that is a fork: it stays as it is,
-// and the cluster begins another incarnation. Otherwise the incarnation continues, and a marker
-// object tells later coordinators that the catalogs beyond the recovery are the cluster's own. The
-// keyspaces are shipped all the while.
+// catalog there or deletes anything. If the folder has more, the histories have forked: the folder
+// stays as it is, and the cluster begins another life in a new folder. Otherwise the life
+// continues, and a marker object tells later coordinators that the catalogs after the recovery are
+// the cluster's own. The keyspaces are shipped throughout.
 
-// reconciliation names a folder, and a recovery that it agrees with.
+// reconciliation records that a folder agrees with the recovery at an index of group 0.
 type reconciliation struct {
 	location backupLocation
 	index    wire.Index
@@ -42,8 +44,8 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 	return view.Recovery().Index == 0 || s.reconciled.Load() == reconciliationOf(view)
 }
 
-// reconcile compares the folder with the recoveries in view that it has no marker of. The next
-// round acts on a fork that it finds.
+// reconcile compares the folder with each recovery in view for which the folder has no marker yet.
+// If it finds a fork, the next round acts on it.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	r := view.Recovery()
 	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.cluster, r.Forks)
@@ -72,8 +74,8 @@ func reconciledKey(life wire.ClusterID, e epoch.Epoch) string {
 	return fmt.Sprint(recoveriesFolder(life), uint64(e))
 }
 
-// uncheckedForks returns the forks that the folder of a life is not known to agree with, and
-// whether that life is settled.
+// uncheckedForks returns the forks (one for each recovery of group 0) that the folder of a life is
+// not known to agree with. It also reports whether an operator has settled that life (see Settle).
 func uncheckedForks(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -89,7 +91,7 @@ func uncheckedForks(
 	}
 	unchecked = forks
 	for i, f := range forks {
-		// a marker also covers the recoveries before its own
+		// A marker also covers the recoveries before its own.
 		if f.Epoch == 0 || markers[reconciledKey(life, f.Epoch)] {
 			unchecked = forks[i+1:]
 		}
@@ -101,9 +103,9 @@ func uncheckedForks(
 // leaves. The epoch of the recovery follows.
 const leftPrefix = "left-"
 
-// checkNotShutOut fails if the folder has the marker of a recovery that view does not know. Lost
-// nodes that start again may reach no survivor. They must neither ship into the survivors' folder,
-// nor begin a life that would pass for the latest.
+// checkNotShutOut fails if the folder has the marker of a recovery that view does not know. This
+// stops lost nodes that start again and reach no survivor. They must neither ship into the
+// survivors' folder, nor begin a life that would pass for the latest.
 func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error {
 	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
 		if err != nil {
@@ -124,8 +126,8 @@ func (t *target) findLostChanges(
 	view *catalog.View,
 	forks []catalog.Fork,
 ) (found string, _ error) {
-	err := t.eachGroup(ctx, func(l *keyspaceHistory) error {
-		for _, p := range l.pieces {
+	err := t.eachGroup(ctx, func(history *keyspaceHistory) error {
+		for _, p := range history.pieces {
 			for _, f := range forks {
 				found = cmp.Or(found, lostAt(f, view, p.extent))
 			}
@@ -135,11 +137,13 @@ func (t *target) findLostChanges(
 	return found, err
 }
 
-// lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id counts as
-// foreign, because view never knows it.
+// lostAt describes e if it may stem from a catalog change that was lost at the fork f, and
+// otherwise returns "". A group id that the recovery has skipped counts as foreign, because view
+// never knows it.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	g, _ := view.FindGroup(e.Group)
-	// the successor has got its real name
+	// In a lost swap, a restored keyspace got its real name, but the catalog still has its
+	// temporary one.
 	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name
 	switch {
 	case e.Group == wire.MetadataGroup && e.To > f.Shared:
@@ -151,15 +155,15 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 }
 
 // PrepareRecovery must precede the recovery of a data group whose log is kept up to an index. If
-// the folder has a later state of the group, or cannot be listed, the backup begins another
-// incarnation, and PrepareRecovery reports that. In the old folder, the lost state would count as
-// the newest until the log had passed its index, and would then expire although it is the last copy
-// of some writes.
+// the folder has a later state of the group, or cannot be listed, the backup begins another life,
+// and PrepareRecovery reports true. In the old folder, the lost state would count as the newest
+// until the log had passed its index. It would then expire, although it is the last copy of
+// some writes.
 func (s *Shipper) PrepareRecovery(
 	ctx context.Context,
 	id wire.GroupID,
 	keptUpTo wire.Index,
-) (newIncarnation bool, _ error) {
+) (newLife bool, _ error) {
 	settings := s.host.View().Backup()
 	if settings.IsZero() {
 		return false, nil
@@ -188,9 +192,9 @@ func (s *Shipper) PrepareRecovery(
 		return false, refusal("the upgrade is not finalized")
 	}
 
-	// Once the catalog has the new incarnation, a bucket that is down must not hold up the
+	// Once the catalog has the new life, a bucket that is down must not hold up the
 	// recovery.
-	err = s.beginIncarnation(ctx, *t, nextIncarnationID(t.cluster))
+	err = s.beginLife(ctx, *t, nextLifeID(t.cluster))
 	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}

@@ -46,7 +46,7 @@ func TestRecovery(t *testing.T) {
 			x.tooLittleSpaceIsRefused, x.earlierMomentKeepsRevocations,
 			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector,
 			x.predecessorIsNotTheLatest,
-			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyIncarnationIsNotTheLatest,
+			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyLifeIsNotTheLatest,
 			x.packWithoutAnIndexIsALoss,
 		} {
 			c.source.URL = fmt.Sprint(original, i)
@@ -232,8 +232,8 @@ func (x *lostCluster) lostTenantsStopNoOther() {
 	x.flip(slices.Concat(x.pieces("a", kindBase), snapshots[1], snapshots[0][len(snapshots[0])-1:])...)
 	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"b": 2})
 	x.expectMentions(made.Lacking, "keyspace a is left out", "group 1 is left out", "a later catalog cannot be used")
-	if terms, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, ErrDamaged) {
-		x.t.Errorf("an older catalog opens the keyspace again: %+v, %v", terms, err)
+	if policy, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, ErrDamaged) {
+		x.t.Errorf("an older catalog opens the keyspace again: %+v, %v", policy, err)
 	}
 }
 
@@ -349,7 +349,7 @@ func (x *lostCluster) earlierMomentKeepsRevocations() {
 	for name, open := range map[string]bool{"a": false, "gone": true} {
 		got, err := r.Terms(x.t.Context(), name, x.groups[name])
 		if err != nil || got.Access.Open != open || !got.Wishes.AuditWrites || len(got.Revoked) != 1 {
-			x.t.Errorf("%s has the terms %+v, %v", name, got, err)
+			x.t.Errorf("%s has the policy %+v, %v", name, got, err)
 		}
 	}
 
@@ -455,14 +455,14 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 	}
 }
 
-func (x *lostCluster) emptyIncarnationIsNotTheLatest() {
+func (x *lostCluster) emptyLifeIsNotTheLatest() {
 	r := x.reader()
 	check(x.t, r.bucket.Put(
 		x.t.Context(),
-		seriesEntry{newIncarnationID(), newIncarnationID(), 1, time.Now().UnixMilli()}.key(),
+		seriesEntry{newLifeID(), newLifeID(), 1, time.Now().UnixMilli()}.key(),
 		strings.NewReader("test"),
 	))
-	got, err := chooseIncarnation(x.t.Context(), r.bucket, Source{Life: LatestLife})
+	got, err := chooseLife(x.t.Context(), r.bucket, Source{Life: LatestLife})
 	if err != nil || got.id != r.cluster {
 		x.t.Errorf("the latest is %v, %v", got.id, err)
 	}

@@ -15,11 +15,12 @@ import (
 )
 
 // takeOverService asks a follower to ship a keyspace from a position on, because the leader's log
-// begins later. It fails if it cannot.
+// no longer has those commands. The call fails if the follower lacks them too.
 var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip](&codec), peerrpc.Empty)
 
-// audits is what a node has received from the audits of the present series, and has yet to do
-// about it.
+// audits holds what a node knows from audits, in which the coordinator looks for objects that the
+// bucket has lost (see audit.go). A result that shows something missing is also a piece of work:
+// the group's leader ships the missing part again, in refill.
 type audits struct {
 	// wanted asks the leader of group 0 for an audit. losses counts the groups that its audits have
 	// newly found incomplete.
@@ -30,8 +31,8 @@ type audits struct {
 
 	mu      sync.Mutex
 	results map[flotilla.GroupID]auditResult
-	// failed says when each group was found incomplete, until an audit finds it complete. Its
-	// result counts as complete once the work is done.
+	// failed says when each group was found incomplete. The entry stays until an audit finds the
+	// group complete, whereas the group's result counts as complete as soon as the work is done.
 	failed map[flotilla.GroupID]time.Time
 	// incomplete names the groups that this node's last audit has found incomplete, sorted.
 	incomplete []string
@@ -42,7 +43,7 @@ type audits struct {
 
 func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
 
-// reportDamage asks for an audit, in which that piece counts as missing.
+// reportDamage asks for an audit, in which the damaged piece counts as missing.
 func (t *target) reportDamage(id pieceID) {
 	if t.audits == nil {
 		return
@@ -78,8 +79,8 @@ func (a *audits) record(r auditResult) {
 	}
 }
 
-// hasFailed reports whether the last audit has found a group incomplete. Another follows within
-// sortInterval, so an older result means that this node has missed it.
+// hasFailed reports whether the last audit has found a group incomplete. Another audit follows
+// within sortInterval, so an older failure is ignored: this node has missed the newer result.
 func (a *audits) hasFailed(g flotilla.GroupID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -104,7 +105,8 @@ func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 	maps.DeleteFunc(a.failed, func(g flotilla.GroupID, _ time.Time) bool { return gone(g) })
 }
 
-// setIncomplete reports whether one of the names is new.
+// setIncomplete records the groups that an audit has found incomplete, and reports whether any of
+// them is new.
 func (a *audits) setIncomplete(names []string) (changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -146,25 +148,25 @@ func abbreviateNames(names []string) string {
 
 // refill adds to the pack what an audit has found missing of a keyspace: the commands if the log
 // still has them, and otherwise a base.
-func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
-	r := s.audits.of(d.group.ID)
-	at, known, _ := s.tracker.position(d.group.ID)
-	if !known || !r.asksForWork() {
+func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
+	result := s.audits.of(due.group.ID)
+	at, known, _ := s.tracker.position(due.group.ID)
+	if !known || !result.asksForWork() {
 		return nil
 	}
-	defer func() { s.audits.setResult(*r) }()
+	defer func() { s.audits.setResult(*result) }()
 
-	for floor := max(p.bytesLeft-maxShareBytes, 0); len(r.Holes) > 0; {
+	for floor := max(p.bytesLeft-maxShareBytes, 0); len(result.Holes) > 0; {
 		if p.bytesLeft <= floor {
 			p.more = true
 			return nil
 		}
 
-		h := &r.Holes[0]
+		h := &result.Holes[0]
 		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-floor)
 		if err != nil || last == h.From || !allTimed(commands) {
-			r.Baseless = r.Baseless || h.Needed
-			r.Holes = r.Holes[1:]
+			result.Baseless = result.Baseless || h.Needed
+			result.Holes = result.Holes[1:]
 			continue
 		}
 
@@ -180,7 +182,7 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 		}
 		h.From = last
 		if last == h.To {
-			e.Revision, r.Holes = h.After, r.Holes[1:]
+			e.Revision, result.Holes = h.After, result.Holes[1:]
 		}
 
 		content := encodeChanges(&e, commands, nil)
@@ -191,25 +193,23 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 		p.positions = append(p.positions, at)
 	}
 
-	r.Baseless = r.Baseless && at.BaseAt <= r.BaseAt
-	if r.Baseless {
-		return s.addBase(p, t, d, at, false)
+	result.Baseless = result.Baseless && at.BaseAt <= result.BaseAt
+	if result.Baseless {
+		return s.addBase(p, t, due, at, false)
 	}
 	return nil
 }
 
 // findTakeOver reports whether another replica has the commands after a position, and will ship
-// them. A leader that was just rebuilt from a snapshot lacks them, and a new base would leave
-// a gap.
-func (s *Shipper) findTakeOver(t *target, d dueKeyspace, at position) bool {
+// them. A leader that was just rebuilt from a snapshot lacks those commands, and starting from a
+// new base would leave a gap.
+func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()
-	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{
-		Series:    t.settings.Series,
-		Positions: []position{at},
-	}) {
+	request := gossip{Series: t.settings.Series, Positions: []position{at}}
+	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&due.group), request) {
 		if a.Err == nil {
-			// the local position may be outdated too
+			// The local position may be outdated too.
 			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group})
 			return true
 		}

@@ -7,9 +7,9 @@ import (
 )
 
 // New encryption keys begin a new series (a run of the backup with one location and one set of
-// keys), because each keyspace needs a base that they open. But what was shipped is still there. So
-// the changes continue from where they are, and no moment is lost while the bases are being
-// uploaded.
+// keys), because each keyspace needs a base that the new keys can open. The objects that were
+// already shipped remain in the folder. So the changes continue from their old positions, and every
+// point in time stays restorable while the new bases are uploaded.
 
 // onlyRekeyed reports whether a backup stays at its location, and has other keys.
 func onlyRekeyed(was, now catalog.Backup) bool {
@@ -20,18 +20,18 @@ func onlyRekeyed(was, now catalog.Backup) bool {
 
 // rekey begins a series in which the keyspaces keep their positions, but lack a base. The other
 // groups are saved again.
-func (l *tracker) rekey(series uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for g, p := range l.positions {
+func (t *tracker) rekey(series uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for g, p := range t.positions {
 		p.BaseAt = 0
-		l.positions[g] = p
+		t.positions[g] = p
 		if p.Name == "" {
-			delete(l.positions, g)
+			delete(t.positions, g)
 		}
 	}
-	l.series = series
-	l.changes++
+	t.series = series
+	t.changes++
 }
 
 // lacksBase reports whether the keyspace has had no base since rekey.

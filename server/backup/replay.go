@@ -26,21 +26,20 @@ var errHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
 
 // State is a keyspace as it was at some moment, in a temporary directory. It must be closed.
 type State struct {
-	// Group is the keyspace's at that time.
+	// Group is the group that held the keyspace at that time.
 	Group    wire.GroupID
 	Revision int64
 	// Time is that of the last command of the state, or when its base was made.
 	Time time.Time
 	// Latest says that the backup has nothing later of this group.
 	Latest bool
-	// Complete is up to when the state is known to have been the keyspace's, if it is the Latest. A
-	// later write may never have been shipped.
+	// Complete is set if the state is the Latest. It is the time up to which the keyspace is known
+	// to have had this state. A later write may never have been shipped.
 	Complete time.Time
 	// Successor is a group that has taken the name after the Latest state, and of which the backup
 	// has no base. It is 0 without one.
 	Successor wire.GroupID
-	// Avoided has a sentence for each object that could not be used, and that were replaced
-	// by others.
+	// Avoided has a sentence for each unusable object that the restore has worked around.
 	Avoided []string
 
 	dir     string
@@ -53,8 +52,9 @@ type State struct {
 	batchBytes int
 	// parentHash is that of the entry at index.
 	parentHash parentHash
-	// through, unless 0, is the last revision that is taken from a command which replays several.
-	// shortened says that one had more.
+	// through, unless 0, is the revision at which the replay stops. One command of a link can
+	// replay several revisions, and is then cut after this one. shortened says that a command
+	// was cut.
 	through   int64
 	shortened bool
 }
@@ -83,7 +83,7 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		return nil, err
 	}
 	err = reread(ctx, func() error {
-		// without them, less counts as complete
+		// An error is tolerated: without watermarks, less of the backup counts as complete.
 		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
 		histories, err := r.histories(ctx, name)
 		if err == nil {
@@ -124,6 +124,7 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 			return err
 		}
 
+		// The replay has reached the end of the backup. Check that no later state is missing.
 		if err := r.unreadableSince(c.end.Last); err != nil {
 			return errors.Join(
 				fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
@@ -153,8 +154,9 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	return s, nil
 }
 
-// replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a
-// command after m. times gets the commands that it applies.
+// replay loads the base of a chain, and applies its changes up to m, but at least up to minIndex.
+// stopped says that it has met a command after m. If m is a time, the applied commands are recorded
+// in times.
 func (r *Reader) replay(
 	ctx context.Context,
 	c chain,
@@ -191,8 +193,8 @@ func (r *Reader) replay(
 	return s, stopped || s.shortened && s.Revision == s.through, nil
 }
 
-// mayReach reports whether the batch may lead to a revision. It must be asked after each command,
-// since it takes all but the last to make one revision at most.
+// mayReach reports whether applying the batch may reach a revision. It must be called after each
+// command, because it assumes that every command but the last creates at most one revision.
 func (s *State) mayReach(revision int64) bool {
 	n := len(s.batch)
 	return s.Revision+int64(n) >= revision || n > 0 && linkwire.MayJumpRevision(s.batch[n-1].Data)
@@ -230,11 +232,11 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	return s, nil
 }
 
-// advance applies the commands of the pieces that s lacks, as long as wanted says so. wanted may
-// flush s.
+// advance applies the commands in pieces that s does not have yet. It calls wanted before each
+// command, and stops when wanted returns false. wanted may flush s.
 func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted func(next change) (bool, error)) error {
 	err := r.readPieces(ctx, pieces, func(e extent, content io.Reader) error {
-		have := s.index // the commands of one entry share its index, and are in one section
+		have := s.index // The commands of one entry share its index, and are all in one section.
 		if e.From > have {
 			return fmt.Errorf("%w after index %d", errHole, have)
 		}

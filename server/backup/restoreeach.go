@@ -20,57 +20,60 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// A keyspace takes one of restoresAtOnce turns, and another for each turnBytes that it has in the
-// bucket. So a large one has the scratch space to itself.
+// Restores that run side by side share restoresAtOnce slots. A keyspace takes one slot, and another
+// for each turnBytes that it has in the bucket. So a large keyspace has the scratch space
+// to itself.
 const restoresAtOnce, turnBytes = 16, 2 << 20
 
-// wantedCopy is a copy that a comparison has found, with the pieces that lead to it.
-type wantedCopy struct {
+// plannedRestore says how to restore one copy of a keyspace that a recovery has found in the backup
+// (see Shipper.Compare). chain has the base and the changes to replay, unless err says why the copy
+// cannot be restored.
+type plannedRestore struct {
 	histories []*keyspaceHistory
 	chain     chain
 	err       error
 }
 
-// findWanted lists the backup once, and finds the chain to each of the copies.
-func (r *Reader) findWanted(ctx context.Context, copies []ops.BackupCopy) ([]wantedCopy, error) {
+// planRestores lists the backup once, and returns a plan for each of the copies.
+func (r *Reader) planRestores(ctx context.Context, copies []ops.BackupCopy) ([]plannedRestore, error) {
 	byName := map[string][]*keyspaceHistory{}
 	all, err := r.histories(ctx, "")
-	for _, l := range all {
-		byName[l.pieces[0].Name] = append(byName[l.pieces[0].Name], l)
+	for _, history := range all {
+		byName[history.pieces[0].Name] = append(byName[history.pieces[0].Name], history)
 	}
 
-	wanted := make([]wantedCopy, len(copies))
+	plans := make([]plannedRestore, len(copies))
 	for i, k := range copies {
-		w := &wanted[i]
-		w.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(l *keyspaceHistory) bool {
-			return l.pieces[0].Group > k.Group
+		planned := &plans[i]
+		planned.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(history *keyspaceHistory) bool {
+			return history.pieces[0].Group > k.Group
 		})
-		w.chain, w.err = chooseChain(w.histories, Moment{})
+		planned.chain, planned.err = chooseChain(planned.histories, Moment{})
 		switch {
-		case w.err != nil:
-		case w.chain.base.Group != k.Group:
-			w.err = fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
+		case planned.err != nil:
+		case planned.chain.base.Group != k.Group:
+			planned.err = fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
 		default:
-			_, w.err = watermarks{k.Group: {To: k.Index}}.completeUntil(w.chain)
+			_, planned.err = watermarks{k.Group: {To: k.Index}}.completeUntil(planned.chain)
 		}
 	}
-	return wanted, err
+	return plans, err
 }
 
-// CheckCopies returns for each of the copies of keyspaces why RestoreCopies cannot succeed, as far
-// as a listing and one object show that. It is for `flotilla cluster recover`.
+// CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
+// meet, or nil. It reads only a listing and one object. It is for `flotilla cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
-	wanted, err := r.findWanted(ctx, copies)
-	problems := make([]error, len(wanted))
+	plans, err := r.planRestores(ctx, copies)
+	problems := make([]error, len(plans))
 	keyErr := error(nil)
 	tried := false
-	for i, w := range wanted {
-		if w.err == nil && !tried {
-			keyErr = r.peek(ctx, w.chain.base, func(io.Reader) {})
+	for i, planned := range plans {
+		if planned.err == nil && !tried {
+			keyErr = r.peek(ctx, planned.chain.base, func(io.Reader) {})
 			tried = true
 		}
-		problems[i] = w.err
-		if w.err == nil && errors.Is(keyErr, ErrKey) && len(r.identities) == 0 {
+		problems[i] = planned.err
+		if planned.err == nil && errors.Is(keyErr, ErrKey) && len(r.identities) == 0 {
 			problems[i] = ErrKey
 		}
 	}
@@ -86,22 +89,22 @@ func (r *Reader) RestoreCopies(
 	use func(i int, s *State, bump int64) error,
 ) []error {
 	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
-	_ = reread(ctx, func() error { // problems has the errors
-		wanted, err := r.findWanted(ctx, copies)
+	_ = reread(ctx, func() error { // The errors are in problems.
+		plans, err := r.planRestores(ctx, copies)
 		var chains []chain
-		for _, w := range wanted {
-			chains = append(chains, w.chain)
+		for _, planned := range plans {
+			chains = append(chains, planned.chain)
 		}
 		defer r.beginSpool(chains, 0)()
 
 		turns := semaphore.NewWeighted(restoresAtOnce)
 		var restoring sync.WaitGroup
-		for i, w := range wanted {
+		for i, planned := range plans {
 			if !isTransient(problems[i]) {
 				continue
 			}
-			weight := min(1+storedBytes(w.chain.until(Moment{}))/turnBytes, restoresAtOnce)
-			problems[i] = cmp.Or(err, w.err)
+			weight := min(1+storedBytes(planned.chain.until(Moment{}))/turnBytes, restoresAtOnce)
+			problems[i] = cmp.Or(err, planned.err)
 			if problems[i] == nil {
 				problems[i] = turns.Acquire(ctx, weight)
 			}
@@ -109,7 +112,7 @@ func (r *Reader) RestoreCopies(
 				restoring.Go(func() {
 					defer turns.Release(weight)
 					problems[i] = guard.Catch(func() error {
-						return r.restoreWanted(ctx, w, func(s *State, bump int64) error {
+						return r.restorePlanned(ctx, planned, func(s *State, bump int64) error {
 							return use(i, s, bump)
 						})
 					})
@@ -122,15 +125,15 @@ func (r *Reader) RestoreCopies(
 	return problems
 }
 
-func (r *Reader) restoreWanted(ctx context.Context, w wantedCopy, use func(*State, int64) error) error {
-	if err := r.checkUnmixed(ctx, w.histories...); err != nil {
+func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use func(*State, int64) error) error {
+	if err := r.checkUnmixed(ctx, planned.histories...); err != nil {
 		return err
 	}
-	if _, err := r.checkSpace(ctx, []chain{w.chain}, Moment{}, ""); err != nil {
+	if _, err := r.checkSpace(ctx, []chain{planned.chain}, Moment{}, ""); err != nil {
 		return err
 	}
 
-	s, err := r.replayWithFallback(ctx, historyOf(w.histories, w.chain), w.chain, Moment{})
+	s, err := r.replayWithFallback(ctx, historyOf(planned.histories, planned.chain), planned.chain, Moment{})
 	if s == nil {
 		return err
 	}
@@ -140,16 +143,16 @@ func (r *Reader) restoreWanted(ctx context.Context, w wantedCopy, use func(*Stat
 	}
 
 	var seen []revisions.Seen
-	for _, l := range w.histories {
-		for _, span := range l.spans() {
+	for _, history := range planned.histories {
+		for _, span := range history.spans() {
 			seen = append(seen, revisions.Seen{Revision: span.ToRevision, At: span.To})
 		}
 	}
 	return use(s, revisions.BumpAbove(seen, s.Revision))
 }
 
-// NewestCatalog returns the last catalog that was saved. No older one takes the place of a damaged
-// one, because that may lack revocations.
+// NewestCatalog returns the last catalog that was saved. It never falls back to an older catalog if
+// that one is damaged, because an older one may lack revocations.
 func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	newest, err := r.newestSnapshots(ctx)
 	p, found := newest[wire.MetadataGroup]
@@ -199,7 +202,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprint(why)}
 	}
-	// this brings the local catalog up to date
+	// Reading the settings brings the local catalog up to date.
 	if _, err := s.host.Admin().Settings(ctx); err != nil {
 		return 0, err
 	}
@@ -228,7 +231,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 
 	newest, err := r.newestSnapshots(ctx)
-	if err == nil { // nothing is changed until the whole object is known to be intact
+	if err == nil { // Change nothing until the whole object is known to be intact.
 		err = r.readPieces(ctx, []piece{newest[id]}, discard)
 	}
 	if errors.Is(err, ErrKey) {
@@ -240,7 +243,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest[id]}, func(_ extent, content io.Reader) error {
 		successor, restoreErr = s.host.Admin().ForceRestoreGroup(ctx, id, content)
-		return context.Canceled // the import has checked what it has read
+		return context.Canceled // Stop here: the import has verified what it has read.
 	})
 	if successor == 0 && restoreErr == nil {
 		return 0, refusal(err)

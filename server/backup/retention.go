@@ -13,9 +13,9 @@ import (
 
 const dayMillis = 24 * 60 * 60 * 1000
 
-// applyRetention deletes what no kept moment needs, and marks the groups that were deleted. It
-// returns when the next object will be due if nothing is shipped, or the zero time. view returns
-// the present catalog.
+// applyRetention deletes the objects that are not needed to restore any moment within the retention
+// period, and marks the groups that were deleted. It returns when the next object will expire if
+// nothing more is shipped, or the zero time. view returns the present catalog.
 func applyRetention(
 	ctx context.Context,
 	t *target,
@@ -23,14 +23,14 @@ func applyRetention(
 	now time.Time,
 ) (next time.Time, err error) {
 	next, err = applyRetentionOnce(ctx, t, view, now)
-	if err != nil { // a full bucket accepts the marker objects only after the first deletions
+	if err != nil { // A full bucket accepts the marker objects only after the first deletions.
 		next, err = applyRetentionOnce(ctx, t, view, now)
 	}
 	return next, err
 }
 
-// applyRetentionOnce continues if it cannot write a marker object, and then deletes all that does
-// not depend on one.
+// applyRetentionOnce makes one pass over the folder. If it cannot write a marker object, it still
+// deletes everything that does not depend on a marker.
 func applyRetentionOnce(
 	ctx context.Context,
 	t *target,
@@ -47,7 +47,7 @@ func applyRetentionOnce(
 	}
 	visit := func(l *keyspaceHistory) error {
 		e := l.pieces[0].extent
-		// a group that this catalog has never contained does not count as deleted
+		// A group that this catalog has never contained does not count as deleted.
 		deleted := isDeleted(view(), e.Group)
 		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
 			ended := extent{
@@ -64,16 +64,14 @@ func applyRetentionOnce(
 
 		expired, due, err := l.safelyExpired(ctx, t, deleted, now)
 		readErr = cmp.Or(readErr, err)
-		if len(expired) > 0 &&
-			len(expired) < len(l.pieces) &&
-			expired[0].Kind == kindBase &&
-			len(l.ofKind(kindBegan)) == 0 {
-			// without it, the moments that go would seem to be those of an earlier keyspace of
-			// this name
+		partlyExpired := len(expired) > 0 && len(expired) < len(l.pieces)
+		if partlyExpired && expired[0].Kind == kindBase && len(l.ofKind(kindBegan)) == 0 {
+			// Record when the group began. Otherwise the expired moments would seem to belong to an
+			// earlier keyspace of this name.
 			began := expired[0].extent
 			began.Kind = kindBegan
 			if !putMarker(began) {
-				expired = expired[1:] // the first base says the same
+				expired = expired[1:] // Keep the first base, which carries the same information.
 			}
 		}
 
@@ -100,8 +98,8 @@ func putEmpty(ctx context.Context, t *target, e extent) error {
 	})
 }
 
-// safelyExpired returns the same as expired, but reads a base back before it lets the older ones
-// go. A damaged one counts as absent.
+// safelyExpired is like expired, but first verifies the oldest base that stays, since it replaces
+// the older ones. A damaged base counts as absent.
 func (l *keyspaceHistory) safelyExpired(
 	ctx context.Context,
 	t *target,
@@ -136,14 +134,14 @@ func (l *keyspaceHistory) safelyExpired(
 	return expired, due, nil
 }
 
-// expired returns the pieces that can go at the time now, in the order in which to delete them, and
-// when more can. due is 0 for never.
-//
-// The moments since now-keep need the last base before then, and all that follows it. A deleted
-// group keeps that much until keep has passed since its end. Of the snapshots of a group that is
-// not a keyspace, the newest stays, and the last of each day within keep. So do the catalogs on
-// both sides of a deletion, because the earlier one has the last trust and settings of that
-// keyspace.
+// expired returns the pieces that can be deleted at the time now, in the order in which to delete
+// them. due is when more pieces will expire, or 0 for never. The rules are:
+//   - A keyspace keeps its last base from before now-keep, and everything that follows that base.
+//   - A deleted group keeps as much until keep has passed since its end.
+//   - A group that is not a keyspace keeps its newest snapshot, and the last one of each day
+//     within keep.
+//   - The catalogs on both sides of a deletion stay too, because the earlier one has the last trust
+//     and settings of the deleted keyspace.
 func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	dueAt := func(at int64) {
 		if at > now && (due == 0 || at < due) {
@@ -162,18 +160,21 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 		}
 	}
 
-	// A keyspace stays for keep after its end was marked. That follows the deletion within one
-	// sorting and one run of the retention, so within half of keep, and within a few hours.
+	// A deleted keyspace stays for keep after its end was marked, and its catalogs must stay as
+	// long. The mark follows the deletion within one sorting and one run of the retention, which is
+	// within half of keep and within a few hours. markDelay covers that.
 	snapshots := l.ofKind(kindSnapshot)
 	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
-		// a snapshot is named before it is made, so its name may lack a deletion
+		// A catalog's Revision counts its deletions. A snapshot is named before it is made, so its
+		// name may lack a deletion: look two snapshots ahead.
 		later := snapshots[min(i+2, len(snapshots)-1)]
+		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
+		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
 		if p.Revision != later.Revision && later.Last+keep+markDelay > now {
 			dueAt(later.Last + keep + markDelay)
-		} else if p.Last+keep <= now ||
-			p.Last/dayMillis == next.Last/dayMillis && p.Revision == snapshots[max(i-1, 0)].Revision {
+		} else if p.Last+keep <= now || !lastOfDay && !followsDeletion {
 			expired = append(expired, p)
 		} else {
 			dueAt(p.Last + keep)
@@ -197,8 +198,9 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 	return expired, due
 }
 
-// isBackdated reports whether a base is dated clearly before something that precedes it. Its clock
-// was behind then, and it may be of today. A time in the future is the wrong one of the two.
+// isBackdated reports whether a base is dated clearly before a piece that precedes it in the log.
+// The clock was behind when the base was taken, so the base may really be recent. If the other
+// piece is dated in the future, that piece has the wrong time instead.
 func (l *keyspaceHistory) isBackdated(base piece, now int64) bool {
 	return slices.ContainsFunc(l.pieces, func(p piece) bool {
 		precedes := p.To <= base.To && (p.Kind == kindChanges || p.Kind == kindBase)

@@ -28,7 +28,7 @@ const (
 var errUndelivered = errors.New("it cannot be downloaded from the bucket")
 
 // retryingBucket is a bucket whose downloads and listings resume after a failure. A recovery makes
-// so many requests that some will.
+// so many requests that some of them will fail.
 type retryingBucket struct{ bucket.Bucket }
 
 // outage is a series of failures without progress between them.
@@ -75,7 +75,7 @@ func (d *download) Read(b []byte) (int, error) {
 		n, err := d.try(b[:min(int64(len(b)), d.end-d.offset)])
 		d.offset += int64(n)
 		if err != nil {
-			_ = d.Close() // it was only read
+			_ = d.Close() // Closing a download cannot lose data.
 		}
 
 		switch {
@@ -87,7 +87,8 @@ func (d *download) Read(b []byte) (int, error) {
 		case d.ctx.Err() != nil:
 			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
 		default:
-			// the cause may be an EOF, or the cancellation of a stalled request
+			// The cause is not wrapped, because it may be an EOF or the cancellation of a stalled
+			// request, which callers would misread.
 			d.err = fmt.Errorf("%w: %v", errUndelivered, err)
 		}
 	}
@@ -126,8 +127,8 @@ func (d *download) Close() (err error) {
 	return err
 }
 
-// List yields a folder's objects only when it has them all, so a listing that begins again can skip
-// whole folders.
+// List restarts a listing that fails. It yields the objects of a folder only when it has them all,
+// so that the next try can skip the folders that were already yielded.
 func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		var failing outage

@@ -16,12 +16,14 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// spoolReserve is how many times the stored bytes of the largest keyspace a spool leaves free.
+// spoolReserve is the scratch space that the cache of packs leaves free, as a multiple of the
+// stored size of the largest keyspace.
 const spoolReserve = 4
 
-// Saved is AssembleAt for flotilla's own restore, which compares the groups with other sources and
-// needs no archive. It reads the listings, the catalog and the groups that are no keyspaces. A
-// keyspace is read when it is opened. Closing the result closes r.
+// Saved returns the cluster as the backup has it at a time, group by group. It is the counterpart
+// of AssembleAt for flotilla's own restore, which compares the groups with other sources and needs
+// no archive. Saved reads the listings, the catalog and the groups that are not keyspaces. A
+// keyspace is read only when it is opened. Closing the result closes r.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	var p *plan
 	err := reread(ctx, func() (err error) {
@@ -32,12 +34,13 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		return nil, err
 	}
 
-	// an earlier moment must not advise earlier keys, or none
+	// Use the newest backup settings, so that restoring an earlier moment does not advise old
+	// encryption keys, or none.
 	p.catalog.Groups[0].Backup = p.newest.Backup()
 	state, endSpool := p.catalog.state, func() {}
-	c := &saved.Cluster{
+	cluster := &saved.Cluster{
 		ID:      r.Cluster(),
-		Name:    r.incarnation.name(ctx, r.bucket),
+		Name:    r.life.name(ctx, r.bucket),
 		Catalog: p.catalog.View,
 		Epoch:   max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
 		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
@@ -52,58 +55,61 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	}
 	for g := range p.catalog.Live() {
 		if g.ID != wire.MetadataGroup {
-			c.Groups[g.ID] = &saved.Group{From: r.url}
+			cluster.Groups[g.ID] = &saved.Group{From: r.url}
 		}
 	}
 
-	for _, l := range p.later {
-		e := l.pieces[0]
-		if at.IsZero() && len(l.ofKind(kindEnded)) == 0 {
-			p.findKeyspace(e.Group, e.Name, []*keyspaceHistory{l}, p.watermarks[e.Group].To)
-			c.Groups[e.Group] = &saved.Group{From: r.url, NewName: e.Name}
+	for _, history := range p.later {
+		e := history.pieces[0]
+		if at.IsZero() && len(history.ofKind(kindEnded)) == 0 {
+			p.findKeyspace(e.Group, e.Name, []*keyspaceHistory{history}, p.watermarks[e.Group].To)
+			cluster.Groups[e.Group] = &saved.Group{From: r.url, NewName: e.Name}
 		}
 	}
 
 	var chains []chain
 	var largest int64
 	for id, k := range p.keyspaces {
-		p.describeKeyspace(c.Groups[id], id)
-		chains, largest = append(chains, k.chain), max(largest, storedBytes(k.chain.until(p.moment)))
+		p.describeKeyspace(cluster.Groups[id], id)
+		chains = append(chains, k.chain)
+		largest = max(largest, storedBytes(k.chain.until(p.moment)))
 	}
 
 	for id, snapshot := range p.snapshots {
-		if err := p.describeSnapshot(ctx, c.Groups[id], snapshot); err != nil {
+		if err := p.describeSnapshot(ctx, cluster.Groups[id], snapshot); err != nil {
 			return nil, err
 		}
 	}
 
-	p.sortRemarks(c)
-	c.Begin = func(scratch string) {
+	p.sortRemarks(cluster)
+	cluster.Begin = func(scratch string) {
 		r.tempDir = scratch
 		endSpool = r.beginSpool(chains, scratchReserve+spoolReserve*largest)
 	}
-	return c, nil
+	return cluster, nil
 }
 
 // sortRemarks gives each remark of the plan to its group, or else to the cluster.
 func (p *plan) sortRemarks(c *saved.Cluster) {
-	for _, x := range p.remarks {
-		g := c.Groups[x.group]
-		switch ofGroup := g != nil && x.group != wire.MetadataGroup; {
-		case !ofGroup && x.fault != nil:
-			c.Faults = append(c.Faults, x.text)
-		case !ofGroup, x.fault == nil && g.Open == nil && !p.moment.Time.IsZero():
-			// it may not have existed at that moment
-			c.Notes = append(c.Notes, x.text)
-		case x.fault != nil || g.Open == nil:
-			g.Fault = x.text
+	for _, remark := range p.remarks {
+		g := c.Groups[remark.group]
+		switch ofGroup := g != nil && remark.group != wire.MetadataGroup; {
+		case !ofGroup && remark.fault != nil:
+			c.Faults = append(c.Faults, remark.text)
+		case !ofGroup, remark.fault == nil && g.Open == nil && !p.moment.Time.IsZero():
+			// A group without a state may not have existed at that moment, so this is only a note.
+			c.Notes = append(c.Notes, remark.text)
+		case remark.fault != nil || g.Open == nil:
+			g.Fault = remark.text
 		}
 	}
 }
 
+// describeKeyspace fills in g for a keyspace: how far the backup reaches, and how to open
+// its state.
 func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.keyspaces[id].chain
-	until, _ := p.watermarks.completeUntil(c) // the plan has a remark for the error
+	until, _ := p.watermarks.completeUntil(c) // The plan has a remark for the error.
 	g.Index = c.end.To
 	g.Committed = max(c.end.To, p.watermarks[id].To)
 	if c.afterGap != nil {
@@ -145,8 +151,9 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 
 // lastTerm returns the term of the last command of the chain that ends at an index. It is 0 if only
 // a base has that command, or if it cannot be read.
-func (r *Reader) lastTerm(ctx context.Context, l *keyspaceHistory, end wire.Index) (term wire.Term) {
-	chains := l.chains() // these reach back through later bases
+func (r *Reader) lastTerm(ctx context.Context, history *keyspaceHistory, end wire.Index) (term wire.Term) {
+	// These chains are the longest, so they include the changes before later bases.
+	chains := history.chains()
 	i := slices.IndexFunc(chains, func(c chain) bool { return c.end.To == end })
 	if i < 0 {
 		return 0
@@ -168,6 +175,7 @@ func (r *Reader) lastTerm(ctx context.Context, l *keyspaceHistory, end wire.Inde
 	return term
 }
 
+// describeSnapshot fills in g for a group that is restored from a snapshot.
 func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot piece) error {
 	read := func(ctx context.Context, use func(*snapshotstream.Decoder) error) error {
 		return p.readPieces(ctx, []piece{snapshot}, func(_ extent, content io.Reader) error {
@@ -189,7 +197,7 @@ func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot pi
 			})
 		}}, nil
 	}
-	// the object's name has only an earlier index
+	// Read the position from the header, because the object's name has only an earlier index.
 	return read(ctx, func(d *snapshotstream.Decoder) error {
 		g.Position = saved.Position{
 			Index:     d.Header().Index,

@@ -23,9 +23,9 @@ const (
 	// recordBytes is what a record takes in a keyspace's file beside its key and value, with its
 	// entry in the index.
 	recordBytes = 128
-	// The backup knows only compressed sizes. Data is assumed to fit without measuring if there is
-	// space for usualRatio times those, and for extremeRatio times up to ampleBytes. So a large
-	// keyspace is downloaded twice only where space is short.
+	// The backup knows only compressed sizes. Data is assumed to fit, without measuring, if there
+	// is space for usualRatio times its compressed size, plus extremeRatio times that size up to
+	// ampleBytes. Measuring downloads a keyspace twice, and so happens only where space is short.
 	usualRatio, extremeRatio, ampleBytes = 16, 4096, 16 << 30
 )
 
@@ -49,12 +49,13 @@ func wrapScratchError(err error) error {
 	return err
 }
 
-// footprint is the bytes that keyspaces take: the largest while it is replayed, and all of them in
-// an archive.
+// footprint is the disk space that a restore needs. scratch is what the largest keyspace takes
+// while it is replayed, and archive what all keyspaces take in an archive.
 type footprint struct{ scratch, archive int64 }
 
-// checkSpace refuses to begin unless each chain fits into the scratch space at m, and all of them
-// into archiveDir if that is given. It returns the scratch space that they need.
+// checkSpace fails early if a restore would run out of disk. Each chain, replayed up to m, must fit
+// into the temporary directory, and all chains together into archiveDir if that is given. It
+// returns the scratch space that they need.
 func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
 	probe, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
@@ -73,7 +74,7 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 	}
 
 	archiveFree, err := r.free(archiveDir)
-	// creating the file reports a wrong directory
+	// An error is ignored here, because creating the archive reports a wrong directory.
 	tight := archiveDir != "" && err == nil && archiveFree < ample(stored)
 	defer r.beginSpool(chains, 0)()
 
@@ -130,8 +131,8 @@ func storedBytes(pieces []piece) (n int64) {
 	return n
 }
 
-// measure reads a base and its changes without storing them. It stops at a piece that cannot be
-// used, which the replay deals with.
+// measure computes the footprint of a chain by reading its base and changes without storing them.
+// It stops at an unusable piece, and leaves that problem to the replay.
 func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
 	f, base := footprint{scratch: scratchReserve}, int64(0)
 	add := func(data []byte) {
@@ -156,7 +157,7 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 
 		err := readChanges(content, func(c change) error {
 			add(c.Data)
-			// the changes so far may all be history
+			// A compaction may discard all changes so far, so the archive may shrink to the base.
 			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) {
 				f.archive = base
 			}

@@ -36,8 +36,11 @@ const (
 	panicLabel = "the backup"
 )
 
-// Shipper carries out the continuous backup at one node. It does nothing while the cluster has
-// none. It only reads what is committed, so a bucket that is slow or down delays no write. Its
+// Shipper carries out the continuous backup at one node. Every shipInterval it does a round, in
+// which it uploads ("ships") the new commands of the keyspaces that the node leads, all in one
+// object, a pack. It does nothing while the cluster has no backup.
+//
+// A Shipper only reads what is committed, so a bucket that is slow or down delays no write. Its
 // methods are safe for concurrent use.
 type Shipper struct {
 	node  *keyspaces.Node
@@ -47,13 +50,14 @@ type Shipper struct {
 	guard *guard.Guard
 
 	tracker tracker
-	// series is the tracker's, and 0 without a backup. following is held while it changes, and
-	// guards the settings that it belongs to.
+	// series identifies the present run of the backup, with one location and one set of keys. It
+	// equals the tracker's, and is 0 without a backup. followed has the settings of that series.
+	// following guards followed, and is held while series changes.
 	series    atomic.Uint64
 	followed  catalog.Backup
 	following sync.Mutex
-	// firstSeries is the one that the node has started with, and everFollowed has all that it knows
-	// of as its keys.
+	// firstSeries is the series with which the node has started. The keys of everFollowed are all
+	// series that the node knows it has followed.
 	firstSeries  uint64
 	everFollowed sync.Map
 	// replacedEarlier has the keyspaces that were replaced before the series began. named has when
@@ -67,17 +71,17 @@ type Shipper struct {
 	// reconciled holds the last reconciliation that this node knows of.
 	reconciled atomic.Value
 
-	// Owned by the goroutine of the rounds: where they ship to, and in which catalog and when they
-	// last looked for new keyspaces.
+	// The goroutine of the rounds owns the following fields. target is where the rounds ship to.
+	// seen is the catalog in which they last looked for new keyspaces, at the time seenAt.
 	target *target
 	seen   *catalog.View
 	seenAt int64
-	// waiting says that the last round could not ship yet, for a transient reason. left has the
-	// keyspaces with a backlog that it has left to another leader.
+	// waiting says that the last round could not ship yet, for a transient reason. ledElsewhere has
+	// the keyspaces with a backlog that the round has left to another leader.
 	waiting      bool
 	ledElsewhere []flotilla.GroupID
-	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage
-	// finds it again.
+	// gaps has, for each keyspace, the index after which a gap was last logged. It prevents a
+	// repeated warning, since every round of an outage finds the gap again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
 	jobs         jobs
@@ -92,15 +96,15 @@ type Shipper struct {
 
 	ctx           context.Context
 	cancel        context.CancelFunc
-	stop          chan struct{} // closed to ask for a last round
-	roundRequests chan func()   // asks for a round, and is called after it
+	stop          chan struct{} // Closed to ask for a last round.
+	roundRequests chan func()   // Asks for a round. The function is called after the round.
 	tasks         sync.WaitGroup
 }
 
-// target is the settings of a backup, ready for use.
+// target is the destination of a backup: its settings, with the bucket opened and the keys parsed.
 type target struct {
 	settings catalog.Backup
-	// cluster is the id of the cluster's present incarnation, which names the folder.
+	// cluster is the id of the cluster's present life, which names the folder.
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
@@ -137,11 +141,12 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.tracker.reset(0)
 	s.named = map[flotilla.GroupID]int64{}
 	s.roundRequests = make(chan func(), 1)
-	s.audits.results, s.finalFlushes.of = map[flotilla.GroupID]auditResult{}, map[flotilla.GroupID]*finalFlush{}
+	s.audits.results = map[flotilla.GroupID]auditResult{}
+	s.finalFlushes.of = map[flotilla.GroupID]*finalFlush{}
 	s.firstSeries = s.followSeries()
 	s.loadPositions()
 	s.recoverReplacedEarlier()
-	s.mergeHistoryState(historyState{}) // this records the start time, before it takes commands
+	s.mergeHistoryState(historyState{}) // Record the start time before the node takes commands.
 	historyService.Serve(s.host, s.serveHistory)
 	progressService.Serve(s.host, s.serveProgress)
 	auditService.Serve(s.host, s.serveAudit)
@@ -163,26 +168,27 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 // keyspaceObserver implements keyspaces.Shipper.
 type keyspaceObserver struct{ *Shipper }
 
-func (t keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
-	if t.series.Load() != 0 {
-		t.tracker.applied(g, index, revision, time.Now().UnixMilli())
+func (o keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
+	if o.series.Load() != 0 {
+		o.tracker.applied(g, index, revision, time.Now().UnixMilli())
 	}
 }
 
-// Shipped asks for the whole log of a keyspace whose position this node has yet to learn, as after
-// a crash or while another node writes the first base.
-func (t keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
-	if index, known := t.tracker.neededAfter(g); known {
-		return max(index, 1) - 1, true // the last entry that was shipped gives the parent hash
+// Shipped returns the index after which the backup still needs a keyspace's log, and whether it
+// needs the log at all. It asks for the whole log if this node has yet to learn the keyspace's
+// position, as after a crash or while another node writes the first base.
+func (o keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
+	if index, known := o.tracker.neededAfter(g); known {
+		return max(index, 1) - 1, true // Keep the last shipped entry too, for the parent hash.
 	}
-	view := t.host.View()
+	view := o.host.View()
 	return 0, view.Backup().Series != 0 && view.NameOf(g) != ""
 }
 
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 
-// followSeries has the tracker begin another series if the settings name one, and returns the
-// present one.
+// followSeries returns the series of the present settings. If the series has changed, it first has
+// the tracker begin the new one.
 func (s *Shipper) followSeries() uint64 {
 	s.following.Lock()
 	defer s.following.Unlock()
@@ -208,8 +214,9 @@ func (s *Shipper) followSeries() uint64 {
 	return now.Series
 }
 
-// recoverReplacedEarlier corrects replacedEarlier after a restart, at which the series did not
-// begin. A keyspace has had its name during the series if an earlier one of that name was shipped.
+// recoverReplacedEarlier corrects replacedEarlier after a restart, which followSeries mistakes for
+// the beginning of the series. A replaced keyspace has had its name during the series if it, or an
+// earlier keyspace of that name, was shipped.
 func (s *Shipper) recoverReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
@@ -220,8 +227,8 @@ func (s *Shipper) recoverReplacedEarlier() {
 	})
 }
 
-// watchCatalog records what the next round would see too late: when a restored keyspace gets its
-// name, and that one is deleted.
+// watchCatalog reacts to the changes that the next round would see too late. It records when a
+// restored keyspace gets its name, and asks for a round when a keyspace is deleted.
 func (s *Shipper) watchCatalog() {
 	was := s.host.View()
 	for view := range s.host.Topology(s.ctx) {
@@ -253,7 +260,8 @@ func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
 }
 
 // hadRealName reports whether a keyspace that was set aside has had a real name during the series.
-// Any other must get no base, which would pass for the state of the name's present owner.
+// Other such keyspaces must get no base, because it would pass for the state of the name's
+// present owner.
 func (s *Shipper) hadRealName(g *catalog.Group) bool {
 	s.following.Lock()
 	defer s.following.Unlock()
@@ -284,9 +292,9 @@ func (s *Shipper) Abandon() {
 	}
 }
 
-// run does a round every shipInterval, and at once if the last has left something over. A round
-// comes early after a start, and when this node takes over a keyspace with a backlog. Otherwise the
-// changes from before a failure would wait for a second interval.
+// run does a round every shipInterval, and immediately if the last round has left something over. A
+// round comes early after a start, and when this node takes over a keyspace with a backlog.
+// Otherwise the changes from before a failure would wait for a second interval.
 func (s *Shipper) run() {
 	defer s.cancel()
 	defer func() { s.target.close() }()
@@ -316,9 +324,11 @@ func (s *Shipper) run() {
 		}
 
 		s.guard.Try(guard.NoGroup, panicLabel, func() {
-			for began := time.Now(); s.round(s.ctx) &&
-				time.Since(began) < storeInterval &&
-				syncutil.Sleep(s.ctx, time.Millisecond) == nil; {
+			began := time.Now()
+			for s.round(s.ctx) {
+				if time.Since(began) >= storeInterval || syncutil.Sleep(s.ctx, time.Millisecond) != nil {
+					break
+				}
 			}
 		})
 		done()
@@ -347,7 +357,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 
 	finalFlushes := s.dueFinalFlushes(view)
 	if view.Backup().IsZero() {
-		s.mergeHistoryState(historyState{}) // it forgets the folder
+		s.mergeHistoryState(historyState{}) // This makes the fork detector forget the folder.
 		s.workErrors.clear()
 		return false
 	}

@@ -9,13 +9,13 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// spoolShare is the part of the free scratch space that a spool may take.
+// spoolShare limits a spool to 1/spoolShare of the free scratch space.
 const spoolShare = 4
 
-// spool keeps whole packs in a temporary file while all keyspaces are read. A pack has a section of
-// each busy keyspace, so without it the requests would be packs times keyspaces. It only saves
-// requests: what it cannot give is fetched from the bucket. A nil spool has nothing. It is safe for
-// concurrent use.
+// spool caches whole packs in a temporary file while many keyspaces are read. A pack has a section
+// of each busy keyspace, so without the cache a restore would make one request per pack and
+// keyspace. The spool only saves requests: whatever it lacks is fetched from the bucket. A nil
+// spool is empty. It is safe for concurrent use.
 type spool struct {
 	file  *os.File
 	mu    sync.Mutex
@@ -43,7 +43,7 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 		return func() {}
 	}
 
-	_ = os.Remove(file.Name()) // so that a kill leaves nothing
+	_ = os.Remove(file.Name()) // Unlink the file now, so that a killed process leaves nothing.
 	r.spool = &spool{
 		file:  file,
 		limit: (free - reserved) / spoolShare,
@@ -51,7 +51,7 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	}
 	return func() {
 		r.spool = nil
-		_ = file.Close() // its content is of no more use
+		_ = file.Close() // The content is not needed again.
 	}
 }
 
@@ -64,7 +64,8 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, a
 
 	p.once.Do(func() {
 		p.whole = copyObject(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
-		if !p.whole && ctx.Err() != nil { // this keyspace has enough, and the next one tries again
+		// This reader was canceled, so let the next keyspace try again.
+		if !p.whole && ctx.Err() != nil {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.packs[o.Key] = &spooled{offset: p.offset}

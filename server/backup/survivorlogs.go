@@ -18,12 +18,15 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// All that the backup has was committed. But a log that reaches as far need not have it: a deposed
-// leader keeps the entries that nobody else has got. And a log that is not known to be committed
-// that far usually has it, because a replica forgets its commit index in a crash. So the entries
-// themselves are compared.
+// This file decides whether a replica that survived the loss of its quorum has every write that the
+// backup has (ADR 0051).
+//
+// Indexes alone cannot tell. Everything in the backup was committed, but a log that reaches the
+// same index may hold other entries, because a deposed leader keeps entries that no other node
+// received. Conversely, a log whose commit index is lower usually does hold the writes, because a
+// replica forgets its commit index in a crash. So the entries themselves are compared.
 
-// entriesService describes one entry in each of some logs of a node.
+// entriesService asks a node to describe one entry in the log of each of several groups.
 var entriesService = peerrpc.NewService(
 	"backup.entries", peerrpc.Record[logEntries](&codec), peerrpc.Record[logEntries](&codec),
 )
@@ -32,8 +35,8 @@ var entriesService = peerrpc.NewService(
 // a replica.
 type logEntries struct{ Of []logEntry }
 
-// logEntry describes the entry Index of a group's log, and that log. A request has only these
-// two fields.
+// logEntry describes the entry at Index in a group's log, and the end of that log. A request sets
+// only Group and Index.
 type logEntry struct {
 	Group flotilla.GroupID
 	Index flotilla.Index
@@ -58,7 +61,7 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 
 		e.Commit = max(r.Commit, r.Applied)
 		if e.Commit < e.Index && e.Index <= e.Last {
-			// an entry that cannot be read matches nothing
+			// An entry that cannot be read keeps a zero hash, which matches nothing.
 			_ = g.ReadLogTail(e.Index-1, func(batch []flotilla.Command) error {
 				for _, c := range batch {
 					if c.Index == e.Index {
@@ -74,47 +77,49 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 	return reply, nil
 }
 
-// claim is the end of a group's history in the backup. The survivors must have it, or else the
-// backup is ahead of them.
+// claim is the end of a group's history in the backup. Unless a survivor holds that end, the backup
+// is ahead of the survivors.
 type claim struct {
 	remains
 	from *Reader
-	// last is the last piece, if there is one. upTo is how far the group was shipped, which is
-	// further if objects are missing.
+	// last is the last piece, if there is one. upTo is the index up to which the group was shipped.
+	// It is beyond last if objects are missing.
 	last piece
 	upTo flotilla.Index
 
+	// logs has the survivors' answers. held is the result: one of the logs has all writes.
 	logs []logEntry
 	held bool
 }
 
-// checkClaims finds out which of the claims a survivor holds. It asks each node once.
+// checkClaims sets held in each claim that a survivor holds. It asks each node about all its groups
+// together.
 func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 	asked := map[flotilla.NodeID][]logEntry{}
 	byGroup := map[flotilla.GroupID]*claim{}
-	for _, x := range claims {
-		byGroup[x.group] = x
-		for _, node := range x.nodes {
-			asked[node] = append(asked[node], logEntry{Group: x.group, Index: x.last.To})
+	for _, c := range claims {
+		byGroup[c.group] = c
+		for _, node := range c.nodes {
+			asked[node] = append(asked[node], logEntry{Group: c.group, Index: c.last.To})
 		}
 	}
 
 	for node, entries := range asked {
 		for some := range slices.Chunk(entries, perGossip) {
 			reply, err := entriesService.Call(ctx, s.host, node, logEntries{some})
-			// group 0 has just got a leader
+			// A stale epoch means that group 0 has just got a leader, so try again.
 			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
 				reply, err = entriesService.Call(ctx, s.host, node, logEntries{some})
 			}
-			if x := byGroup[some[0].Group]; err != nil && x.keptUpTo != 0 {
-				reply.Of = []logEntry{{Group: x.group, Commit: x.keptUpTo, Last: x.keptUpTo, LastTerm: wire.MaxNumber}}
+			if c := byGroup[some[0].Group]; err != nil && c.keptUpTo != 0 {
+				reply.Of = []logEntry{{Group: c.group, Commit: c.keptUpTo, Last: c.keptUpTo, LastTerm: wire.MaxNumber}}
 			} else if err != nil {
 				return fmt.Errorf("node %d, which must run flotilla 0.5 or later, does not say what its logs have: %w",
 					node, err)
 			}
 			for _, e := range reply.Of {
-				if x := byGroup[e.Group]; x != nil {
-					x.logs = append(x.logs, e)
+				if c := byGroup[e.Group]; c != nil {
+					c.logs = append(c.logs, e)
 				}
 			}
 		}
@@ -122,11 +127,11 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 
 	var checking errgroup.Group
 	checking.SetLimit(fetchesAtOnce)
-	for _, x := range claims {
+	for _, c := range claims {
 		checking.Go(func() error {
 			return guard.Catch(func() error {
-				x.held = slices.ContainsFunc(x.logs, func(e logEntry) bool {
-					return x.isHeldBy(ctx, e)
+				c.held = slices.ContainsFunc(c.logs, func(e logEntry) bool {
+					return c.isHeldBy(ctx, e)
 				})
 				return ctx.Err()
 			})
@@ -136,36 +141,37 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 }
 
 // isHeldBy reports whether a log is known to have every write that the backup has of its group.
-func (x *claim) isHeldBy(ctx context.Context, log logEntry) bool {
-	if log.Last < x.upTo {
+func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
+	if log.Last < c.upTo {
 		return false
 	}
-	if x.last.Kind == kindSnapshot { // its name has an index from just before it was made
-		if state, read := x.from.snapshotState(ctx, x.last); read {
+	// A snapshot's name has an index from just before it was made, so read its header.
+	if c.last.Kind == kindSnapshot {
+		if state, read := c.from.snapshotState(ctx, c.last); read {
 			return log.Last >= state.Index && log.LastTerm >= state.Term
 		}
 	}
 
 	switch {
-	case log.Commit >= x.last.To:
+	case log.Commit >= c.last.To:
 		return true
 	case log.Hash == parentHash{}:
 		return false
-	case log.Commit+1 == x.last.To:
-		// a term begins with an empty entry, so two commands that follow the same entry are
-		// the same
+	case log.Commit+1 == c.last.To:
+		// A term begins with an empty entry, so two commands that follow the same committed entry
+		// are the same command.
 		return true
 	}
 
-	if hash := x.from.hashAtEnd(ctx, x.last); hash != (parentHash{}) {
+	if hash := c.from.hashAtEnd(ctx, c.last); hash != (parentHash{}) {
 		return hash == log.Hash
 	}
-	// this much shows without the private key
-	return x.last.Kind == kindChanges && x.last.Last == log.Time
+	// Without the private key, only the time of the last command can be compared.
+	return c.last.Kind == kindChanges && c.last.Last == log.Time
 }
 
-// peek passes the beginning of a piece's content to use. Nothing checks it, because the checksum
-// would need the whole piece.
+// peek passes the beginning of a piece's content to use. The content is not verified, because the
+// checksum covers the whole piece.
 func (r *Reader) peek(ctx context.Context, p piece, use func(io.Reader)) error {
 	err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
 		use(content)
@@ -182,7 +188,7 @@ func (r *Reader) hashAtEnd(ctx context.Context, p piece) (hash parentHash) {
 	switch {
 	case p.packed != nil && p.packed.Encrypted:
 	case p.Kind == kindBase:
-		// the hash stays zero
+		// After an error the hash stays zero.
 		_ = r.peek(ctx, p, func(content io.Reader) { hash = parentHashIn(content) })
 	case p.Kind == kindChanges:
 		p.after = p.To - 1
@@ -195,7 +201,7 @@ func (r *Reader) hashAtEnd(ctx context.Context, p piece) (hash parentHash) {
 
 // snapshotState returns the index and the term of a snapshot, and whether they can be read.
 func (r *Reader) snapshotState(ctx context.Context, p piece) (state snapshotstream.State, read bool) {
-	_ = r.peek(ctx, p, func(content io.Reader) { // read stays false
+	_ = r.peek(ctx, p, func(content io.Reader) { // After an error, read stays false.
 		if d, err := snapshotstream.NewDecoder(content); err == nil {
 			state, read = d.Header().State, true
 		}

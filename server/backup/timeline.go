@@ -10,9 +10,17 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file finds the points in time that cannot be restored with certainty, because a clock
+// was wrong.
+//
 // The log has the true order of the commands, and their times come from the clocks of its leaders.
-// Where the times fall, a clock was ahead before or behind afterwards, and nothing says which. The
-// times can then not place the moments that either case would touch.
+// A fall is a place where the times go backwards:
+//
+//	index   1      2      3      4      5
+//	time    10:00  10:01  11:02  10:03  10:04
+//
+// Either a clock was ahead before the fall, or one was behind after it, and nothing says which. The
+// two cases give different states for a time such as 10:03, so that time is in doubt.
 
 const (
 	// ordinarySkew is how far the times may fall, in milliseconds, without a clock counting
@@ -38,23 +46,25 @@ type stretch struct {
 	unread bool
 }
 
-// timeline has the times of one group in the order of its log. It takes them from the commands that
-// it is given, and from the extents of the pieces before and after those.
+// timeline collects the times of one group in log order. It takes exact times from the commands
+// that a replay reads. For the pieces before and after those commands, it uses the first and last
+// times in their extents.
 type timeline struct {
 	stretches []stretch
-	// pending are the pieces that it has not passed yet, and reached is the index up to which it
-	// has the times.
+	// pending are the pieces that the timeline has not passed yet. reached is the index up to which
+	// it has the times, and revision the highest revision of the passed pieces.
 	pending  []piece
 	reached  wire.Index
 	revision int64
 }
 
-func newTimeline(l *keyspaceHistory) *timeline {
-	t := &timeline{pending: append(l.history(), l.ofKind(kindSnapshot)...)}
-	// the pause after the first base may hide a step
-	if bases := l.ofKind(kindBase); len(bases) > 0 {
+func newTimeline(history *keyspaceHistory) *timeline {
+	t := &timeline{pending: append(history.history(), history.ofKind(kindSnapshot)...)}
+	// Begin with the time of the first base, because the pause after it may hide a jump of
+	// the clock.
+	if bases := history.ofKind(kindBase); len(bases) > 0 {
 		first := bases[0].Last
-		if changes := l.ofKind(kindChanges); len(changes) > 0 {
+		if changes := history.ofKind(kindChanges); len(changes) > 0 {
 			first = min(first, changes[0].First)
 		}
 		t.stretches = []stretch{{first: first, last: first}}
@@ -80,8 +90,8 @@ func (t *timeline) addBound(at int64) {
 	}
 }
 
-// addCommand records the next command. One without its leader's time has that of a replica, which
-// may have been behind.
+// addCommand records the next command. A command without its leader's time has the time at which a
+// replica applied it, and that replica may have lagged.
 func (t *timeline) addCommand(c change) {
 	t.pass(c.Index-1, true)
 	if _, found := mvccwire.ReadTime(c.Data); found {
@@ -92,8 +102,9 @@ func (t *timeline) addCommand(c change) {
 	t.reached = c.Index
 }
 
-// pass takes the pieces that end by an index. read says that addCommand has got the commands of
-// theirs that it still needs.
+// pass consumes the pending pieces that end at or before index, and records the times of their
+// extents. If read is set, addCommand has already seen their commands, and the extents of changes
+// are skipped.
 func (t *timeline) pass(index wire.Index, read bool) {
 	for ; len(t.pending) > 0 && t.pending[0].To <= index; t.pending = t.pending[1:] {
 		switch p := t.pending[0]; {
@@ -104,7 +115,7 @@ func (t *timeline) pass(index wire.Index, read bool) {
 			t.addBound(p.Last)
 		case read || p.To <= t.reached:
 		case p.Revision == t.revision:
-			// it may have no command, and then has the time at which it was shipped
+			// The piece may have no command, and then has the time at which it was shipped.
 			t.addBound(p.Last)
 		default:
 			t.addChanges(p.extent)
@@ -128,18 +139,18 @@ func (t *timeline) addChanges(e extent) {
 
 // fall is a place at which the times go back. All its times are in Unix milliseconds.
 type fall struct {
-	// after is the last index before it, and since one before all commands whose times are
-	// in doubt.
+	// after is the last index before the fall. since is an index before all commands whose times
+	// are in doubt. The times fall from high to low.
 	after, since wire.Index
 	high, low    int64
-	// The moments in doubt are those from the time from, and before the time until.
+	// The times in doubt are those in [from, until).
 	from, until int64
 	// toNow says that low is the clock of this machine.
 	toNow bool
 }
 
-// falls passes the remaining pieces, and returns all falls. The present follows the last command,
-// so a time in the future is one too.
+// falls passes the remaining pieces, and returns all falls. The present comes after the last
+// command, so a command that is dated in the future is a fall too.
 func (t *timeline) falls() (falls []fall) {
 	t.pass(wire.MaxNumber, false)
 	for i := 1; i < len(t.stretches); i++ {
@@ -155,13 +166,15 @@ func (t *timeline) falls() (falls []fall) {
 	return falls
 }
 
-// fallBetween finds the moments that a fall puts in doubt. Besides those that the times have passed
-// twice, these are the ones back to where a clock may have jumped ahead, and on to where one may
-// have caught up. Such a jump looks like a pause as long as the fall.
+// fallBetween returns the fall between two lists of stretches, with the times that it puts in
+// doubt. These include the times that the log has passed twice. They also reach back to where a
+// clock may have jumped ahead, and forward to where a clock may have caught up. Such a jump looks
+// like a pause that is at least as long as the fall.
 func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
 	size := high - low
 	f := fall{after: after[0].after, high: high, low: low, from: low, until: high}
+	// Look back for the place where a clock may have jumped ahead.
 	for i, s := range slices.Backward(before) {
 		if s.unread && s.last-s.first >= size && high-s.last <= noticedWithin*size {
 			f.from = min(f.from, max(s.first, low-noticedWithin*size))
@@ -175,6 +188,7 @@ func fallBetween(before, after []stretch) fall {
 		}
 	}
 
+	// Look forward for the place where a clock may have caught up.
 	for i, s := range after {
 		if s.unread && s.last-s.first >= size && s.first-low <= noticedWithin*size {
 			f.until = max(f.until, min(s.last, high+noticedWithin*size))
@@ -186,14 +200,13 @@ func fallBetween(before, after []stretch) fall {
 			f.until = max(f.until, after[i+1].first)
 			break
 		}
-		if i+1 == len(after) && s.last < high { // the clock may be behind still
+		if i+1 == len(after) && s.last < high { // The clock may still be behind.
 			f.until = max(f.until, high+noticedWithin*size)
 		}
 	}
 
-	f.since = before[max(0, slices.IndexFunc(before, func(s stretch) bool {
-		return s.last >= f.from
-	}))].after
+	firstInDoubt := slices.IndexFunc(before, func(s stretch) bool { return s.last >= f.from })
+	f.since = before[max(0, firstInDoubt)].after
 	return f
 }
 

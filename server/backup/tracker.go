@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// appliedPointMillis is how far apart the commands that share one point may be.
+	// appliedPointMillis is the longest time between two commands that share an appliedPoint.
 	appliedPointMillis = 100
 	// maxAppliedPoints bounds the applied points of a group. During a long outage of the bucket
 	// they are thinned out.
@@ -42,11 +42,13 @@ type appliedPoint struct {
 }
 
 // tracker is what one node knows of the backup's progress. Every node has the positions of all
-// groups, and every replica records what it applies until it learns that this is shipped. So any
-// replica can continue when it becomes the leader.
+// groups, and every replica records when it applies commands until it learns that they are shipped.
+// So any replica can continue the backup when it becomes the leader.
 //
-// A position only rises, and only for what is in the bucket. If it is outdated, commands are
-// shipped twice, which is harmless.
+// Invariants:
+//   - Within a series, a position only rises.
+//   - A position covers only what was stored in the bucket. If it is outdated, commands are shipped
+//     twice, which is harmless.
 type tracker struct {
 	mu sync.Mutex
 	// series identifies the present run of the backup, as the settings name it. Positions of
@@ -60,7 +62,7 @@ type tracker struct {
 	changes uint64
 }
 
-// backlog is what a replica has beyond its group's position.
+// backlog describes the commands that a replica has applied beyond its group's position.
 type backlog struct {
 	// since is when the oldest command that is not shipped was applied, or when the replica was
 	// found to lack a base.
@@ -77,58 +79,60 @@ type backlog struct {
 }
 
 // reset forgets everything, and begins a series.
-func (l *tracker) reset(series uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.series, l.positions, l.open = series, map[flotilla.GroupID]position{}, map[flotilla.GroupID]*backlog{}
-	l.changes++
+func (t *tracker) reset(series uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.series = series
+	t.positions = map[flotilla.GroupID]position{}
+	t.open = map[flotilla.GroupID]*backlog{}
+	t.changes++
 }
 
-func (l *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
-	if l.open[g] == nil {
-		l.open[g] = &backlog{since: now}
+func (t *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
+	if t.open[g] == nil {
+		t.open[g] = &backlog{since: now}
 	}
-	return l.open[g]
+	return t.open[g]
 }
 
-// markOpen makes the next round check a group. If that has no base, it may have lacked one from the
-// time since.
-func (l *tracker) markOpen(g flotilla.GroupID, since int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	b := l.backlogLocked(g, since)
-	if _, known := l.positions[g]; !known {
+// markOpen makes the next round check a group. If the group has no base yet, its lag counts from
+// the time since at the latest.
+func (t *tracker) markOpen(g flotilla.GroupID, since int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	b := t.backlogLocked(g, since)
+	if _, known := t.positions[g]; !known {
 		b.since = min(b.since, since)
 	}
 }
 
 // takeOver makes the next rounds ship a group although another node leads it.
-func (l *tracker) takeOver(g flotilla.GroupID, now int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.backlogLocked(g, now).askedAt = now
+func (t *tracker) takeOver(g flotilla.GroupID, now int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.backlogLocked(g, now).askedAt = now
 }
 
-func (l *tracker) hasTakenOver(g flotilla.GroupID, now int64) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.open[g] != nil && now-l.open[g].askedAt <= followerCheckAfter.Milliseconds()
+func (t *tracker) hasTakenOver(g flotilla.GroupID, now int64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.open[g] != nil && now-t.open[g].askedAt <= followerCheckAfter.Milliseconds()
 }
 
 // applied records a batch of commands.
-func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.series == 0 || index <= l.positions[g].Index {
+func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.series == 0 || index <= t.positions[g].Index {
 		return
 	}
 
-	b := l.backlogLocked(g, now)
+	b := t.backlogLocked(g, now)
 	if b.caughtUp {
 		b.since, b.caughtUp = now, false
 	}
 
-	// the replica applies them again after a restart
+	// After a restart the replica applies commands again that are already recorded.
 	if n := len(b.appliedPoints); n > 0 && index <= b.appliedPoints[n-1].index {
 		return
 	} else if n > 0 && now-b.appliedPoints[n-1].first < appliedPointMillis {
@@ -148,20 +152,20 @@ func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 func thinned(appliedPoints []appliedPoint) []appliedPoint {
 	longest := (appliedPoints[len(appliedPoints)-1].last - appliedPoints[0].first) / (maxAppliedPoints / 4)
 	kept := appliedPoints[:1]
-	for _, m := range appliedPoints[1:] {
-		if last := &kept[len(kept)-1]; m.last-last.first <= longest || longest <= 0 {
-			m.first = last.first
-			*last = m
+	for _, point := range appliedPoints[1:] {
+		if last := &kept[len(kept)-1]; point.last-last.first <= longest || longest <= 0 {
+			point.first = last.first
+			*last = point
 		} else {
-			kept = append(kept, m)
+			kept = append(kept, point)
 		}
 	}
 	return kept
 }
 
-// timeOf returns the time of a command: that at which its leader proposed it, or at which the local
-// replica applied it, if that is earlier. The second counts if the leader's clock was ahead, or if
-// the leader did not know of the backup yet and gave it no time.
+// timeOf returns the time of a command: when its leader proposed it, or when the local replica
+// applied it if that is earlier. The local time matters if the leader's clock was ahead, or if the
+// leader did not know of the backup yet and gave the command no time.
 func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
 	i := sort.Search(len(appliedPoints), func(i int) bool {
 		return appliedPoints[i].index >= c.Index
@@ -176,15 +180,15 @@ func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
 }
 
 // merge takes the positions of a series that are ahead of those known.
-func (l *tracker) merge(series uint64, positions []position) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if series != l.series {
+func (t *tracker) merge(series uint64, positions []position) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if series != t.series {
 		return
 	}
 
 	for _, p := range positions {
-		old, known := l.positions[p.Group]
+		old, known := t.positions[p.Group]
 		if known && p.Index <= old.Index && p.BaseAt <= old.BaseAt {
 			continue
 		}
@@ -199,11 +203,11 @@ func (l *tracker) merge(series uint64, positions []position) {
 			p.SinceBase = old.SinceBase
 		}
 
-		l.positions[p.Group] = p
-		l.changes++
-		if b := l.open[p.Group]; b != nil {
-			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(m appliedPoint) bool {
-				return m.index <= p.Index
+		t.positions[p.Group] = p
+		t.changes++
+		if b := t.open[p.Group]; b != nil {
+			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(point appliedPoint) bool {
+				return point.index <= p.Index
 			})
 			if len(b.appliedPoints) > 0 {
 				b.since = b.appliedPoints[0].first
@@ -214,84 +218,85 @@ func (l *tracker) merge(series uint64, positions []position) {
 }
 
 // snapshot returns the position and the applied points of a group.
-func (l *tracker) snapshot(g flotilla.GroupID) (p position, known bool, appliedPoints []appliedPoint) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if b := l.open[g]; b != nil {
+func (t *tracker) snapshot(g flotilla.GroupID) (p position, known bool, appliedPoints []appliedPoint) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if b := t.open[g]; b != nil {
 		appliedPoints = slices.Clone(b.appliedPoints)
 	}
-	p, known = l.positions[g]
+	p, known = t.positions[g]
 	return p, known, appliedPoints
 }
 
 // position returns the position of a group, and since when its local replica has had something to
 // ship, or 0.
-func (l *tracker) position(g flotilla.GroupID) (p position, known bool, since int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	p, known = l.positions[g]
-	if b := l.open[g]; b != nil {
+func (t *tracker) position(g flotilla.GroupID) (p position, known bool, since int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p, known = t.positions[g]
+	if b := t.open[g]; b != nil {
 		since = b.since
 	}
 	return p, known, since
 }
 
 // openGroups returns the groups that may have something to ship.
-func (l *tracker) openGroups() []flotilla.GroupID {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Collect(maps.Keys(l.open))
+func (t *tracker) openGroups() []flotilla.GroupID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.open))
 }
 
 // markIdle removes a group from the open ones, unless it has applied a command after index.
-func (l *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	b := l.open[g]
-	if b != nil &&
-		!b.hasPendingBase &&
-		(len(b.appliedPoints) == 0 || b.appliedPoints[len(b.appliedPoints)-1].index <= index) {
-		delete(l.open, g)
+func (t *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	b := t.open[g]
+	if b == nil || b.hasPendingBase {
+		return
+	}
+	if n := len(b.appliedPoints); n == 0 || b.appliedPoints[n-1].index <= index {
+		delete(t.open, g)
 	}
 }
 
 // forget drops the positions of the groups that gone names.
-func (l *tracker) forget(gone func(flotilla.GroupID) bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	maps.DeleteFunc(l.positions, func(g flotilla.GroupID, _ position) bool { return gone(g) })
+func (t *tracker) forget(gone func(flotilla.GroupID) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.positions, func(g flotilla.GroupID, _ position) bool { return gone(g) })
 }
 
 // setPendingBase says whether a base at index is being uploaded.
-func (l *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if b := l.open[g]; b != nil {
+func (t *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if b := t.open[g]; b != nil {
 		b.pendingBase, b.hasPendingBase = index, on
 	}
 }
 
 // neededAfter returns the index after which the log of a group is yet to be shipped.
-func (l *tracker) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if b := l.open[g]; b != nil && b.hasPendingBase {
+func (t *tracker) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if b := t.open[g]; b != nil && b.hasPendingBase {
 		return b.pendingBase, true
 	}
-	p, known := l.positions[g]
+	p, known := t.positions[g]
 	return p.Index, known && p.Name != ""
 }
 
 // all returns the series and its positions.
-func (l *tracker) all() (series uint64, positions []position) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.series, slices.Collect(maps.Values(l.positions))
+func (t *tracker) all() (series uint64, positions []position) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.series, slices.Collect(maps.Values(t.positions))
 }
 
 // version returns a number that changes when the positions do.
-func (l *tracker) version() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.changes
+func (t *tracker) version() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.changes
 }

@@ -13,16 +13,20 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// maxClockSkew exceeds the difference between the clocks of any two nodes. A command that is that
-// much later than its piece is a different command, whenever the node started.
+// maxClockSkew exceeds the difference between the clocks of any two nodes. If a command in the log
+// is that much later than the piece with the same index, it is a different command, no matter when
+// the node started.
 const maxClockSkew = time.Hour
 
-// unverifiedPiece is the last piece of a group in the folder, which has yet to be checked against
-// the log. It has the time at which the node started or resumed, in Unix milliseconds. Positions
-// are stored only now and then, so after a crash of all nodes it is usual that none remembers
-// that piece.
+// unverifiedPiece is the last piece of a group in the backup's folder, which has yet to be checked
+// against the Raft log. If the log lacks the piece's commands, the cluster's disks were reverted
+// and the histories have forked (see forkDetector).
+//
+// A piece that no node remembers shipping does not prove a fork. Positions are stored only
+// periodically, so that is usual after a crash of all nodes.
 type unverifiedPiece struct {
-	Last      extent
+	Last extent
+	// StartedAt is when the node started or resumed, in Unix milliseconds.
 	StartedAt int64
 }
 
@@ -32,34 +36,35 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	confirmed := sync.OnceValue(func() bool { return s.confirmCatalog(ctx) })
-	for _, d := range unverified {
-		e := d.Last
-		if isForeign(s.host.View(), e) {
-			// the local catalog may only have been behind
-			if confirmed() && isForeign(s.host.View(), e) {
-				return fmt.Sprintf("its %s is not that of the catalog", e.subject())
+	for _, pending := range unverified {
+		last := pending.Last
+		if isForeign(s.host.View(), last) {
+			// The local catalog may only have been behind, so check again once it is confirmed.
+			if confirmed() && isForeign(s.host.View(), last) {
+				return fmt.Sprintf("its %s is not that of the catalog", last.subject())
 			}
 			continue
 		}
 
-		at, known, _ := s.tracker.position(e.Group)
-		switch r, here := s.host.Replica(e.Group); {
-		case known && at.Index >= e.To || isDeleted(s.host.View(), e.Group):
+		at, known, _ := s.tracker.position(last.Group)
+		switch r, here := s.host.Replica(last.Group); {
+		case known && at.Index >= last.To || isDeleted(s.host.View(), last.Group):
+			// A node remembers shipping the piece, or the group is gone.
 		case !here || r.Err != nil:
 			continue
-		case s.isBefore(e):
-			if s.leads(e.Group) && s.hasAllCommitted(ctx, e) && s.leads(e.Group) && s.isBefore(e) {
-				return fmt.Sprintf("its %s was further at %s than it is now", e.subject(), formatTime(e.Last))
+		case s.isBefore(last):
+			if s.leads(last.Group) && s.hasAllCommitted(ctx, last) && s.leads(last.Group) && s.isBefore(last) {
+				return fmt.Sprintf("its %s was further at %s than it is now", last.subject(), formatTime(last.Last))
 			}
 			continue
-		case e.Name == "":
-		case s.wasOverwritten(d) || known && s.hasFewerCommands(e, at):
-			return fmt.Sprintf("its %s had other commands at %s", e.subject(), formatTime(e.Last))
+		case last.Name == "":
+		case s.wasOverwritten(pending) || known && s.hasFewerCommands(last, at):
+			return fmt.Sprintf("its %s had other commands at %s", last.subject(), formatTime(last.Last))
 		case (!known || s.hasCompacted(at)) && t.settings.Series == s.firstSeries:
-			s.resume(t, e)
+			s.resume(t, last)
 		}
 		s.forkDetector.mu.Lock()
-		delete(s.forkDetector.unverified, e.Group)
+		delete(s.forkDetector.unverified, last.Group)
 		s.forkDetector.mu.Unlock()
 	}
 	return ""
@@ -77,8 +82,8 @@ func (s *Shipper) confirmCatalog(ctx context.Context) bool {
 	return err == nil
 }
 
-// hasCompacted reports whether the local log begins after a position. That happens if a later one
-// was not stored before a crash.
+// hasCompacted reports whether the local log begins after a position. That happens if a later
+// position was not stored before a crash.
 func (s *Shipper) hasCompacted(at position) bool {
 	_, _, err := s.host.Group(at.Group).Commands(at.Index, at.Index+1, 1)
 	return errors.Is(err, flotilla.ErrCompacted)
@@ -99,7 +104,7 @@ func (s *Shipper) isBefore(e extent) bool {
 // before the call.
 func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	g := s.host.Group(e.Group)
-	if e.Name == "" { // no query suits every machine, but an export is linearizable too
+	if e.Name == "" { // No query suits every state machine, but an export is linearizable too.
 		var export firstWrite
 		_, _ = g.Export(ctx, &export)
 		if !export.written {
@@ -110,7 +115,7 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	}
 	soon, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = g.Wait(soon, e.To) // the replica's status may follow the read
+	_ = g.Wait(soon, e.To) // The replica's status may lag behind the read.
 	return ctx.Err() == nil
 }
 
@@ -123,22 +128,25 @@ func (w *firstWrite) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// wasOverwritten reports whether the log reaches the end of a piece from before the node started
-// with commands that were proposed afterwards.
-func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
-	const lookBack = 16 // the last entries may be those of elections
-	for index := d.Last.To; index > 0 && index+lookBack > d.Last.To; index-- {
-		if commands, _, _ := s.host.Group(d.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
+// wasOverwritten reports whether the log has other commands than a piece: the piece was shipped
+// before the node started, but the log's last command up to the piece's end was proposed
+// afterwards.
+func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
+	const lookBack = 16 // The last entries may be the empty ones of elections.
+	for index := pending.Last.To; index > 0 && index+lookBack > pending.Last.To; index-- {
+		if commands, _, _ := s.host.Group(pending.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
 			proposedAt, _ := mvccwire.ReadTime(commands[0].Data)
-			return d.Last.Last < d.StartedAt && proposedAt >= min(d.StartedAt, d.Last.Last+maxClockSkew.Milliseconds())
+			pieceTime := pending.Last.Last
+			tooLate := min(pending.StartedAt, pieceTime+maxClockSkew.Milliseconds())
+			return pieceTime < pending.StartedAt && proposedAt >= tooLate
 		}
 	}
 	return false
 }
 
 // hasFewerCommands reports whether the log has too few commands between a position and the end of a
-// piece, and none as late as that. The entries of elections have then taken the places of the
-// lost ones.
+// piece to explain the piece's revision, and all of them are older than that end. The empty entries
+// of elections have then taken the places of the lost commands.
 func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
 	return err == nil &&
@@ -150,9 +158,9 @@ func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 		})
 }
 
-// resume has a keyspace whose last position all nodes have lost continue from its last piece, so
-// that a crash leaves no gap. If it had no position at all, it gets a base too, because the keys
-// may have changed.
+// resume sets a keyspace's position to its last piece after all nodes have lost that position, so
+// that a crash leaves no gap. A keyspace that had no position at all also gets a new base, because
+// the encryption keys may have changed.
 func (s *Shipper) resume(t *target, e extent) {
 	r, _ := s.host.Replica(e.Group)
 	g, _ := s.host.View().FindGroup(e.Group)
@@ -168,8 +176,8 @@ func (s *Shipper) resume(t *target, e extent) {
 	}
 }
 
-// allTimed reports whether each command has its leader's time. Those from while there was no backup
-// have none, and would count from too late.
+// allTimed reports whether each command carries its leader's time. Commands from before the backup
+// was configured carry none, and would be dated too late.
 func allTimed(commands []flotilla.Command) bool {
 	return !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
 		_, found := mvccwire.ReadTime(c.Data)

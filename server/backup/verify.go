@@ -25,8 +25,8 @@ var ErrDiffers = errors.New("the hashes differ")
 // Verdict is the result of verifying one span, or one object that belongs to none.
 type Verdict struct {
 	Span
-	// Compared counts the later bases whose hash the replay has reached. Live says that it has also
-	// reached that of the running keyspace.
+	// Compared counts the later bases whose hash matched the replayed state. Live says that the
+	// hash of the running keyspace matched too.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
 	// Clock says which moments of the span a wrong clock has put in doubt. It is empty if the times
@@ -37,12 +37,13 @@ type Verdict struct {
 	Err error `json:"-"`
 }
 
-// Verify restores every span of the keyspace with that name, or of all if it is empty, from its
-// beginning to its end. On the way it compares the hash of the state with that of each later base,
-// and with the one in live for that group, if the backup reaches it. It calls report for each span,
-// and for each keyspace of the saved catalog that is missing. Without a name it also reads the
-// newest snapshot of each other group, and reports a missing catalog. It ends with an error if the
-// bucket or the scratch space fails.
+// Verify checks that the backup can be restored. It replays every span of the keyspace with that
+// name, or of all keyspaces if the name is empty. On the way it compares the hash of the state with
+// the hash of each later base, and with the group's hash in live if the backup reaches that index.
+//
+// Verify calls report for each span, and for each keyspace of the saved catalog that is missing.
+// Without a name it also reads the newest snapshot of each other group, and reports a missing
+// catalog. It returns an error if the bucket or the scratch space fails.
 func (r *Reader) Verify(
 	ctx context.Context,
 	name string,
@@ -63,7 +64,7 @@ func (r *Reader) VerifyLatest(
 	return (&verification{Reader: r, name: name, live: live, report: report, latest: true}).run(ctx)
 }
 
-// verification is a Verify under way.
+// verification is the state of one call of Verify, or of VerifyLatest if latest is set.
 type verification struct {
 	*Reader
 	name   string
@@ -101,8 +102,8 @@ func (x *verification) run(ctx context.Context) error {
 	}
 
 	var chains []chain
-	for _, l := range histories {
-		chains = append(chains, x.wanted(l).stages()...)
+	for _, history := range histories {
+		chains = append(chains, x.wanted(history).stages()...)
 	}
 
 	needed, err := x.checkSpace(ctx, chains, Moment{}, "")
@@ -114,8 +115,8 @@ func (x *verification) run(ctx context.Context) error {
 	for _, key := range slices.Sorted(maps.Keys(x.unreadable)) {
 		x.report(Verdict{Err: x.unreadable[key]})
 	}
-	for _, l := range histories {
-		if err := x.reportHistory(ctx, l); err != nil {
+	for _, history := range histories {
+		if err := x.reportHistory(ctx, history); err != nil {
 			return err
 		}
 	}
@@ -169,8 +170,8 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 	return results, nil
 }
 
-// awaitCatalog returns the newest snapshots. A cluster that runs gets a few rounds to save its
-// first catalog.
+// awaitCatalog returns the newest snapshot of each group. If the cluster is running, it waits a few
+// rounds for the first catalog to be saved.
 func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece, error) {
 	for began := time.Now(); ; {
 		snapshots, err := x.newestSnapshots(ctx)
@@ -204,11 +205,11 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 		return nil
 	}
 	shipped := map[Span]bool{}
-	for _, l := range histories {
-		hasData := slices.ContainsFunc(l.pieces, func(p piece) bool {
+	for _, history := range histories {
+		hasData := slices.ContainsFunc(history.pieces, func(p piece) bool {
 			return p.Kind == kindBase || p.Kind == kindChanges
 		})
-		shipped[Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}] = hasData
+		shipped[Span{Name: history.pieces[0].Name, Group: history.pieces[0].Group}] = hasData
 	}
 
 	for g := range x.catalog.Live() {
@@ -227,25 +228,25 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 // current returns the last history of each name. A deleted one counts only if it was asked for
 // by name.
 func (x *verification) current(histories []*keyspaceHistory) (current []*keyspaceHistory) {
-	for i, l := range histories {
-		e := l.pieces[0].extent
+	for i, history := range histories {
+		e := history.pieces[0].extent
 		replaced := i+1 < len(histories) && histories[i+1].pieces[0].Name == e.Name
 		if !replaced && (x.name != "" || x.catalog.View == nil || !isDeleted(x.catalog.View, e.Group)) {
-			current = append(current, l)
+			current = append(current, history)
 		}
 	}
 	return current
 }
 
-// reportHistory reports the results for l. It returns an error that would affect the other
-// keyspaces too.
-func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) error {
+// reportHistory verifies one history, and reports the results. It returns only errors that would
+// affect the other keyspaces too.
+func (x *verification) reportHistory(ctx context.Context, history *keyspaceHistory) error {
 	var results []Verdict
 	err := reread(ctx, func() error {
-		results = x.verifyHistory(ctx, x.wanted(l), x.live)
+		results = x.verifyHistory(ctx, x.wanted(history), x.live)
 		for _, v := range results {
 			if isTransient(v.Err) {
-				return cmp.Or(x.relist(ctx, l), v.Err)
+				return cmp.Or(x.relist(ctx, history), v.Err)
 			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUndelivered) && !isPieceError(v.Err) {
 				return v.Err
 			}
@@ -257,8 +258,8 @@ func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) er
 	}
 
 	for i, v := range results {
-		c, _ := l.newestChain()
-		if i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, l, c) {
+		c, _ := history.newestChain()
+		if i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, history, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
 		x.report(v)
@@ -266,22 +267,22 @@ func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) er
 	return nil
 }
 
-// wanted returns the part of l that is to be verified.
-func (x *verification) wanted(l *keyspaceHistory) *keyspaceHistory {
-	c, found := l.newestChain()
+// wanted returns the part of a history that is to be verified.
+func (x *verification) wanted(history *keyspaceHistory) *keyspaceHistory {
+	c, found := history.newestChain()
 	if !x.latest || !found {
-		return l
+		return history
 	}
-	part := *l
-	part.pieces = slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool {
+	part := *history
+	part.pieces = slices.DeleteFunc(slices.Clone(history.pieces), func(p piece) bool {
 		return p.Kind == kindBase && p.id() != c.base.id()
 	})
 	return &part
 }
 
 // isRestorable reports whether any chain leads to the end of c.
-func (r *Reader) isRestorable(ctx context.Context, l *keyspaceHistory, c chain) bool {
-	s, err := r.replayWithFallback(ctx, l, c, Moment{})
+func (r *Reader) isRestorable(ctx context.Context, history *keyspaceHistory, c chain) bool {
+	s, err := r.replayWithFallback(ctx, history, c, Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil
 }
 
@@ -290,12 +291,12 @@ func discard(_ extent, content io.Reader) error {
 	return err
 }
 
-// relist lists the pieces of l again, because they may have moved.
-func (r *Reader) relist(ctx context.Context, l *keyspaceHistory) error {
-	histories, err := r.histories(ctx, l.pieces[0].Name)
+// relist lists the pieces of a history again, because sorting may have moved them.
+func (r *Reader) relist(ctx context.Context, history *keyspaceHistory) error {
+	histories, err := r.histories(ctx, history.pieces[0].Name)
 	for _, now := range histories {
-		if compareHistories(now, l) == 0 {
-			*l = *now
+		if compareHistories(now, history) == 0 {
+			*history = *now
 		}
 	}
 	return err
@@ -303,19 +304,19 @@ func (r *Reader) relist(ctx context.Context, l *keyspaceHistory) error {
 
 func (r *Reader) verifyHistory(
 	ctx context.Context,
-	l *keyspaceHistory,
+	history *keyspaceHistory,
 	live map[wire.GroupID]flotilla.StateHash,
 ) (results []Verdict) {
-	chains, spans := l.chains(), l.spans()
-	_, err := chooseChain([]*keyspaceHistory{l}, Moment{})
-	if len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
-		return []Verdict{{Span: Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}, Err: err}}
+	chains, spans := history.chains(), history.spans()
+	_, err := chooseChain([]*keyspaceHistory{history}, Moment{})
+	if len(chains) == 0 && len(history.ofKind(kindChanges)) > 0 {
+		return []Verdict{{Span: Span{Name: history.pieces[0].Name, Group: history.pieces[0].Group}, Err: err}}
 	}
 	for i, c := range chains {
 		v := Verdict{Span: spans[i]}
-		v.Err = r.verifyChain(ctx, l, c, live, &v)
-		// A gap before a base is the trace of an outage. Changes are shipped only where they follow
-		// something, so theirs is a loss.
+		v.Err = r.verifyChain(ctx, history, c, live, &v)
+		// A gap before a base is the trace of an outage. A gap before changes means lost objects,
+		// because changes are shipped only where they continue an earlier piece.
 		if v.Err == nil && c.afterGap != nil && c.afterGap.Kind == kindChanges {
 			v.Err = c.gapError()
 		}
@@ -324,22 +325,24 @@ func (r *Reader) verifyHistory(
 	return results
 }
 
-// checkpoint is a hash that the state must have at an index. base is nil for that of the running
-// keyspace.
+// checkpoint is an index at which the replayed state is compared with a base, or with the running
+// keyspace if base is nil.
 type checkpoint struct {
 	index flotilla.Index
 	base  *piece
 }
 
+// verifyChain replays the chain c, compares the state at each checkpoint, and records the
+// comparisons in v.
 func (r *Reader) verifyChain(
 	ctx context.Context,
-	l *keyspaceHistory,
+	history *keyspaceHistory,
 	c chain,
 	live map[wire.GroupID]flotilla.StateHash,
 	v *Verdict,
 ) error {
 	var points []checkpoint
-	for _, base := range l.ofKind(kindBase) {
+	for _, base := range history.ofKind(kindBase) {
 		if base.extent != c.base.extent && c.base.To <= base.To && base.To <= c.end.To {
 			points = append(points, checkpoint{base.To, &base})
 		}
@@ -367,7 +370,7 @@ func (r *Reader) verifyChain(
 		}
 		return nil
 	}
-	times := newTimeline(l)
+	times := newTimeline(history)
 	times.pass(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		times.addCommand(next)
@@ -381,8 +384,8 @@ func (r *Reader) verifyChain(
 	return compareBefore(wire.MaxNumber)
 }
 
-// compare checks s against a checkpoint. The running keyspace may be beyond the end of the backup,
-// and then differs with good reason.
+// compare checks s against a checkpoint. If the running keyspace is beyond the end of the backup, a
+// different hash is no error.
 func (r *Reader) compare(
 	ctx context.Context,
 	s *State,
@@ -416,8 +419,8 @@ func (r *Reader) compare(
 	return err
 }
 
-// rebase has s continue in a new file that is made from a base. The old one has all that was
-// written, so over a whole span it would outgrow any scratch space.
+// rebase moves s to a new file that is loaded from a base. The old file holds everything that was
+// ever written to it, so over a whole span it would outgrow any scratch space.
 func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	err := s.Close()
 	s.store = nil
@@ -433,11 +436,11 @@ func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	return err
 }
 
-// stages returns a chain from each base of l to the next, which is what a verification has in the
-// scratch space at once.
-func (l *keyspaceHistory) stages() (stages []chain) {
-	bases := l.ofKind(kindBase)
-	changes := l.ofKind(kindChanges)
+// stages returns a chain from each base to the next. A verification holds one such stage in the
+// scratch space at a time.
+func (history *keyspaceHistory) stages() (stages []chain) {
+	bases := history.ofKind(kindBase)
+	changes := history.ofKind(kindChanges)
 	for i, base := range bases {
 		c, reached := chain{base: base}, base.To
 		for _, p := range changes {

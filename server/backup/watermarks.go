@@ -16,16 +16,17 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// watermark says how far the backup of a keyspace is known to be complete. The pieces alone cannot
-// tell an idle keyspace from one whose last changes were never shipped, or are lost.
+// watermark says how far the backup of a keyspace is known to be complete (ADR 0050). Audits and
+// final flushes store watermarks in the bucket, and restores read them. The stored data alone
+// cannot tell an idle keyspace from one whose last changes were never shipped, or are lost.
 type watermark struct {
 	Group flotilla.GroupID
 	// The folder has had the keyspace up to the index To. No later command was acknowledged by the
 	// time Until.
 	To    flotilla.Index
 	Until int64
-	// Seen is when an audit last found all that its newest state needs. Both times are in Unix
-	// milliseconds, or 0.
+	// Seen is when an audit last found every object that the keyspace's newest state needs. Until
+	// and Seen are in Unix milliseconds, or 0.
 	Seen int64
 }
 
@@ -42,30 +43,39 @@ type storedWatermarks struct {
 
 func watermarksFolder(c wire.ClusterID) string { return c.String() + "/whole/" }
 
-func (r watermarks) add(x watermark) {
-	old := r[x.Group]
-	r[x.Group] = watermark{x.Group, max(old.To, x.To), max(old.Until, x.Until), max(old.Seen, x.Seen)}
+func (marks watermarks) add(mark watermark) {
+	old := marks[mark.Group]
+	marks[mark.Group] = watermark{
+		Group: mark.Group,
+		To:    max(old.To, mark.To),
+		Until: max(old.Until, mark.Until),
+		Seen:  max(old.Seen, mark.Seen),
+	}
 }
 
-// asOf drops the times that are in the future. They come from a clock that was ahead, and would
-// outlast all later ones.
-func (x watermark) asOf(now int64) watermark {
-	if isFuture(x.Until, now) {
-		x.Until = 0
+// asOf drops the times that are in the future. They come from a clock that was ahead, and would win
+// every merge with later, correct times.
+func (mark watermark) asOf(now int64) watermark {
+	if isFuture(mark.Until, now) {
+		mark.Until = 0
 	}
-	if isFuture(x.Seen, now) {
-		x.Seen = 0
+	if isFuture(mark.Seen, now) {
+		mark.Seen = 0
 	}
-	return x
+	return mark
 }
 
 // readWatermarks returns the merged watermarks of the folder, and the keys of their objects. An
 // object that is damaged or gone adds nothing, so less counts as complete.
-func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum watermarks, keys []string, _ error) {
+func readWatermarks(
+	ctx context.Context,
+	b bucket.Bucket,
+	life wire.ClusterID,
+) (sum watermarks, keys []string, _ error) {
 	sum = watermarks{}
-	for o, err := range b.List(ctx, watermarksFolder(c)) {
+	for o, err := range b.List(ctx, watermarksFolder(life)) {
 		if err != nil {
-			return nil, nil, fmt.Errorf("list %s: %w", watermarksFolder(c), err)
+			return nil, nil, fmt.Errorf("list %s: %w", watermarksFolder(life), err)
 		}
 		if _, ours := packTime(o.Key); !ours {
 			continue
@@ -88,9 +98,9 @@ func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum
 		if sha256.Sum256(body) == [32]byte(content[len(body):]) &&
 			codec.Unmarshal(body, &stored) == nil &&
 			stored.Format == 1 &&
-			stored.Life == c {
-			for _, x := range stored.Reaches {
-				sum.add(x.asOf(time.Now().UnixMilli()))
+			stored.Life == life {
+			for _, mark := range stored.Reaches {
+				sum.add(mark.asOf(time.Now().UnixMilli()))
 			}
 		}
 	}
@@ -98,8 +108,8 @@ func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum
 }
 
 // putWatermarks stores watermarks under a name like a pack's.
-func (s *Shipper) putWatermarks(ctx context.Context, t *target, r watermarks) error {
-	body := codec.Marshal(&storedWatermarks{1, t.cluster, slices.Collect(maps.Values(r))})
+func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
+	body := codec.Marshal(&storedWatermarks{1, t.cluster, slices.Collect(maps.Values(marks))})
 	sum := sha256.Sum256(body)
 	name := path.Base(packKey(t.cluster, s.host.NodeID(), time.Now()))
 	return t.bucket.Put(ctx, watermarksFolder(t.cluster)+name, bytes.NewReader(append(body, sum[:]...)))
@@ -110,17 +120,18 @@ func (s *Shipper) putWatermarks(ctx context.Context, t *target, r watermarks) er
 func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
-	r, _, _ := readWatermarks(ctx, t.bucket, t.cluster)
-	for _, x := range r {
-		s.audits.setResult(auditResult{Group: x.Group, Seen: x.Seen})
+	marks, _, _ := readWatermarks(ctx, t.bucket, t.cluster)
+	for _, mark := range marks {
+		s.audits.setResult(auditResult{Group: mark.Group, Seen: mark.Seen})
 	}
 }
 
-// completeUntil returns up to when the end of a chain is known to be the keyspace's state. It fails
-// if the folder has had more. The watermarks must have been read before the chain was listed.
-func (r watermarks) completeUntil(c chain) (time.Time, error) {
-	x := r[c.base.Group]
-	if x.To > c.end.To {
+// completeUntil returns the time up to which the end of a chain is known to be the keyspace's
+// state. It fails if the folder once had later changes, which are then lost. The watermarks must
+// have been read before the chain was listed.
+func (marks watermarks) completeUntil(c chain) (time.Time, error) {
+	mark := marks[c.base.Group]
+	if mark.To > c.end.To {
 		return timeAt(c.end.Last), fmt.Errorf(
 			"%w: the objects of keyspace %s after %s were uploaded, but are missing; --revision %d gives what is left",
 			ErrNoMoment,
@@ -129,5 +140,5 @@ func (r watermarks) completeUntil(c chain) (time.Time, error) {
 			c.end.Revision,
 		)
 	}
-	return timeAt(max(c.end.Last, x.Until)), nil
+	return timeAt(max(c.end.Last, mark.Until)), nil
 }

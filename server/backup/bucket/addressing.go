@@ -47,8 +47,8 @@ func (a *addressing) lookup(url.URL, string) minio.BucketLookupType {
 	return a.style
 }
 
-// do makes a call. If the server demands the name in the host, do repeats the call so, and all
-// later ones begin so.
+// do makes a call. If the server demands the bucket's name in the host, do repeats the call in that
+// style, and all later calls use it too.
 func (a *addressing) do(call func() error) error {
 	settled := a.style != minio.BucketLookupAuto || a.demanded.Load()
 	err := call()
@@ -58,7 +58,7 @@ func (a *addressing) do(call func() error) error {
 	}
 	a.demanded.Store(true)
 	err = call()
-	// nothing answers there, so the next call asks the endpoint again
+	// Nothing answers at BUCKET.HOST, so the next call asks the endpoint again.
 	if err != nil && minio.ToErrorResponse(err).Code == "" {
 		a.demanded.Store(false)
 	}

@@ -15,8 +15,8 @@ import (
 const (
 	// deletesAtOnce is the most that S3 deletes in one request.
 	deletesAtOnce = 1000
-	// singleDeletes is how many requests are under way at a server without that request. The client
-	// keeps as many connections.
+	// singleDeletes is how many deletions run concurrently at a server that cannot delete in bulk.
+	// The client keeps as many connections.
 	singleDeletes = 16
 )
 
@@ -42,7 +42,7 @@ func (b *s3) deleteSome(ctx context.Context, keys []string) error {
 	case http.StatusBadRequest, http.StatusMethodNotAllowed, http.StatusNotImplemented:
 		return b.deleteEach(ctx, keys)
 	}
-	if missing(err) { // the server has taken the request for one about an object
+	if missing(err) { // The server has mistaken the bulk request for one about a single object.
 		return b.deleteEach(ctx, keys)
 	}
 	return err
@@ -52,7 +52,7 @@ func (b *s3) deleteSome(ctx context.Context, keys []string) error {
 // deleted none.
 func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 	objects := make([]minio.ObjectInfo, len(keys))
-	left := map[string]bool{} // the client drops some errors, so each key needs a result
+	left := map[string]bool{} // The client drops some errors, so each key needs a result.
 	for i, key := range keys {
 		objects[i].Key = b.prefix + key
 		left[objects[i].Key] = true
@@ -65,7 +65,7 @@ func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 
 	for r := range results {
 		delete(left, r.ObjectName)
-		// with a status, the error is that of the whole request
+		// An error with an HTTP status belongs to the whole request.
 		if !missing(r.Err) || minio.ToErrorResponse(r.Err).StatusCode != 0 {
 			err = cmp.Or(err, r.Err)
 		}

@@ -25,8 +25,8 @@ const (
 	partialAge = 24 * time.Hour
 )
 
-// directory is a Bucket on a file system. Its calls do not end with their contexts while
-// that hangs.
+// directory is a Bucket on a file system. If the file system hangs, its calls block even after
+// their contexts end.
 type directory struct {
 	root     string
 	requests *atomic.Int64
@@ -106,7 +106,7 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
-		_ = os.Remove(f.Name()) // otherwise Delete removes it later
+		_ = os.Remove(f.Name()) // If this fails, Delete removes the file later.
 		return err
 	}
 	return fileutil.SyncDir(filepath.Dir(path))
@@ -139,7 +139,7 @@ func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, er
 				if err == nil && !entry.IsDir() {
 					info, err = entry.Info()
 				}
-				// it was deleted meanwhile, or the folder was never needed
+				// The file was deleted meanwhile, or the folder was never created.
 				if errors.Is(err, fs.ErrNotExist) {
 					return nil
 				} else if info == nil {
@@ -171,17 +171,16 @@ func (d directory) Delete(ctx context.Context, keys []string) error {
 			return err
 		}
 		// A folder near the top stays, because a Put may be about to use it.
-		for folder := filepath.Dir(
-			filepath.FromSlash(key),
-		); filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
-			_ = os.Remove(filepath.Join(d.root, folder)) // it fails unless the folder is empty
+		parent := filepath.Dir(filepath.FromSlash(key))
+		for folder := parent; filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
+			_ = os.Remove(filepath.Join(d.root, folder)) // This fails unless the folder is empty.
 		}
 	}
 
 	left, _ := os.ReadDir(d.path(partialFolder))
 	for _, entry := range left {
 		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > partialAge {
-			// the next call tries again
+			// If this fails, the next call tries again.
 			_ = os.Remove(filepath.Join(d.path(partialFolder), entry.Name()))
 		}
 	}

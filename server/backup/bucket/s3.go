@@ -49,11 +49,8 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	}
 
 	endpoint, err := url.Parse(cmp.Or(l.Endpoint, amazon))
-	if err != nil ||
-		endpoint.Scheme != "https" && endpoint.Scheme != "http" ||
-		endpoint.User != nil ||
-		strings.Trim(endpoint.Path, "/") != "" {
-		// it may hold one
+	if err != nil || !isPlainEndpoint(endpoint) {
+		// The error does not quote the endpoint, which may hold a password.
 		return nil, errors.New("the endpoint must be a URL like https://HOST:PORT, without a path, a user or a password")
 	}
 
@@ -63,7 +60,7 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	}
 
 	secure := endpoint.Scheme == "https"
-	// a service account's token is exchanged over TLS
+	// A service account's token is exchanged over TLS.
 	transport, err := newTransport(secure || l.Credentials == Metadata, names)
 	if err != nil {
 		return nil, err
@@ -91,7 +88,14 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	return &s3{client, transport, addressing, name, prefix, partBytes, abortTimeout}, nil
 }
 
-// explain gives the server's code with its message, because many servers leave that empty.
+// isPlainEndpoint reports whether u is an HTTP or HTTPS URL without a user and without a path.
+func isPlainEndpoint(u *url.URL) bool {
+	isHTTP := u.Scheme == "https" || u.Scheme == "http"
+	return isHTTP && u.User == nil && strings.Trim(u.Path, "/") == ""
+}
+
+// explain adds the server's error code or advice to an error of the client. Many servers leave the
+// message empty.
 func explain(err error) error {
 	if r := minio.ToErrorResponse(err); isGuessedNotFound(r) {
 		return errors.New("the endpoint answers 404, but not as S3 does: is it a proxy, or another server?")
@@ -135,8 +139,8 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 	case err != nil:
 		return nil, explain(err)
 	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
-		// HTTP allows that
-		_ = body.Close() // it was only read
+		// HTTP allows a server to ignore the range.
+		_ = body.Close() // Closing a download cannot lose data.
 		return nil, errors.New("the endpoint ignores the range of a request")
 	}
 	return readCloser{io.LimitReader(body, length), body}, nil
@@ -153,11 +157,11 @@ func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 			}) {
 				if o.Err != nil {
 					return o.Err
-				} else if o.Key == first { // it would never end
+				} else if o.Key == first { // Such a listing would never end.
 					return errors.New("the endpoint repeats the first page of a listing")
 				}
 				first = cmp.Or(first, o.Key)
-				// consoles and tools that copy make such objects for folders
+				// Consoles and copying tools create such objects for folders.
 				if strings.HasSuffix(o.Key, "/") {
 					continue
 				}
@@ -165,7 +169,7 @@ func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 					return nil
 				}
 			}
-			return ctx.Err() // the client ends a listing silently then
+			return ctx.Err() // The client ends a canceled listing without an error.
 		})
 		if err != nil {
 			yield(Object{}, explain(err))

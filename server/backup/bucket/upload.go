@@ -22,8 +22,8 @@ const (
 	abortTimeout = 3 * time.Second
 )
 
-// Each request carries an MD5 instead. The server checks it, and buckets with object lock
-// demand it.
+// putOptions turns off the SHA-256 of the content, because each request carries an MD5 instead. The
+// server checks the MD5, and buckets with object lock demand it.
 var putOptions = minio.PutObjectOptions{DisableContentSha256: true, ContentType: "application/octet-stream"}
 
 func md5Of(content []byte) string {
@@ -63,7 +63,8 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortTimeout)
 		defer cancel()
-		_ = core.AbortMultipartUpload(ctx, b.name, key, upload) // the first error says more
+		// The upload's own error is the more useful one.
+		_ = core.AbortMultipartUpload(ctx, b.name, key, upload)
 	}
 	return explain(err)
 }

@@ -13,11 +13,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Terms are what the catalog has of a keyspace: its access rules, and its settings (Wishes).
+// Terms is a keyspace's policy as a saved catalog has it: its access rules, and its settings
+// (Wishes).
 type Terms struct {
 	Access catalog.Access
 	Wishes catalog.Wishes
-	// Saved is when the catalog was saved that they are from.
+	// Saved is when that catalog was saved.
 	Saved time.Time
 	// Revoked are the last revocations of the whole cluster.
 	Revoked []catalog.Revocation
@@ -31,12 +32,12 @@ type Terms struct {
 	Tenant uint64
 }
 
-// Terms returns the last saved access rules and settings of the keyspace that was the group id, as
-// State.Group names it. They are never those of an earlier moment, because trust that was withdrawn
-// since must not come back. For the same reason no older catalog is used in place of a damaged one.
-// If the name has passed to another group, the terms admit only the clients that both admit. Errors
-// are as those of Restore.
-func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (t Terms, err error) {
+// Terms returns the last saved policy (access rules and settings) of the keyspace that was the
+// group id, as State.Group names it. It never returns the policy of an earlier moment, because
+// trust that was withdrawn since must not come back. For the same reason no older catalog is used
+// in place of a damaged one. If the name has passed to another group, the result admits only the
+// clients that both groups admit. The errors are those of Restore.
+func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
 	err = reread(ctx, func() error {
 		all, err := r.allSnapshots(ctx)
 		if err != nil {
@@ -44,46 +45,48 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (t Ter
 		}
 		histories, err := r.histories(ctx, name)
 		if err == nil {
-			t, err = r.terms(ctx, all[wire.MetadataGroup], name, id, histories)
+			policy, err = r.findPolicy(ctx, all[wire.MetadataGroup], name, id, histories)
 		}
 		return err
 	})
-	return t, err
+	return policy, err
 }
 
-func (r *Reader) terms(
+// findPolicy does the work of Terms, given the saved catalogs and the histories of the name.
+func (r *Reader) findPolicy(
 	ctx context.Context,
 	catalogs []piece,
 	name string,
 	id wire.GroupID,
 	histories []*keyspaceHistory,
-) (t Terms, err error) {
+) (policy Terms, err error) {
 	if len(catalogs) == 0 {
-		return t, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
+		return policy, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
 	}
 	newest, err := r.readCatalog(ctx, catalogs[len(catalogs)-1])
 	if err != nil {
-		return t, err
+		return policy, err
 	}
 
-	t, err = r.lastTerms(ctx, catalogs, newest, name, id)
+	policy, err = r.lastPolicy(ctx, catalogs, newest, name, id)
 	if err != nil {
-		return t, err
+		return policy, err
 	}
 	if n := len(histories); n > 0 && histories[n-1].pieces[0].Group != id {
-		later, err := r.lastTerms(ctx, catalogs, newest, name, histories[n-1].pieces[0].Group)
+		later, err := r.lastPolicy(ctx, catalogs, newest, name, histories[n-1].pieces[0].Group)
 		if err != nil {
 			return Terms{}, err
 		}
-		t.Access = intersectAccess(t.Access, later.Access)
+		policy.Access = intersectAccess(policy.Access, later.Access)
 	}
-	t.Revoked = newest.Revocations()
-	return t, nil
+	policy.Revoked = newest.Revocations()
+	return policy, nil
 }
 
-// lastTerms returns the Terms in the last catalog in which the group id, or what has replaced it,
-// has the name.
-func (r *Reader) lastTerms(
+// lastPolicy returns the policy from the last catalog in which the group id, or the group that has
+// replaced it, has the name. c is the newest catalog. If the keyspace is gone there, a binary
+// search finds the last catalog that has it.
+func (r *Reader) lastPolicy(
 	ctx context.Context,
 	catalogs []piece,
 	c savedCatalog,
@@ -96,7 +99,7 @@ func (r *Reader) lastTerms(
 		return isDeleted(c.View, id) || g.FormerName == name && !exists
 	}
 	if isGone(c) {
-		var readErr error // of the last catalog that the search has passed
+		var readErr error // The error of the last catalog that the search has passed.
 		sort.Search(len(catalogs)-1, func(i int) bool {
 			older, err := r.readCatalog(ctx, catalogs[i])
 			if err == nil && isGone(older) {

@@ -17,40 +17,41 @@ import (
 )
 
 const (
-	// incarnationsFolder has an entry for each series of each incarnation.
-	incarnationsFolder = "lives/"
+	// livesFolder has an entry for each series of each life.
+	livesFolder = "lives/"
 	// maxNameBytes bounds what is read of a cluster's name.
 	maxNameBytes = 1024
 )
 
-// LatestLife is the Source.Life that stands for the incarnation which began last, among those that
+// LatestLife is the Source.Life that stands for the life which began last, among those that
 // have any objects.
 const LatestLife = "latest"
 
-// Life is one incarnation of a cluster, with a folder of its own in the backup. A cluster that is
+// Life is one history of a cluster, with a folder of its own in the backup. A cluster that is
 // bootstrapped again with the same settings and CA, or whose disks are all reverted, keeps its id
-// and begins another incarnation.
+// and begins another life.
 type Life struct {
-	// ID and Cluster are in hexadecimal. They are alike for the first incarnation at a location.
+	// ID and Cluster are in hexadecimal. They are alike for the first life at a location.
 	ID      string `json:"life"`
 	Cluster string `json:"cluster_id"`
 	Name    string `json:"name"`
-	// Began is when the incarnation's backup was configured. Last is about when it was last written
+	// Began is when the life's backup was configured. Last is about when it was last written
 	// to. Either is zero if nothing says it.
 	Began time.Time `json:"began,omitzero"`
 	Last  time.Time `json:"last,omitzero"`
 }
 
-// seriesEntry says that a series of a cluster goes to the folder of an incarnation. Its key encodes
-// all its fields, and its content is the cluster's name.
+// seriesEntry is an object that records which life's folder a series is shipped to. (A series is a
+// run of the backup with one location and one set of keys.) The object's key encodes all the
+// fields, and its content is the cluster's name.
 type seriesEntry struct {
-	incarnation, cluster wire.ClusterID
-	series               uint64
-	time                 int64
+	life, cluster wire.ClusterID
+	series        uint64
+	time          int64
 }
 
 func (e seriesEntry) key() string {
-	return fmt.Sprintf("%s%s-%s-%d-%d", incarnationsFolder, e.incarnation, e.cluster, e.series, e.time)
+	return fmt.Sprintf("%s%s-%s-%d-%d", livesFolder, e.life, e.cluster, e.series, e.time)
 }
 
 func parseSeriesEntry(key string) (e seriesEntry, ok bool) {
@@ -58,7 +59,8 @@ func parseSeriesEntry(key string) (e seriesEntry, ok bool) {
 	if len(fields) != 4 {
 		return e, false
 	}
-	e.incarnation, _ = parseID(fields[0]) // a wrong field gives another key
+	// Errors are ignored, because a wrong field fails the comparison of keys below.
+	e.life, _ = parseID(fields[0])
 	e.cluster, _ = parseID(fields[1])
 	e.series, _ = strconv.ParseUint(fields[2], 10, 64)
 	e.time, _ = strconv.ParseInt(fields[3], 10, 64)
@@ -73,36 +75,37 @@ func parseID(text string) (id wire.ClusterID, ok bool) {
 	return wire.ClusterID(b), true
 }
 
-// foundIncarnation is an incarnation as the listings show it. Its marker or any of its entries is
-// enough to find it.
-type foundIncarnation struct {
+// foundLife is a life as the listings show it. Either its marker in clustersFolder or any of its
+// series entries is enough to find it.
+type foundLife struct {
 	id, cluster wire.ClusterID
-	// nameObject is an object that holds the cluster's name, and marked says that the one in
-	// clustersFolder is there.
+	// nameObject is an object that holds the cluster's name. hasMarker says that the life has its
+	// object in clustersFolder.
 	nameObject bucket.Object
 	hasMarker  bool
 	series     []uint64
 	began      int64
 }
 
-func findIncarnations(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundIncarnation, error) {
-	incarnations := map[wire.ClusterID]foundIncarnation{}
-	for _, folder := range []string{clustersFolder, incarnationsFolder} {
+// findLives lists the lives in a bucket, by id.
+func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLife, error) {
+	lives := map[wire.ClusterID]foundLife{}
+	for _, folder := range []string{clustersFolder, livesFolder} {
 		for o, err := range b.List(ctx, folder) {
 			if err != nil {
 				return nil, err
 			}
 			if id, ok := parseID(strings.TrimPrefix(o.Key, clustersFolder)); ok {
-				incarnations[id] = foundIncarnation{
+				lives[id] = foundLife{
 					id:         id,
 					cluster:    id,
 					nameObject: o,
 					hasMarker:  true,
 				}
 			} else if e, ok := parseSeriesEntry(o.Key); ok {
-				l := incarnations[e.incarnation]
-				incarnations[e.incarnation] = foundIncarnation{
-					e.incarnation,
+				l := lives[e.life]
+				lives[e.life] = foundLife{
+					e.life,
 					e.cluster,
 					o,
 					l.hasMarker,
@@ -112,10 +115,10 @@ func findIncarnations(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]
 			}
 		}
 	}
-	return incarnations, nil
+	return lives, nil
 }
 
-// hasHistory reports whether anything was shipped to the folder of an incarnation.
+// hasHistory reports whether anything was shipped to the folder of a life.
 func hasHistory(ctx context.Context, b bucket.Bucket, id wire.ClusterID) (bool, error) {
 	for _, folder := range []string{groupsFolder(id), packsFolder(id), keyspacesFolder(id, "")} {
 		for _, err := range b.List(ctx, folder) {
@@ -125,25 +128,25 @@ func hasHistory(ctx context.Context, b bucket.Bucket, id wire.ClusterID) (bool, 
 	return false, nil
 }
 
-// Lives returns the incarnations of all clusters that have a backup at a location, oldest first.
+// Lives returns the lives of all clusters that have a backup at a location, oldest first.
 func Lives(ctx context.Context, at bucket.Location) ([]Life, error) {
 	b, err := bucket.Open(at, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer b.Close()
-	found, err := findIncarnations(ctx, b)
+	found, err := findLives(ctx, b)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", at.URL, err)
 	}
-	return describeIncarnations(ctx, b, found)
+	return describeLives(ctx, b, found)
 }
 
-func describeIncarnations(
+func describeLives(
 	ctx context.Context,
 	b bucket.Bucket,
-	found map[wire.ClusterID]foundIncarnation,
-) (incarnations []Life, _ error) {
+	found map[wire.ClusterID]foundLife,
+) (lives []Life, _ error) {
 	for _, f := range found {
 		l := Life{ID: f.id.String(), Cluster: f.cluster.String(), Name: f.name(ctx, b)}
 		times, err := f.times(ctx, b)
@@ -153,16 +156,16 @@ func describeIncarnations(
 		if len(times) > 0 {
 			l.Began, l.Last = timeAt(slices.Min(times)), timeAt(slices.Max(times))
 		}
-		incarnations = append(incarnations, l)
+		lives = append(lives, l)
 	}
-	slices.SortFunc(incarnations, func(a, b Life) int {
+	slices.SortFunc(lives, func(a, b Life) int {
 		return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.ID, b.ID))
 	})
-	return incarnations, nil
+	return lives, nil
 }
 
 // name returns the cluster's name. It is only a label, so its loss stops nothing.
-func (f *foundIncarnation) name(ctx context.Context, b bucket.Bucket) string {
+func (f *foundLife) name(ctx context.Context, b bucket.Bucket) string {
 	if f.nameObject.Size > 0 {
 		if name, err := fetch(ctx, b, f.nameObject.Key, 0, min(f.nameObject.Size, maxNameBytes)); err == nil {
 			return string(name)
@@ -171,9 +174,9 @@ func (f *foundIncarnation) name(ctx context.Context, b bucket.Bucket) string {
 	return "unknown"
 }
 
-// times returns when the objects of an incarnation were made. It leaves out the folders of the
+// times returns when the objects of a life were made. It leaves out the folders of the
 // keyspaces, whose listing takes long.
-func (f *foundIncarnation) times(ctx context.Context, b bucket.Bucket) (times []int64, _ error) {
+func (f *foundLife) times(ctx context.Context, b bucket.Bucket) (times []int64, _ error) {
 	if f.began != 0 {
 		times = append(times, f.began)
 	}
@@ -192,24 +195,24 @@ func (f *foundIncarnation) times(ctx context.Context, b bucket.Bucket) (times []
 	return times, nil
 }
 
-// chooseIncarnation returns the one incarnation that s names. It never guesses, because another
-// incarnation restores just as well, to other data.
-func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundIncarnation, error) {
-	all, err := findIncarnations(ctx, b)
+// chooseLife returns the one life that s selects. It never guesses, because the wrong life would
+// restore without an error, but to other data.
+func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, error) {
+	all, err := findLives(ctx, b)
 	if err != nil {
-		return foundIncarnation{}, fmt.Errorf("read %s: %w", s.URL, err)
+		return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
 	}
 
-	// its marker and its entries may be lost
+	// A full id finds a life even if its marker and its entries are lost.
 	if id, whole := parseID(cmp.Or(s.Life, s.Cluster)); whole && all[id].id != id {
 		if has, err := hasHistory(ctx, b, id); err != nil {
-			return foundIncarnation{}, fmt.Errorf("read %s: %w", s.URL, err)
+			return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
 		} else if has {
-			all[id] = foundIncarnation{id: id, cluster: id}
+			all[id] = foundLife{id: id, cluster: id}
 		}
 	}
 	if len(all) == 0 {
-		return foundIncarnation{}, fmt.Errorf(
+		return foundLife{}, fmt.Errorf(
 			"%w: %s has no backup; if it has a folder of 32 digits, give those with --life",
 			ErrNoMoment,
 			s.URL,
@@ -220,7 +223,7 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
 	}
 	fitting := maps.Clone(all)
-	maps.DeleteFunc(fitting, func(id wire.ClusterID, l foundIncarnation) bool {
+	maps.DeleteFunc(fitting, func(id wire.ClusterID, l foundLife) bool {
 		return !fits(l.cluster, s.Cluster) && !fits(id, s.Cluster) || s.Life != LatestLife && !fits(id, s.Life)
 	})
 	if len(fitting) == 1 {
@@ -233,18 +236,18 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 		offered, problem = all, "no such cluster or life"
 	}
 
-	incarnations, err := describeIncarnations(ctx, b, offered)
+	lives, err := describeLives(ctx, b, offered)
 	if err != nil {
-		return foundIncarnation{}, err
+		return foundLife{}, err
 	}
 	if s.Life == LatestLife && len(fitting) > 0 {
-		if id, found, err := latestOf(ctx, b, incarnations); found || err != nil {
+		if id, found, err := latestOf(ctx, b, lives); found || err != nil {
 			return fitting[id], err
 		}
 	}
 
 	var offers []string
-	for _, l := range incarnations {
+	for _, l := range lives {
 		offers = append(offers, fmt.Sprintf(
 			"%s (%q, %s to %s)",
 			l.ID,
@@ -253,23 +256,23 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 			l.Last.Format(time.RFC3339),
 		))
 	}
-	return foundIncarnation{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s",
+	return foundLife{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s",
 		ErrNoMoment, s.URL, problem, strings.Join(offers, ", "))
 }
 
-// latestOf returns the last incarnation that has any objects, because a Configure that fails can
-// leave an empty one. It finds none if the incarnations may be those of unrelated clusters: ones
-// with different names, or that ran at the same time.
-func latestOf(ctx context.Context, b bucket.Bucket, incarnations []Life) (id wire.ClusterID, found bool, _ error) {
-	if slices.ContainsFunc(incarnations, func(l Life) bool { return l.Name != incarnations[0].Name }) {
+// latestOf returns the last life that has any objects. It skips empty lives, which a failed
+// Configure can leave. It finds none if the lives may belong to unrelated clusters, because they
+// have different names or ran at the same time.
+func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.ClusterID, found bool, _ error) {
+	if slices.ContainsFunc(lives, func(l Life) bool { return l.Name != lives[0].Name }) {
 		return id, false, nil
 	}
-	for i, last := range slices.Backward(incarnations) {
+	for i, last := range slices.Backward(lives) {
 		id, _ = parseID(last.ID)
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return id, false, fmt.Errorf("list life %s: %w", id, err)
 		} else if has {
-			return id, !slices.ContainsFunc(incarnations[:i], func(l Life) bool {
+			return id, !slices.ContainsFunc(lives[:i], func(l Life) bool {
 				return l.Cluster != last.Cluster && l.Last.After(last.Began)
 			}), nil
 		}

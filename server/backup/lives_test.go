@@ -31,47 +31,47 @@ func (c *cluster) replaceDisks(image string) {
 	}
 }
 
-func (c *cluster) incarnations(want int) []Life {
+func (c *cluster) lives(want int) []Life {
 	c.t.Helper()
-	incarnations, err := Lives(c.t.Context(), c.source.Location)
-	if err != nil || len(incarnations) != want {
-		c.t.Fatalf("want %d lives: %+v, %v", want, incarnations, err)
+	lives, err := Lives(c.t.Context(), c.source.Location)
+	if err != nil || len(lives) != want {
+		c.t.Fatalf("want %d lives: %+v, %v", want, lives, err)
 	}
-	return incarnations
+	return lives
 }
 
 func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		var past []recordedState
-		for incarnation := range 2 {
+		for life := range 2 {
 			c.replaceDisks("")
 			c.startAll()
 			g := c.createBackedUp("a")
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 			c.wait(shipInterval)
-			// neither a stop nor a temporary change of location begins an incarnation
+			// neither a stop nor a temporary change of location begins a life
 			c.configure(catalog.Backup{KeepSeconds: 60})
-			past = append(past, c.apply(g, put("k", fmt.Sprint(incarnation), 0)))
+			past = append(past, c.apply(g, put("k", fmt.Sprint(life), 0)))
 			c.wait(shipInterval)
 			c.source.Life = LatestLife
-			c.expect("a", Moment{}, past[incarnation])
-			if incarnation == 1 {
+			c.expect("a", Moment{}, past[life])
+			if life == 1 {
 				check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
 				c.wait(2 * time.Minute)
 			}
 			c.killAll()
 		}
 
-		incarnations := c.incarnations(2)
-		_, err := Open(t.Context(), Source{Location: c.source.Location, Cluster: incarnations[0].Cluster})
-		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), incarnations[1].ID+` ("test", 20`) {
+		lives := c.lives(2)
+		_, err := Open(t.Context(), Source{Location: c.source.Location, Cluster: lives[0].Cluster})
+		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), lives[1].ID+` ("test", 20`) {
 			t.Errorf("without a choice: %v", err)
 		}
 
-		for _, lost := range []string{clustersFolder, incarnationsFolder} {
+		for _, lost := range []string{clustersFolder, livesFolder} {
 			check(t, os.RemoveAll(filepath.Join(c.source.URL, lost)))
-			c.source.Life = incarnations[0].ID
+			c.source.Life = lives[0].ID
 			c.expect("a", Moment{}, past[0])
 		}
 	})
@@ -79,7 +79,7 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 
 // When the nodes look at the bucket, the new log may be shorter than the lost one, longer, or have
 // an election in the place of its end.
-func TestRevertedClusterBeginsANewIncarnation(t *testing.T) {
+func TestRevertedClusterBeginsANewLife(t *testing.T) {
 	cases := []struct{ nodes, lost, written int }{{1, 6, 1}, {1, 3, 6}, {1, 1, 2}, {3, 6, 1}, {3, 3, 6}}
 	for _, x := range cases[:3+testenv.Rounds(2)] {
 		simulate(t, x.nodes, func(t *testing.T, c *cluster) {
@@ -110,7 +110,7 @@ func TestRevertedClusterBeginsANewIncarnation(t *testing.T) {
 			c.setBucketUp(true)
 			c.wait(6 * shipInterval)
 			for i, want := range []recordedState{lost, written} {
-				c.source.Life = c.incarnations(2)[i].ID
+				c.source.Life = c.lives(2)[i].ID
 				c.expect("a", Moment{}, want)
 			}
 			if c.findings() != nil || len(c.files("forks/*")) != 1 {
@@ -150,15 +150,16 @@ func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 	})
 }
 
-// The objects of a reverted cluster are put into the folder of its first incarnation, as version
+// The objects of a reverted cluster are put into the folder of its first life, as version
 // 0.3 would have shipped them.
 func TestMixedHistoriesAreRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		past := c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		incarnations, err := r.histories(t.Context(), "a")
+		histories, err := r.histories(t.Context(), "a")
 		check(t, err)
-		to, end := &target{bucket: r.bucket, cluster: r.cluster}, incarnations[0].chains()[0].end
+		to := &target{bucket: r.bucket, cluster: r.cluster}
+		end := histories[0].chains()[0].end
 		for name, x := range map[string]struct {
 			from, to flotilla.Index
 			revision int64
@@ -197,7 +198,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 
 		check(t, r.readPieces(
 			t.Context(),
-			incarnations[0].ofKind(kindChanges)[1:],
+			histories[0].ofKind(kindChanges)[1:],
 			func(e extent, content io.Reader) error {
 				if parentHashIn(content) == (parentHash{}) {
 					t.Errorf("the node has shipped %+v without a parent hash", e)

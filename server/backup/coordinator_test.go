@@ -94,15 +94,15 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	check(c.t, hollow.Abort())
 	f, err := archive.Create(filepath.Join(c.dir, "partial.snap"), m, archive.Fresh)
 	check(c.t, err)
-	saved, err := cl.SaveWithout(c.t.Context(), f, []flotilla.GroupID{0, 1}, nil)
-	if err != nil || len(saved) != 3 || saved[2].Group != g {
-		c.t.Fatalf("the archive has %+v: %v", saved, err)
+	headers, err := cl.SaveWithout(c.t.Context(), f, []flotilla.GroupID{0, 1}, nil)
+	if err != nil || len(headers) != 3 || headers[2].Group != g {
+		c.t.Fatalf("the archive has %+v: %v", headers, err)
 	}
 
 	var empty bytes.Buffer
 	check(c.t, saved.WriteEmptyKV(&empty))
-	want, err := snapshotstream.HeaderOf(saved[1].State, &empty, 256<<10)
-	if err != nil || want.ID != saved[1].ID {
+	want, err := snapshotstream.HeaderOf(headers[1].State, &empty, 256<<10)
+	if err != nil || want.ID != headers[1].ID {
 		c.t.Errorf("group 1 is no empty group of kv: %v", err)
 	}
 }

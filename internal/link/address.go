@@ -10,61 +10,71 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// correctAddress gives an existing link other settings in the two cases that the rest of Follow
-// refuses: the source is down, or the keyspace has switched and has yet to fence the source or
-// watch it. info and unidentified are the outcome of asking the source with the new settings. If
-// handled is false, neither case applies.
+// correctAddress changes the URLs or credentials of an existing link in two cases that the rest of
+// Follow refuses:
+//   - The source is down, so the new settings cannot be checked.
+//   - The keyspace has switched, and its link still has to fence or watch the source.
 //
-// URLs that cannot be checked do no harm, because the link goes on checking the cluster id of
-// every answer.
+// info and identifyErr are the result of identifying the source with the new settings. If handled
+// is false, neither case applies, and Follow carries on.
+//
+// Storing unchecked URLs does no harm, because the link checks the cluster id of every answer.
 func (m *Manager) correctAddress(
 	ctx context.Context,
 	name string,
-	s linkwire.Source,
+	settings linkwire.Source,
 	o Options,
 	info source.Info,
-	unidentified error,
+	identifyErr error,
 ) (_ flotilla.Imported, handled bool, _ error) {
 	var none flotilla.Imported
 	id, exists := m.host.View().Keyspace(name)
 	down := slices.Contains(
 		[]source.Kind{source.Unreachable, source.NoLeader, source.Suspended},
-		source.KindOf(unidentified),
+		source.KindOf(identifyErr),
 	)
-	if !exists || o.Anew || unidentified != nil && !down {
+	if !exists || o.Anew || identifyErr != nil && !down {
 		return none, false, nil
 	}
 
 	l, revision, err := m.node.ReadLink(ctx, id)
 	if !l.Follows() {
-		s.Forward = l.Forward
+		settings.Forward = l.Forward
 	}
 
-	unchanged := slices.Equal(s.Endpoints, l.Endpoints) && s.Credentials == l.Credentials && s.Forward == l.Forward
-	known := info.ClusterID == l.ClusterID || sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID)
-	if err != nil || l.State == linkwire.None || unchanged || !down && (l.Follows() || !known) {
+	unchanged := slices.Equal(settings.Endpoints, l.Endpoints) &&
+		settings.Credentials == l.Credentials &&
+		settings.Forward == l.Forward
+	if err != nil || l.State == linkwire.None || unchanged {
+		return none, false, nil
+	}
+
+	sameSource := info.ClusterID == l.ClusterID || sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID)
+	switchedFromIt := !l.Follows() && sameSource
+	if !down && !switchedFromIt {
 		return none, false, nil
 	}
 
 	note := "only the link's options were set"
 	if down {
-		// A typing error must not stop a link that works.
+		// The new settings do not work. Accept them only if the old ones do not work either, so
+		// that a typing error cannot stop a healthy link.
 		reply, err := surveyService.call(ctx, m, id, peerrpc.None{})
 		if err != nil || reply.Served || reply.Successor {
 			return none, false, nil
 		}
-		note += ", and they could not be checked: " + unidentified.Error()
+		note += ", and they could not be checked: " + identifyErr.Error()
 	}
 
-	_, err = addressService.call(ctx, m, id, s)
+	_, err = addressService.call(ctx, m, id, settings)
 	if err == nil && o.Quota > 0 {
 		err = m.host.Admin().SetKeyspaceQuota(ctx, name, o.Quota)
 	}
 	return flotilla.Imported{Group: id, Revision: revision, Notes: []string{note}}, true, err
 }
 
-// addressService is configureService that never has a diverged copy replaced. While the source is
-// down, that copy may be all there is.
+// addressService changes a link's settings at its leader. Unlike configureService, it never has a
+// diverged copy replaced: while the source is down, that copy may be the only one.
 var addressService = newLeaderService[linkwire.Source, peerrpc.None]("link.address")
 
 func (r *runner) serveAddress(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {

@@ -17,7 +17,9 @@ import (
 // would answer.
 const reportTimeout = time.Second
 
-// Admin implements ops.Links and prometheus.Collector for one node.
+// Admin serves the administrative commands about links at one node, such as follow, compare, switch
+// and finish. It resolves the keyspace's name, calls the Manager, and converts the result to the
+// command's reply. It implements ops.Links and prometheus.Collector.
 type Admin struct {
 	Keyspaces *keyspaces.Node
 	// Manager returns nil while the node starts. The methods of ops.Links are not called then.
@@ -40,14 +42,14 @@ func planPromotion(links ops.Links, ctx context.Context, q ops.SwitchRequest) (o
 	return links.PlanSwitch(ctx, q)
 }
 
-// promote takes the source as lost, whatever the request says. The client repeats this command, and
-// a planned switch must not be repeated.
+// promote sets SourceLost, whatever the request says. The client retries this command
+// automatically, so it must never run a planned switch, which must not be retried.
 func promote(links ops.Links, ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
 	q.SourceLost = true
 	return links.Switch(ctx, q)
 }
 
-// find needs no quorum of group 0 for a name that this node knows.
+// find returns the group of a keyspace. It needs no quorum of group 0 if this node knows the name.
 func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) {
 	g, err := a.Keyspaces.Host().Keyspace(ctx, name)
 	if err != nil {
@@ -56,8 +58,8 @@ func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) 
 	return g.ID(), nil
 }
 
-// linksAllowed reports whether a keyspace can have a link. Before that, replicas of an earlier
-// release may not know the query.
+// linksAllowed reports whether the cluster's upgrade level allows links. Below that level, replicas
+// of an earlier release may not know the query for a link.
 func (a Admin) linksAllowed() bool { return a.Keyspaces.Host().View().Level() >= level.Numbered }
 
 // Follow implements ops.Links.
@@ -89,21 +91,21 @@ func (a Admin) Compare(ctx context.Context, q ops.CompareRequest) (ops.Compariso
 		return ops.Comparison{}, err
 	}
 
-	c, err := a.Manager().Compare(ctx, id, CompareOptions{Hash: q.Hash})
+	result, err := a.Manager().Compare(ctx, id, CompareOptions{Hash: q.Hash})
 	reply := ops.Comparison{
-		Equal:    c.Difference == nil,
-		Revision: c.Revision,
-		Keys:     c.Keys,
-		Bytes:    c.Bytes,
-		Leases:   c.Leases,
-		Users:    c.Users,
-		Roles:    c.Roles,
-		Hashed:   c.Hashed,
-		Hash:     c.Hash,
-		TookMS:   c.Took.Milliseconds(),
-		Notes:    c.Notes,
+		Equal:    result.Difference == nil,
+		Revision: result.Revision,
+		Keys:     result.Keys,
+		Bytes:    result.Bytes,
+		Leases:   result.Leases,
+		Users:    result.Users,
+		Roles:    result.Roles,
+		Hashed:   result.Hashed,
+		Hash:     result.Hash,
+		TookMS:   result.Took.Milliseconds(),
+		Notes:    result.Notes,
 	}
-	if d := c.Difference; d != nil {
+	if d := result.Difference; d != nil {
 		reply.Difference = ops.Difference{
 			Kind:   d.Kind,
 			Key:    d.Key[:min(len(d.Key), ops.MaxReplyBytes/2)],
@@ -129,23 +131,26 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 		return ops.Switchover{}, err
 	}
 
-	o.SourceLost, o.Bump, o.Quiet = q.SourceLost, q.Bump, time.Duration(q.QuietMS)*time.Millisecond
-	o.Failover, o.Rehearsed = q.Failover, q.Rehearsed
+	o.SourceLost = q.SourceLost
+	o.Bump = q.Bump
+	o.Quiet = time.Duration(q.QuietMS) * time.Millisecond
+	o.Failover = q.Failover
+	o.Rehearsed = q.Rehearsed
 	if q.IgnoreWriters {
 		o.Quiet = -1
 	}
 
-	r, err := a.Manager().Switch(ctx, id, o)
+	result, err := a.Manager().Switch(ctx, id, o)
 	reply := ops.Switchover{
-		Switched: r.Switched,
-		Final:    r.Final,
-		Revision: r.Revision,
-		Fence:    r.Fence,
-		PauseUS:  r.Pause.Microseconds(),
-		Leases:   r.Leases,
-		Notes:    r.Notes,
+		Switched: result.Switched,
+		Final:    result.Final,
+		Revision: result.Revision,
+		Fence:    result.Fence,
+		PauseUS:  result.Pause.Microseconds(),
+		Leases:   result.Leases,
+		Notes:    result.Notes,
 	}
-	for _, c := range r.Checks {
+	for _, c := range result.Checks {
 		reply.Checks = append(reply.Checks, ops.Check{
 			Name:    c.Name,
 			Verdict: string(c.Verdict),
@@ -183,7 +188,7 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	r, _ := a.Manager().Report(ctx, id) // without it, there is no progress to show
+	r, _ := a.Manager().Report(ctx, id) // on an error, the reply shows no progress
 	return ops.Link{
 		State: l.State.String(),
 		Source: ops.Source{
@@ -197,7 +202,8 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 	}, nil
 }
 
-// BeforeDelete implements ops.Links.
+// BeforeDelete implements ops.Links. It refuses the deletion if an interrupted switch may have left
+// the source fenced.
 func (a Admin) BeforeDelete(ctx context.Context, name string) error {
 	_, err := a.settle(ctx, name)
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeConflict {
@@ -209,7 +215,8 @@ func (a Admin) BeforeDelete(ctx context.Context, name string) error {
 	return err
 }
 
-// BeforeSuspend implements ops.Links.
+// BeforeSuspend implements ops.Links. It tries to lift the fences of aborted switches, and refuses
+// the suspension while a switch is under way.
 func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
 	id, unsettled := a.settle(ctx, name)
 	if unsettled == nil || id == 0 {
@@ -223,8 +230,8 @@ func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
 	return nil
 }
 
-// settle is Manager.Settle by name. It leaves an unknown name, and half of the time, to the
-// operation that follows.
+// settle calls Manager.Settle for a keyspace's name. It ignores an unknown name, which the
+// operation that follows reports, and leaves that operation half of the time.
 func (a Admin) settle(ctx context.Context, name string) (flotilla.GroupID, error) {
 	id, known := a.Keyspaces.Host().View().Keyspace(name)
 	if !known || !a.linksAllowed() {

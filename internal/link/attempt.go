@@ -27,30 +27,40 @@ const (
 	lastCompactionTimeout = 250 * time.Millisecond
 )
 
-// attempt is one try to fence the source and take over. Its leader may fail or be deposed at any
-// step, and any request may take effect after its sender has given up. These invariants keep the
-// two sides from both taking writes (ADR 0040, model/switch.pml):
+// attempt is one try at a planned switch. It fences the source, which means that it raises etcd's
+// alarm CORRUPT there so that the source refuses writes. Then it replays the source's last
+// revisions, and commits that the keyspace takes over. The time in which neither side takes writes
+// is the pause. If a step fails, the attempt is aborted and its alarm is lifted.
+//
+// The leader may fail or be deposed at any step, and any request may take effect after its sender
+// has given up. These invariants keep the two sides from both taking writes (ADR 0040,
+// model/switch.pml):
 //
 //  1. The alarm is raised at most once, with the attempt's id, and after the keyspace's log has
 //     that id.
-//  2. Only run proposes the commit, after it has seen the source refuse a write, and still at the
-//     final revision.
+//  2. Only run proposes the commit, and only after it has seen that the source refuses a write and
+//     is still at the final revision.
 //  3. The alarm is lifted only if the commit can never take effect: the abort is committed, or the
 //     commit was never proposed.
 type attempt struct {
 	*runner
-	id    uint64
+	// id identifies the attempt in the keyspace's log, and is the member id of its alarm.
+	id uint64
+	// users is what the checks before the switch saw of the source's users and roles.
 	users sourceUsers
 	// oldEtcd says that the source has a member of etcd 3.4 or 3.5.
 	oldEtcd bool
 
+	// These fields record how far the attempt got, so that undo knows what may have taken effect.
 	alarmSent, alarmConfirmed, commitProposed bool
 
+	// final is the source's last revision, and pause is how long the switch took.
 	final int64
 	pause time.Duration
 }
 
-// run returns nil if the keyspace has switched.
+// run carries out the attempt, and undoes it if a step fails. It returns nil if the keyspace has
+// switched.
 func (a *attempt) run(ctx context.Context) error {
 	if err := a.fencing.Acquire(ctx, 1); err != nil {
 		return err
@@ -81,8 +91,9 @@ func (a *attempt) run(ctx context.Context) error {
 	return nil
 }
 
-// prepare renews the source's leases, and returns when the attempt must end. A lease that expires
-// under the alarm cannot be renewed, and would be gone after an abort.
+// prepare renews the source's leases, and returns the deadline of the attempt, which lies well
+// before the first lease expires. A lease that expires under the alarm cannot be renewed, and would
+// be gone after an abort.
 func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, outcomeTimeout)
 	defer cancel()
@@ -91,7 +102,8 @@ func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 		return deadline, fmt.Errorf("the keyspace's state has changed to %q", l.State)
 	}
 
-	// the oldest alarm is the least likely still to arrive
+	// Make room in the list of aborted attempts. The oldest attempt's alarm is the least likely to
+	// still arrive at the source.
 	if len(l.Unlifted) >= linkwire.MaxUnlifted {
 		if err := a.liftAndRecord(ctx, l.Unlifted[0]); err != nil {
 			return deadline, err
@@ -158,8 +170,9 @@ func (a *attempt) raiseAlarm(ctx context.Context) error {
 	return err
 }
 
-// drain takes the final revision from a linearizable read, because etcd 3.4 answers an alarm
-// without one. It also copies a compaction that the source has made since the last poll.
+// drain waits until the copy has the source's final revision. It takes that revision from a
+// linearizable read, because etcd 3.4 answers an alarm without one. It also copies a compaction
+// that the source has made since the last poll.
 func (a *attempt) drain(ctx context.Context) (err error) {
 	a.final, err = a.catchUp(ctx)
 	if err != nil {
@@ -167,13 +180,14 @@ func (a *attempt) drain(ctx context.Context) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastCompactionTimeout)
 	defer cancel()
-	// without it the keyspace only keeps more history, which is no reason to abort
+	// A missed compaction only leaves more history in the keyspace, which is no reason to abort.
 	_ = a.withMember(ctx, a.mirrorCompaction)
 	return nil
 }
 
-// recheck also keeps two standbys of one source from both taking over. Each lists the alarms after
-// it has raised its own, so at least one sees the other's.
+// recheck verifies, just before the commit, that the fence holds and that the source has not
+// changed. It also keeps two standbys of one source from both taking over: each lists the alarms
+// after it has raised its own, so at least one sees the other's.
 func (a *attempt) recheck(ctx context.Context) error {
 	users, err := a.readSourceUsers(ctx)
 	if err != nil {
@@ -193,7 +207,8 @@ func (a *attempt) recheck(ctx context.Context) error {
 	if err := a.checkAlarms(alarms, a.oldEtcd); err != nil {
 		return err
 	}
-	if !leaderStateOf(a.link()).Flotilla { // of a keyspace, the list has told
+	// Try a write at etcd. For a flotilla source, the list of alarms is proof enough.
+	if !leaderStateOf(a.link()).Flotilla {
 		if holds, err := a.source.RefusesWrites(ctx, pauseGrace); err != nil {
 			return err
 		} else if !holds {
@@ -238,7 +253,8 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	var err error
 	if a.alarmSent && abortErr == nil {
 		err = a.awaitLift(ctx, a.id)
-	} else if a.alarmSent { // only this node knows that the attempt is over
+	} else if a.alarmSent {
+		// The abort is not committed, so only this node knows that the attempt is over.
 		err = a.source.Lift(ctx, a.id)
 	}
 	if err != nil {
@@ -248,14 +264,15 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 
 	crashpoint.Here(crashpoint.SwitchLifted)
 	if mayComeLate := a.alarmSent && !a.alarmConfirmed; abortErr == nil && !mayComeLate {
-		// otherwise watchFence goes on looking for the alarm
+		// Record that the alarm is gone. Without this record, watchFence keeps looking for it.
 		_, _ = a.change(ctx, linkwire.Change{Step: linkwire.Lifted, Attempt: a.id})
 	}
 	return conflictf("the switch was aborted, and has left no fence at the source: %v", cause)
 }
 
-// abort commits the abort, through whichever node leads now. The log orders it with a commit whose
-// outcome is unknown.
+// abort commits the attempt's abort, through whichever node leads now. If the attempt's commit has
+// an unknown outcome, the log decides which of the two comes first. switched reports that the
+// commit did.
 func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()
@@ -271,7 +288,8 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	}
 }
 
-// sourceUsers changes when the source's users or roles do, which the alarm does not prevent.
+// sourceUsers is a fingerprint of the source's users and roles. The alarm does not keep those from
+// changing, so an attempt compares the fingerprints from before and after it.
 type sourceUsers struct {
 	auth   source.Auth
 	access source.Access // only if the Auth revision is not known

@@ -15,33 +15,37 @@ import (
 	"flotilla/mvcc/state"
 )
 
+// The backlog is the revisions that the source has and the copy lacks. This file decides whether to
+// catch up through a watch or from a snapshot, and implements the second way.
+//
 // For each watchBatch revisions that etcd sends to a watch that is behind, it reads the whole
 // backlog again, and applies no writes meanwhile. So the cost of a watch grows with the square of
 // the backlog. A snapshot has the same revisions, blocks no writes, and costs the same for any
-// backlog. Where it is cheaper, the runner replays the backlog out of a snapshot. The keyspace
-// stays the same group, so the watches of its clients go on. What the source has written meanwhile
-// is the next, shorter backlog.
+// backlog. If it is cheaper, the runner replays the backlog out of a snapshot. The keyspace stays
+// the same group, so the watches of its clients go on. What the source writes meanwhile is the
+// next, shorter backlog.
 
 // errLongBacklog ends a session, so that the runner can call replayBacklog.
 var errLongBacklog = errors.New("the copy is so far behind that a snapshot costs the source less than a watch")
 
-// sample describes some revisions, from which the size of those in a backlog is estimated.
+// sample counts the events and bytes of a few known revisions. watchCost scales it up to estimate
+// the size of a backlog.
 type sample struct{ revisions, events, bytes int64 }
 
 func sampleOfCopy(events []mvcc.Event) (s sample) {
 	for _, e := range events {
-		s = sample{e.Revision - events[0].Revision + 1, s.events + 1, s.bytes + int64(len(e.KV))}
+		s.revisions = e.Revision - events[0].Revision + 1
+		s.events++
+		s.bytes += int64(len(e.KV))
 	}
 	return s
 }
 
 func sampleOfWatch(events []*mvccpb.Event) (s sample) {
 	for _, e := range events {
-		s = sample{
-			e.Kv.ModRevision - events[0].Kv.ModRevision + 1,
-			s.events + 1,
-			s.bytes + int64(len(e.Kv.Key)+len(e.Kv.Value)),
-		}
+		s.revisions = e.Kv.ModRevision - events[0].Kv.ModRevision + 1
+		s.events++
+		s.bytes += int64(len(e.Kv.Key) + len(e.Kv.Value))
 	}
 	return s
 }
@@ -52,13 +56,14 @@ func watchCost(backlog int64, like sample, minBytes int64) float64 {
 	scale := float64(backlog) / float64(max(like.revisions, 1))
 	events := scale * float64(max(like.events, 1))
 	bytes := max(scale*float64(like.bytes), float64(minBytes))
-	// the first revisions are read once, and the last for every batch
+	// The first revisions are read once, and the last ones once for every batch. Take the average.
 	passes := (float64(backlog)/watchBatch + 1) / 2
 	return (events*eventCost + bytes/2) * (passes + sendPasses)
 }
 
-// checkBacklog returns errLongBacklog if so many revisions should not come through a watch. A
-// keyspace reads only what it sends.
+// checkBacklog returns errLongBacklog if a snapshot would cost the source less than sending backlog
+// revisions through a watch. That never applies to a flotilla source, which reads only the
+// revisions that it sends.
 func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) error {
 	if backlog <= watchBatch || leaderStateOf(s.r.link()).Flotilla {
 		return nil
@@ -67,8 +72,8 @@ func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) 
 	if err != nil {
 		return err
 	}
-	// etcd's pages are at least half full, so what its database has beyond twice the copy's size is
-	// part of the backlog.
+	// etcd's pages are at least half full. So whatever its database holds beyond twice the copy's
+	// size belongs to the backlog.
 	if watchCost(backlog, like, inUse-2*s.r.machine.Summary().Size) > float64(max(size, minSnapshotCost)) {
 		return errLongBacklog
 	}
@@ -76,8 +81,8 @@ func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) 
 }
 
 // checkLiveBacklog is checkBacklog for a watch that has just delivered events. If this node has
-// stalled, it asks for the source's revision before it reads on, because etcd spends nothing on a
-// watch that is not read.
+// stalled, its idea of the source's revision is out of date, so it asks again before it reads on.
+// That pause is free: etcd spends nothing on a watch that is not read.
 func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, stalled bool) error {
 	if stalled && !leaderStateOf(s.r.link()).Flotilla {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -89,7 +94,7 @@ func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, 
 	if errors.Is(err, errLongBacklog) {
 		return err
 	}
-	return nil // on a slow network, the size of the database may be stuck behind many events
+	return nil // ignore other errors: on a slow network, the answer may be stuck behind events
 }
 
 // replayBacklog replays the revisions that the copy lacks out of a snapshot, and takes the users
@@ -118,7 +123,12 @@ func (r *runner) replayBacklog(ctx context.Context) error {
 	})
 }
 
-// backlogReplay takes the records of a snapshot by rising revision.
+// backlogReplay replays the records of a snapshot, which come in the order of their revisions:
+//
+//	... skipped ... | from ... copied | copied+1 ... through
+//	                  must equal known  replayed into the copy
+//
+// The middle part proves that the source continues the copy's history.
 type backlogReplay struct {
 	r *runner
 	// copied is the revision of the copy at the start. Records before revision from are skipped,
@@ -129,13 +139,14 @@ type backlogReplay struct {
 	// known has the copy's last events that the snapshot has yet to repeat.
 	known []mvcc.Event
 
+	// events are the events that wait for flush, and bytes is their size in memory.
 	events  []*mvccpb.Event
 	bytes   int
 	encoder linkwire.Encoder
 }
 
-// begin fails with errNeedsSnapshot if a compaction has taken away what the history could be
-// checked by.
+// begin loads the copy's last events, which the snapshot must repeat. If a compaction has removed
+// them, the history cannot be checked, and begin fails with errNeedsSnapshot.
 func (b *backlogReplay) begin(head state.Head) (err error) {
 	b.copied, b.compacted = b.r.revision(), head.Compacted
 	b.known, err = b.r.lastEvents(b.copied, head.Compacted)
@@ -149,6 +160,8 @@ func (b *backlogReplay) begin(head state.Head) (err error) {
 	return nil
 }
 
+// add takes the snapshot's next record. It skips, verifies or buffers the record, depending on its
+// revision.
 func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.Record) error {
 	if b.from == 0 {
 		if err := b.begin(head); err != nil {
@@ -180,22 +193,24 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 		return restoredf("its revision %d comes right after %d", record.Revision, b.through)
 	}
 
-	between := record.Revision > b.through
-	if between && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
+	// Flush between two revisions if possible, and inside one only if it is very large.
+	startsRevision := record.Revision > b.through
+	if startsRevision && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
 		if err := b.flush(ctx); err != nil {
 			return err
 		}
 	}
 
 	b.events = append(b.events, e)
-	b.bytes = b.bytes + eventBytes + len(record.KV)
+	b.bytes += eventBytes + len(record.KV)
 	b.through = record.Revision
 	return nil
 }
 
 // flush replays the events so far. The history has been checked by then.
 func (b *backlogReplay) flush(ctx context.Context) error {
-	if err := b.r.compactTo(ctx, b.compacted); err != nil { // first, because the quota may be full
+	// Compact first, to free space if the quota is full.
+	if err := b.r.compactTo(ctx, b.compacted); err != nil {
 		return err
 	}
 	b.r.received(b.events)
@@ -204,7 +219,8 @@ func (b *backlogReplay) flush(ctx context.Context) error {
 	return err
 }
 
-// finish replays the rest. revision is one that the source had before the snapshot.
+// finish replays the remaining events. The source had reached revision before it made the snapshot,
+// so the snapshot must reach it too.
 func (b *backlogReplay) finish(ctx context.Context, revision int64) error {
 	if b.from == 0 { // a compaction has left no record at all
 		return errNeedsSnapshot

@@ -11,10 +11,12 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// barrierService has the leader read the source's revision, and wait until the copy has it.
+// barrierService has the leader read the source's revision, and wait until the copy has it. That
+// revision is the barrier: a linearizable read at a following keyspace may be answered once the
+// keyspace has reached it.
 var barrierService = newLeaderService[struct{}, barrierReply]("link.barrier")
 
-// barrierReply has a revision, or why there is none.
+// barrierReply has the barrier's revision, or the reason why the leader could not get one.
 type barrierReply struct {
 	Revision int64
 	Blocked  blockedError
@@ -34,9 +36,10 @@ func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
 	return revision, err
 }
 
+// askBarrier asks the keyspace's leader once for a barrier.
 func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
-	// With a replica that knows of forwarding, the usual case, the link is read only after a
-	// failure.
+	// Usually the local replica shows that the link forwards. Then skip the linearizable read of
+	// the link, unless the call below fails.
 	if l, here := f.m.node.LocalLink(f.group.ID()); !here || Refusal(l) != nil {
 		if err := f.refusal(ctx); err != nil {
 			return 0, err
@@ -61,7 +64,7 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 	return 0, withoutEffect(err)
 }
 
-// refusal is Refusal after a linearizable read of the link.
+// refusal reads the link linearizably, and returns the result of Refusal for it.
 func (f *Forwarder) refusal(ctx context.Context) error {
 	l, _, err := f.readLink(ctx, linkwire.InfoQuery())
 	if err != nil {

@@ -51,7 +51,8 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.
 	return m.follow(ctx, name, o, true)
 }
 
-// follow is Follow. mayPassOn lets another node do the work if this one cannot reach the source.
+// follow implements Follow. If this node cannot reach the source and mayPassOn is set, it passes
+// the command to a node that can.
 func (m *Manager) follow(
 	ctx context.Context,
 	name string,
@@ -63,9 +64,8 @@ func (m *Manager) follow(
 	if err != nil {
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
-	if slices.ContainsFunc(settings.Endpoints, func(url string) bool {
-		return strings.Contains(url, source.KeyspacePath)
-	}) {
+	namesKeyspace := func(url string) bool { return strings.Contains(url, source.KeyspacePath) }
+	if slices.ContainsFunc(settings.Endpoints, namesKeyspace) {
 		// A leader of version 0.4 could not dial it, and the link would stand still.
 		if err := m.host.View().Require(level.Version05, "a URL that names a keyspace"); err != nil {
 			return none, err
@@ -94,6 +94,7 @@ func (m *Manager) follow(
 		return none, err
 	}
 
+	// Create an empty keyspace with the link. Its runner makes the first copy.
 	settings.Options = m.firstState(ctx, settings, info)
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
@@ -106,7 +107,7 @@ func (m *Manager) follow(
 	imported, err := m.awaitCopy(ctx, name, empty.Group)
 	problem, ok := errors.AsType[*Problem](err)
 	if ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
-		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not help
+		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not solve these
 			return none, conflictf("no keyspace was created: %v", problem)
 		}
 	}
@@ -129,7 +130,7 @@ func (o Options) Check() error {
 	return err
 }
 
-// settings checks o, and returns what the link stores of it.
+// settings validates o, and returns the part of it that the link stores.
 func (o Options) settings() (s linkwire.Source, _ error) {
 	if o.Quota < 0 {
 		return s, fmt.Errorf("a quota of %d bytes", o.Quota)
@@ -145,6 +146,7 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 	}
 
 	s.Credentials, s.Forward = o.Credentials, o.Forward
+	// The settings must still fit when leaders add the largest possible leaderState to them.
 	withState := s
 	withState.Options = leaderStateCodec.Marshal(&leaderState{
 		Restored: string(make([]byte, maxReasonBytes)),
@@ -156,6 +158,7 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 	return s, withState.Check()
 }
 
+// identify connects to a source, and asks for its ids, version, size and quota.
 func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
@@ -171,7 +174,7 @@ func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info,
 
 	info, err := client.Identify(ctx)
 	if err == nil && info.Quota == 0 {
-		// without it, the size has to do
+		// Ignore an error. If the quota stays unknown, fittingQuota goes by the size.
 		if space, _ := client.Space(ctx); space.Quota != source.NoQuota {
 			info.Quota = space.Quota
 		}
@@ -179,15 +182,16 @@ func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info,
 	return info, err
 }
 
-// fittingQuota returns a quota that the copy does not reach before the source reaches its own. That
-// is not always known, so the copy may also grow to twice the size of that database, in whole GiB.
+// fittingQuota returns a quota that the copy does not reach before the source reaches its own. The
+// source's quota is not always known, so the result is also at least twice the size of its
+// database, rounded up to whole GiB.
 func fittingQuota(info source.Info) int64 {
 	const gib = 1 << 30
 	return max(mvccwire.DefaultQuota, info.Quota, (2*info.Size+gib-1)/gib*gib)
 }
 
-// refuseCycle fails if the source is the keyspace name itself, or another follower in this cluster.
-// No cycle can form through other clusters either: a follower refuses to be a source.
+// refuseCycle fails if the source is the named keyspace itself, or another follower in this
+// cluster. No cycle can form through other clusters either: a follower refuses to be a source.
 func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64) error {
 	view := m.host.View()
 	for g := range view.Live() {
@@ -207,24 +211,26 @@ func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64
 	return nil
 }
 
-// followAgain is Follow for a keyspace that exists.
+// followAgain is Follow for a keyspace that exists. A keyspace that follows nothing can only become
+// the standby of the source that has fenced it. A follower gets the new settings, and a new copy if
+// it needs one or Options.Anew asks for one.
 func (m *Manager) followAgain(
 	ctx context.Context,
 	name string,
 	id flotilla.GroupID,
-	s linkwire.Source,
+	settings linkwire.Source,
 	info source.Info,
 	o Options,
 ) (none flotilla.Imported, _ error) {
 	l, revision, err := m.node.ReadLink(ctx, id)
 	tenant := leaderStateOf(l).Tenant
-	same := Pins(l, info.ClusterID, info.Tenant)
+	sameSource := Pins(l, info.ClusterID, info.Tenant)
 	switch {
 	case err != nil:
 		return none, err
 	case !l.Follows():
-		return m.turnAround(ctx, name, id, s, info, o)
-	case !same && !o.Anew && !sameTenant(info.Tenant, tenant, l.ClusterID):
+		return m.turnAround(ctx, name, id, settings, info, o)
+	case !sameSource && !o.Anew && !sameTenant(info.Tenant, tenant, l.ClusterID):
 		return none, conflictf(
 			"keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
 				"another name, or add --anew to give up the copy",
@@ -232,12 +238,13 @@ func (m *Manager) followAgain(
 			l.ClusterID,
 			info.ClusterID,
 		)
-	case !same && !o.Anew && wentBack(l, revision, info.Revision):
+	case !sameSource && !o.Anew && wentBack(l, revision, info.Revision):
 		return none, conflictf("%s; to give up the copy, add --anew", successorBehind)
 	}
 
+	// Apply the new settings and the quota.
 	if !o.Anew {
-		if _, err := configureService.call(ctx, m, id, s); err != nil {
+		if _, err := configureService.call(ctx, m, id, settings); err != nil {
 			return none, err
 		}
 	}
@@ -247,9 +254,9 @@ func (m *Manager) followAgain(
 		}
 	}
 	if o.Anew {
-		return m.copyAnew(ctx, name, id, s, info)
+		return m.copyAnew(ctx, name, id, settings, info)
 	}
-	if same && l.Replays() {
+	if sameSource && l.Replays() {
 		notes := []string{"it followed this source already, so only the link's options were set"}
 		if reason := leaderStateOf(l).Restored; reason != "" {
 			notes = append(notes, reason+"; to give up this copy, add --anew")
@@ -257,20 +264,20 @@ func (m *Manager) followAgain(
 		return flotilla.Imported{Group: id, Revision: revision, Notes: notes}, nil
 	}
 
-	var passing []Kind
-	if !same { // the runner finds the source's successor by itself
-		passing = []Kind{Restored, Replaced, Moved}
+	var ignored []Kind
+	if !sameSource { // the source was restored, and the runner is about to copy its successor
+		ignored = []Kind{Restored, Replaced, Moved}
 	}
 
-	imported, err := m.awaitCopy(ctx, name, id, passing...)
+	imported, err := m.awaitCopy(ctx, name, id, ignored...)
 	if err != nil {
 		return none, unfinishedCopy(name, err)
 	}
 	return imported, nil
 }
 
-// copyAnew sets the follower id aside, for a keyspace that copies the source in info from the
-// beginning.
+// copyAnew replaces the follower id by an empty keyspace that copies the source from the beginning.
+// The old follower is kept for a day.
 func (m *Manager) copyAnew(
 	ctx context.Context,
 	name string,
@@ -293,11 +300,11 @@ func (m *Manager) copyAnew(
 }
 
 func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {
-	r.setProblem(copyingSnapshot, nil) // the caller waits for the outcome of the next try
-	err := r.configure(ctx, func(s *linkwire.Source, n *leaderState) {
+	r.setProblem(copyingSnapshot, nil) // the caller must see the next try's outcome, not an old one
+	err := r.configure(ctx, func(s *linkwire.Source, state *leaderState) {
 		*s = wanted
 		if r.link().State == linkwire.Diverged {
-			n.Discard, n.Restored = r.id, ""
+			state.Discard, state.Restored = r.id, ""
 		}
 	})
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
@@ -306,15 +313,16 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	return peerrpc.None{}, err
 }
 
-// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the
-// *Problem of a try that has failed, unless that is of a passing kind.
+// awaitCopy waits until a complete copy has taken over the name from group old, and its runner
+// answers. If the link reports a problem, awaitCopy gives up and returns it as a *Problem, unless
+// its kind is among ignored.
 func (m *Manager) awaitCopy(
 	ctx context.Context,
 	name string,
 	old flotilla.GroupID,
-	passing ...Kind,
+	ignored ...Kind,
 ) (none flotilla.Imported, _ error) {
-	var troubled time.Time // since when the leader has been about to hand over
+	var problemSince time.Time // when a problem was first seen
 	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
 		id, found := m.host.View().Keyspace(name)
 		if !found {
@@ -323,7 +331,7 @@ func (m *Manager) awaitCopy(
 
 		report, err := m.Report(ctx, id)
 		report.Troubles = slices.DeleteFunc(report.Troubles, func(p Problem) bool {
-			return slices.Contains(passing, p.Kind)
+			return slices.Contains(ignored, p.Kind)
 		})
 		switch {
 		case id != old && err == nil:
@@ -332,8 +340,9 @@ func (m *Manager) awaitCopy(
 			return none, err
 		case len(report.Troubles) > 0:
 			problem := report.Troubles[0]
-			troubled = cmp.Or(troubled, time.Now())
-			if time.Since(troubled) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
+			problemSince = cmp.Or(problemSince, time.Now())
+			// Keep waiting for a while if the leader is about to hand over to a better voter.
+			if time.Since(problemSince) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
 				continue
 			}
 			return none, &Problem{problem.Kind, fmt.Sprintf("at node %d: %s", report.Node, problem.Detail)}

@@ -1,7 +1,6 @@
 package link
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,9 +75,13 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 	c, err := r.compare(ctx, o)
 	switch {
 	case err == nil:
-		return compareReply{c, *cmp.Or(c.Difference, &Difference{})}, nil
+		reply := compareReply{Comparison: c}
+		if c.Difference != nil {
+			reply.Difference = *c.Difference
+		}
+		return reply, nil
 	case r.ctx.Err() != nil, errors.Is(err, mvccwire.ErrLinkChanged):
-		// the keyspace can know of a new leader before the runner does
+		// The replica may learn of a new leader before the runner has ended.
 		return compareReply{}, errInterrupted
 	}
 	return compareReply{}, conflictf("the comparison has no result: %v", err)
@@ -90,22 +93,25 @@ type compareProgress struct {
 	keys atomic.Int64
 }
 
-// comparer is one comparison.
+// comparer runs one comparison of a keyspace (the copy) with its source. A difference marks the
+// link as diverged.
 //
 // A link that has diverged serves no reads, so a false alarm is an outage. Both sides keep
 // changing, and three things look like a difference without being one:
 //
-//   - A read that overlaps a compaction can miss keys. The same read is then refused, so each
-//     difference must show twice.
+//   - A read that overlaps a compaction can miss keys. A repetition of that read is refused, so
+//     each difference must show twice.
 //   - A source that was just restored has another history, but the copy is good. So both reads must
-//     fall into one verified session.
+//     fall into one session, in which the source's history has been verified.
 //   - Leases and users have no revision to read at, and reach the copy by polling. They are brought
 //     up to date first, and differ only if the source has provably not changed.
 //
-// Whatever stays uncertain is an error. That blocks a switch too, but changes nothing.
+// An uncertain result is returned as an error. That blocks a switch too, but leaves the link as
+// it is.
 type comparer struct {
 	r *runner
-	// live says that the copy follows. Otherwise there is only one revision to compare at.
+	// live says that the copy still follows its source. Otherwise the two can be compared only at
+	// the last revision that was copied.
 	live   bool
 	result Comparison
 }
@@ -161,8 +167,8 @@ func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err 
 	return err
 }
 
-// recordDifference keeps the key out of the link, because status is shown to people who may not
-// read the keyspace.
+// recordDifference marks the link as diverged. The stored reason names no key, because status is
+// shown to people who may not read the keyspace.
 func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 	c.result.Difference = d
 	reason := d.Detail
@@ -175,7 +181,8 @@ func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 	return nil
 }
 
-// compareStopped compares the keys at the last revision that was copied, and records nothing.
+// compareStopped compares a keyspace that has switched or diverged. It compares the keys at the
+// last revision that was copied, and records nothing.
 func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkwire.Link) (err error) {
 	c.result.Revision = l.Final
 	if l.State == linkwire.Diverged {
@@ -200,7 +207,8 @@ func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkw
 	return err
 }
 
-// compareStep returns the first difference in some part, or nil.
+// compareStep compares one part of the data, such as keys or leases. It returns the first
+// difference, or nil.
 type compareStep func(context.Context) (*Difference, error)
 
 // sameAs reports whether two runs of one step have found the same difference. Kind and Key do not
@@ -217,7 +225,7 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 		return nil, err
 	}
 
-	// a session whose watch is broken does not survive this
+	// Catching up ends the session if its watch is broken, as it is after a restore.
 	if _, err := c.catchUp(ctx); err != nil {
 		return nil, err
 	}
@@ -226,7 +234,10 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 	if err != nil {
 		return nil, err
 	}
-	if second == nil || !second.sameAs(first) || c.live && (s == nil || s.ctx.Err() != nil) {
+	if second == nil || !second.sameAs(first) {
+		return nil, errRaced
+	}
+	if c.live && (s == nil || s.ctx.Err() != nil) { // the session has not lasted through both runs
 		return nil, errRaced
 	}
 	return second, nil
@@ -242,6 +253,7 @@ func (c *comparer) confirmedWithRetry(ctx context.Context, what string, step com
 	return nil, fmt.Errorf("%w while its %s were compared: try again", errRaced, what)
 }
 
+// raced reports whether a step failed only because the source changed, so that it can be repeated.
 func (c *comparer) raced(err error) bool {
 	return errors.Is(err, errRaced) || c.live && isCompacted(err)
 }

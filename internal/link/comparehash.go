@@ -10,7 +10,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareHashes compares the checksums of both histories, from the compact revision on.
+// compareHashes compares the hashes (etcd's HashKV) of the copy's and the source's history, from
+// the compact revision on. The hashes can match only if both sides are compacted at the same
+// revision, so it first copies the source's compaction.
 func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	revision := c.result.Revision
 	return c.confirmedWithRetry(ctx, "hashes", func(ctx context.Context) (_ *Difference, err error) {
@@ -29,8 +31,8 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	})
 }
 
-// compareHashesAt asks the source last, and only if its answer can be used, because hashing stalls
-// the member.
+// compareHashesAt compares the hashes up to a revision. Hashing stalls the source's member, so the
+// source is asked last, and only if its answer can be used.
 func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Difference, error) {
 	c.result.Hashed = false
 	var ours pb.HashKVResponse
@@ -71,9 +73,9 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 	return nil, nil
 }
 
-// compareWithSnapshot decides whether histories with different hashes differ. etcd also hashes
-// records that are no keys, and that no client can read, such as the one that a restore with
-// --bump-revision leaves for good.
+// compareWithSnapshot compares the two histories record by record, after their hashes have
+// differed. They may be equal nonetheless: etcd also hashes records that no client can read, such
+// as the permanent one that a restore with --bump-revision leaves.
 func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (same bool, _ error) {
 	if err := c.r.m.snapshots.Acquire(ctx, 1); err != nil {
 		return false, err
@@ -123,7 +125,8 @@ func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int
 	case !sameCompaction(theirs, compacted):
 		return fmt.Sprintf("the keyspace is compacted at revision %d, and the source at %d", compacted, theirs), nil
 	case revision == compacted:
-		// there etcd 3.4 refuses, and later versions answer with a hash from before the compaction
+		// At the compact revision etcd 3.4 refuses to hash, and later versions answer with a hash
+		// from before the compaction.
 		return "there is none: both sides are compacted at this revision", nil
 	case len(first.Kvs) == 0 && compacted > 0:
 		return "no key exists, and etcd's hash then depends on how far its compaction has come", nil

@@ -26,19 +26,21 @@ type keyPage struct {
 	keys, bytes int64
 }
 
-// compareKeys compares all keys in their order. If a compaction takes its revision away, it goes on
-// from the same key at a newer one. Starting over would never end for a keyspace that takes longer
-// to read than its source keeps history.
+// compareKeys compares all keys in order, a page at a time. If a compaction removes the revision
+// that is being compared, it continues from the same key at a newer revision. Starting over would
+// never end for a keyspace that takes longer to read than its source keeps history.
 func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
-	first := c.result.Revision
-	for p, races := (keyPage{from: []byte{0}, limit: comparePageKeys}), 0; p.from != nil; {
+	firstRevision := c.result.Revision
+	page := keyPage{from: []byte{0}, limit: comparePageKeys}
+	races := 0
+	for page.from != nil {
 		d, err := c.confirmed(ctx, func(ctx context.Context) (*Difference, error) {
-			return c.comparePage(ctx, &p)
+			return c.comparePage(ctx, &page)
 		})
 		switch {
-		case source.KindOf(err) == source.TooLarge && p.limit > 1:
-			// the source has larger values than the copy
-			p.limit /= 2
+		case source.KindOf(err) == source.TooLarge && page.limit > 1:
+			// The source has larger values than the copy. Try a smaller page.
+			page.limit /= 2
 		case c.raced(err) && races < comparePageTries:
 			races++
 			c.result.Revision, err = c.catchUp(ctx)
@@ -48,32 +50,33 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 		case d != nil || err != nil:
 			return d, err
 		default:
-			c.result.Keys = c.r.comparing.keys.Add(p.keys)
-			c.result.Bytes = c.result.Bytes + p.bytes
-			p.from, races = p.next, 0
+			c.result.Keys = c.r.comparing.keys.Add(page.keys)
+			c.result.Bytes += page.bytes
+			page.from, races = page.next, 0
 		}
 		if c.result.Keys == 0 {
-			first = c.result.Revision
+			firstRevision = c.result.Revision
 		}
 	}
 
-	if first != c.result.Revision {
+	if firstRevision != c.result.Revision {
 		c.notef("a compaction or a failover at the source interrupted the comparison, so the first keys were compared at revision %d, and the last at %d",
-			first, c.result.Revision)
+			firstRevision, c.result.Revision)
 	}
 	return nil, nil
 }
 
-// comparePage takes the end of its range from the copy, which stops at a number of keys or of
-// bytes. A limit alone would not protect the source: etcd walks its index to the end of the range
-// in order to count, and has no limit in bytes.
-func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, error) {
+// comparePage compares one page of keys. It reads the copy first, which stops at a number of keys
+// or of bytes, and then asks the source for exactly that range. A limit alone would not protect the
+// source: etcd walks its index to the end of the range in order to count, and has no limit
+// in bytes.
+func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference, error) {
 	reservation := c.r.tenant.Memory.Reservation()
 	defer reservation.Close()
 	request := &pb.RangeRequest{
-		Key:      p.from,
+		Key:      page.from,
 		RangeEnd: []byte{0},
-		Limit:    p.limit,
+		Limit:    page.limit,
 		Revision: c.result.Revision,
 	}
 	var ours pb.RangeResponse
@@ -82,18 +85,18 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 		return nil, err
 	}
 
-	p.next = nil
+	page.next = nil
 	if ours.More {
-		p.next = keyAfter(ours.Kvs)
-		request.RangeEnd = p.next
+		page.next = keyAfter(ours.Kvs)
+		request.RangeEnd = page.next
 	}
 
-	p.keys, p.bytes = int64(len(ours.Kvs)), 0
+	page.keys, page.bytes = int64(len(ours.Kvs)), 0
 	for _, kv := range ours.Kvs {
-		p.bytes += int64(len(kv.Key) + len(kv.Value))
+		page.bytes += int64(len(kv.Key) + len(kv.Value))
 	}
 
-	request.Limit = p.keys + 1 // one more shows a key that the copy lacks
+	request.Limit = page.keys + 1 // one more shows a key that the copy lacks
 	var theirs *pb.RangeResponse
 	asked := time.Now()
 	err = c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
@@ -161,7 +164,8 @@ func firstDifference(ours, theirs []*mvccpb.KeyValue) *Difference {
 func keyDiffers(kind string, key []byte, format string, args ...any) *Difference {
 	name := fmt.Sprintf("the key %q ", key[:min(len(key), maxNamedKey)])
 	if len(key) > maxNamedKey {
-		key, name = key[:maxNamedKey], name+fmt.Sprintf("(the beginning of its %d bytes) ", len(key))
+		name += fmt.Sprintf("(the beginning of its %d bytes) ", len(key))
+		key = key[:maxNamedKey]
 	}
 	return &Difference{Kind: kind, Key: key, Detail: name + fmt.Sprintf(format, args...)}
 }

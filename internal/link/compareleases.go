@@ -13,9 +13,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareLeases checks every lease against the source. Leases come and go between two polls, and an
-// id can return with another TTL, so what can be corrected is corrected. The difference that
-// remains is a lease that only the copy has, and that has keys.
+// compareLeases compares the copy's leases with the source's. Leases come and go between two polls,
+// and an id can return with another TTL, so most differences are normal and are simply corrected.
+// Only one is reported: a lease that the source has lost while its keys still exist.
 func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
 	return c.confirmedWithRetry(ctx, "leases", func(ctx context.Context) (d *Difference, err error) {
 		if err := c.r.reconcileLeases(ctx); err != nil {
@@ -29,6 +29,8 @@ func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
 	})
 }
 
+// walkLeases goes through the copy's leases in pages. It corrects the TTLs of the leases that the
+// source has too, and passes each of the others to findOrphan.
 func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Difference, error) {
 	ids, listed, err := member.Leases(ctx)
 	if err != nil {
@@ -63,11 +65,12 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 			return nil, err
 		}
 		c.result.Leases += len(common)
-		more = len(page) == leaseBatch && from != math.MinInt64
+		more = len(page) == leaseBatch && from != math.MinInt64 // from wraps after the highest id
 	}
 	return nil, nil
 }
 
+// correctTTLs gives these leases of the copy the TTLs that they have at the source.
 func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours []linkwire.Lease) error {
 	if err := c.r.leases.gate.Acquire(ctx, 1); err != nil {
 		return err
@@ -76,9 +79,12 @@ func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours 
 	return c.r.copyTTLs(ctx, member, ours)
 }
 
-// findOrphan examines a lease that was missing in a list which the source made after revision
-// listed. If the lease was revoked, its keys are gone there. If it was granted later, they are
-// newer. An older key that still exists has lost its lease at the source.
+// findOrphan examines a lease that the copy has, but that was missing from the source's list. The
+// source made the list after revision listed. One of the lease's keys at the source tells why:
+//   - The key is gone: the lease was revoked.
+//   - The key is newer than listed: the lease was granted after the list was made.
+//   - The key is older and still names the lease: the source has lost the lease. This is a
+//     difference.
 func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, listed int64) (*Difference, error) {
 	var ours pb.LeaseTimeToLiveResponse
 	err := c.r.callCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours)

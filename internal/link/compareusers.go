@@ -50,9 +50,9 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 		c.notef("etcd 3.4, and 3.5 without Auth, cannot be asked whether a password has changed, so passwords were not compared; a switch copies them again")
 	}
 
-	// etcd begins at 1
-	current := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1)
-	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || d == nil && current {
+	// etcd's Auth revision begins at 1, and a keyspace's at 0, so the two count as equal.
+	sameRevision := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1)
+	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || d == nil && sameRevision {
 		return nil, err
 	}
 	if err := c.r.copyUsers(ctx, member, auth); err != nil {
@@ -63,12 +63,17 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 	if d == nil || err != nil {
 		return nil, err
 	}
-	if after, err := member.Auth(ctx); err != nil || !auth.Known || after != auth {
-		return nil, cmp.Or(err, errRaced)
+	after, err := member.Auth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !auth.Known || after != auth {
+		return nil, errRaced
 	}
 	return d, nil
 }
 
+// authQueries maps etcd's methods for reading users and roles to the keyspace's own calls.
 var authQueries = map[string]mvccwire.AuthCall{
 	pb.Auth_UserList_FullMethodName: mvccwire.UserList,
 	pb.Auth_UserGet_FullMethodName:  mvccwire.UserGet,
@@ -76,6 +81,8 @@ var authQueries = map[string]mvccwire.AuthCall{
 	pb.Auth_RoleGet_FullMethodName:  mvccwire.RoleGet,
 }
 
+// accessDifference returns the first difference between the copy's users and roles and the
+// source's, or nil.
 func (r *runner) accessDifference(ctx context.Context, auth source.Auth, theirs source.Access) (*Difference, error) {
 	if auth.Enabled != r.machine.Summary().AuthEnabled {
 		return &Difference{Kind: "users", Detail: "Auth is enabled on only one side"}, nil

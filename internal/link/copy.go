@@ -21,15 +21,21 @@ type copyProgress struct {
 	bytes  atomic.Int64
 }
 
-// copyOrWait brings the keyspace up to date from a snapshot of the source. cause is why the stream
-// cannot go on, or nil if there is no good copy to lose. It returns the errors that came before the
-// snapshot, and those that step deals with: the first sign of a restored source, and a quota that
-// has filled. After any other it backs off, because each try costs the source a snapshot, and
-// returns nil.
+// copyOrWait brings the keyspace up to date from a snapshot of the source. cause is why the watch
+// cannot go on, or nil if the keyspace has no good copy to lose. If cause is errLongBacklog, the
+// missing revisions are replayed out of the snapshot. Otherwise a new copy replaces the keyspace.
+//
+// It returns these errors for follower.step to handle:
+//   - any error that came before the first byte of the snapshot;
+//   - the first sign of a restored source;
+//   - a quota that has filled during a replay.
+//
+// After any other error it backs off and returns nil, because each try costs the source a snapshot.
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
-	quota, replays := f.machine.Summary().Quota, errors.Is(cause, errLongBacklog)
+	quota := f.machine.Summary().Quota
+	longBacklog := errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
-	if cause != nil && !replays && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
+	if cause != nil && !longBacklog && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
 		f.setProblem(replaying, fmt.Errorf(
 			"a new copy is out of date already, so the source may keep less history than a copy takes: %w",
 			cause,
@@ -37,32 +43,41 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	}
 
 	var err error
-	if replays {
+	if longBacklog {
 		err = f.replayBacklog(ctx)
 	} else {
 		err = f.copySnapshot(ctx, cause)
 	}
 
-	switch fetched, unrecorded := f.copying.bytes.Swap(0), leaderStateOf(f.link()).Restored == ""; {
-	case ctx.Err() != nil, err != nil && (fetched == 0 || unrecorded && problemFromError(err).Kind == Restored):
+	fetched := f.copying.bytes.Swap(0)
+	unrecorded := leaderStateOf(f.link()).Restored == ""
+	switch {
+	case ctx.Err() != nil:
 		return err
-	case replays && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
+	case err != nil && fetched == 0:
+		return err
+	case err != nil && unrecorded && problemFromError(err).Kind == Restored:
+		return err
+	case longBacklog && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
 		f.recopy = 0
 		return err
 	}
 
+	// Report the outcome, and back off.
 	f.setProblem(copyingSnapshot, quotaProblem(err))
 	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
 	if err == nil {
 		f.recopy = maxRecopy // the runner is about to end with its group
 	}
 
-	for end := time.Now().Add(f.recopy); time.Now().Before(end) && syncutil.Sleep(ctx, idleProbeInterval) == nil; {
-		// An administrator who asks for another try clears the problem.
+	end := time.Now().Add(f.recopy)
+	for time.Now().Before(end) && syncutil.Sleep(ctx, idleProbeInterval) == nil {
+		// Stop waiting if the quota has changed, or if an administrator has asked for another try,
+		// which clears the problem.
 		if f.machine.Summary().Quota != quota || err != nil && f.problemSet.all()[copyingSnapshot].Kind == "" {
 			break
 		}
-		_, _ = f.probe(ctx, f.source) // for the report
+		_, _ = f.probe(ctx, f.source) // keeps the reported lag current
 	}
 	return nil
 }
@@ -75,9 +90,9 @@ func quotaProblem(err error) error {
 	return err
 }
 
-// copySnapshot replaces the keyspace by a new copy. If there is an old one to lose, the keys of the
-// new one must descend from it. They are read here and not at the source, where that would cost
-// several times as much as the snapshot.
+// copySnapshot replaces the keyspace by a new copy. If there is an old copy to lose (cause is not
+// nil), the keys of the new one must descend from it. That check reads the new copy, because
+// reading the keys at the source would cost several times as much as the snapshot.
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
@@ -114,8 +129,8 @@ func (r *runner) withSnapshot(ctx context.Context, use func(snapshot io.Reader, 
 	})
 }
 
-// withSnapshotOf waits for this node's turn, and calls use with a snapshot of the member that pin
-// returns, and with pin's revision.
+// withSnapshotOf waits for one of this node's snapshot slots. It then calls pin to choose a member,
+// and calls use with a snapshot of that member and the revision that pin returned.
 func (r *runner) withSnapshotOf(ctx context.Context, pin func(context.Context) (*source.Client, int64, error),
 	use func(snapshot io.Reader, revision int64) error,
 ) error {
@@ -137,17 +152,20 @@ func (r *runner) withSnapshotOf(ctx context.Context, pin func(context.Context) (
 	return use(progressReader{snapshot, r}, revision)
 }
 
-// discardReplaced keeps the replaced copies from piling up.
+// discardReplaced calls discardSurplus until it succeeds once, so that replaced copies do not
+// pile up.
 func (r *runner) discardReplaced(ctx context.Context) {
-	for again := true; again && syncutil.Sleep(ctx, discardInterval) == nil; {
-		again = r.discardSurplus(ctx) != nil
+	for syncutil.Sleep(ctx, discardInterval) == nil {
+		if r.discardSurplus(ctx) == nil {
+			return
+		}
 	}
 }
 
-// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest
-// and the newest. Those two stay until they expire, because the check of the keys (lineage.go) can
-// miss a restore of the source. It keeps a keyspace that a restore has replaced, which may have
-// writes of its own.
+// discardSurplus deletes older copies of this keyspace that a newer copy has replaced. It deletes
+// all empty ones. Of those with data it keeps the oldest and the newest until they expire, because
+// the check of the keys (lineage.go) can miss a restore of the source. It also keeps a keyspace
+// that a restore has replaced, which may have writes of its own.
 func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()
@@ -167,7 +185,8 @@ func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 			surplus = append(surplus, g.ID)
 		default:
 			withData = append(withData, g.ID)
-			// a crash came in between, and only a retired keyspace expires
+			// A replaced copy expires only once it is retired. A crash may have prevented
+			// that step.
 			if !r.m.node.Retired(ctx, g.ID) {
 				_, err := r.m.host.Group(g.ID).Propose(ctx, mvccwire.Retire(true))
 				failed = errors.Join(failed, err)
@@ -175,7 +194,7 @@ func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 		}
 	}
 
-	if len(withData) > 2 { // ids rise
+	if len(withData) > 2 { // group ids rise, so the oldest comes first
 		surplus = append(surplus, withData[1:len(withData)-1]...)
 	}
 	for _, id := range surplus {

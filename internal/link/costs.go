@@ -7,8 +7,8 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// checkLoad says what the link costs its source for as long as it follows. None of that can be
-// avoided, so it prevents no switch.
+// checkLoad is the check "load" before a switch. It tells the operator what following costs the
+// source. That load is unavoidable, so the check never fails.
 func (r *runner) checkLoad(ctx context.Context) Check {
 	if leaderStateOf(r.link()).Flotilla {
 		return passed("following costs the source a watch, a few reads, and a snapshot for each change of users")

@@ -13,20 +13,23 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// coverage says how many of the source's voting members the link's URLs lead to. Nodes dial no
-// other address, so the members that are left out may live and take writes while every URL is dead.
-// The zero value stands for a source whose members are not known.
+// coverage says how many of the source's voting members the link's URLs lead to. It matters when
+// the source seems lost: nodes dial no other address, so members without a URL may be running and
+// taking writes while every URL is dead. The zero value stands for a source whose members are
+// not known.
 //
-// A member counts as named once it has served a read at one of the URLs. What it advertises proves
-// nothing, since that may be an address that no node can reach.
+// A member counts as named once it has served a read at one of the URLs. The address that it
+// advertises proves nothing, since no node may be able to reach it.
 type coverage struct {
 	// MemberIDs and URLs are digests of the members' ids and of the endpoints for which Named was
 	// counted.
 	MemberIDs, URLs uint64
-	Members, Named  int
+	// Members is the number of voting members, and Named the number that the URLs lead to.
+	Members, Named int
 }
 
-// coverageOf counts the members that have answered at endpoints, and returns the others.
+// coverageOf returns the coverage of members by endpoints, and the members that are not named.
+// answered has the ids of the members that have served a read.
 func coverageOf(
 	members []source.Member,
 	endpoints []string,
@@ -42,7 +45,12 @@ func coverageOf(
 			unnamed = append(unnamed, m)
 		}
 	}
-	return coverage{digest(ids), digestOfURLs(endpoints), len(members), len(members) - len(unnamed)}, unnamed
+	return coverage{
+		MemberIDs: digest(ids),
+		URLs:      digestOfURLs(endpoints),
+		Members:   len(members),
+		Named:     len(members) - len(unnamed),
+	}, unnamed
 }
 
 func digestOfURLs(endpoints []string) uint64 {
@@ -55,8 +63,8 @@ func digest(b []byte) uint64 {
 	return h.Sum64()
 }
 
-// after returns c with what an earlier count has found, because a member stays named while it
-// is down.
+// after merges an earlier count for the same members and URLs into c, because a member stays named
+// while it is down.
 func (c coverage) after(earlier coverage) coverage {
 	if c.MemberIDs == earlier.MemberIDs && c.URLs == earlier.URLs {
 		c.Named = max(c.Named, earlier.Named)
@@ -64,8 +72,8 @@ func (c coverage) after(earlier coverage) coverage {
 	return c
 }
 
-// at returns c for the present endpoints. If they were changed while the source was down, each is
-// believed to name a member.
+// at returns c adjusted to the link's present endpoints. If those were changed while the source was
+// down, they cannot be verified, and each is assumed to lead to one member.
 func (c coverage) at(endpoints []string) coverage {
 	if c.URLs != digestOfURLs(endpoints) {
 		c.Named = min(len(endpoints), c.Members)
@@ -73,6 +81,7 @@ func (c coverage) at(endpoints []string) coverage {
 	return c
 }
 
+// complete reports whether the URLs lead to all members, or to enough of a large source.
 func (c coverage) complete() bool { return c.Named >= min(c.Members, enoughMembers) }
 
 // meetsEveryQuorum reports whether the source cannot take writes without one of the named members.
@@ -82,7 +91,8 @@ func (c coverage) String() string {
 	return fmt.Sprintf("the URLs lead to only %d of the source's %d voting members", c.Named, c.Members)
 }
 
-// answered adds the members that have served a voter, now or earlier, to a set.
+// answered adds to set the ids of the members that have served a voter, now or earlier, and
+// returns set.
 func (s surveyResult) answered(set map[uint64]bool) map[uint64]bool {
 	for _, v := range s.views {
 		for _, a := range v.Answers {
@@ -92,7 +102,8 @@ func (s surveyResult) answered(set map[uint64]bool) map[uint64]bool {
 	return set
 }
 
-// remembered returns the coverage as far as the voters remember the source.
+// remembered computes the coverage from the longest list of the source's members that any voter
+// remembers.
 func (s surveyResult) remembered() coverage {
 	var longest []source.Member
 	for _, v := range s.views {
@@ -104,8 +115,9 @@ func (s surveyResult) remembered() coverage {
 	return c
 }
 
-// knownCoverage is the coverage of a source that cannot be asked for its members. The voters'
-// memory stands in for the link until the upgrade is finalized.
+// knownCoverage returns the coverage of a source that cannot be asked for its members. It prefers
+// the coverage stored in the link. Until the upgrade is finalized none is stored, and the voters'
+// memory is used.
 func (r *runner) knownCoverage(s surveyResult) coverage {
 	if stored := leaderStateOf(r.link()).Coverage; stored.Members > 0 {
 		return stored.at(s.endpoints)
@@ -115,28 +127,26 @@ func (r *runner) knownCoverage(s surveyResult) coverage {
 
 func (m *Manager) storesCoverage() bool { return m.host.View().Level() >= level.Version05 }
 
-// firstCoverage returns what a new link stores, in case its source is lost before the first survey.
+// firstCoverage probes the source from this node, and returns the coverage that a new link stores.
+// The link needs it if its source is lost before the first survey.
 func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterID uint64) coverage {
 	q := operatorQuestion
 	q.Timeout = probeTimeout
-	view, err := m.prober.Probe(
-		ctx,
-		source.Config{
-			Endpoints:   s.Endpoints,
-			Credentials: s.Credentials,
-			ClusterID:   clusterID,
-			Dial:        m.dial,
-		},
-		q,
-	)
+	cfg := source.Config{
+		Endpoints:   s.Endpoints,
+		Credentials: s.Credentials,
+		ClusterID:   clusterID,
+		Dial:        m.dial,
+	}
+	view, err := m.prober.Probe(ctx, cfg, q)
 	if err != nil || !m.storesCoverage() {
 		return coverage{}
 	}
 	return surveyResult{endpoints: s.Endpoints, views: []voterView{{View: view}}}.remembered()
 }
 
-// storeCoverage leaves c for later leaders. If that fails, the next survey tries again. It waits
-// for a copy under way, which any change of the link's settings would discard.
+// storeCoverage stores c in the link for later leaders. If that fails, the next survey tries again.
+// It does nothing during a copy, because any change of the link's settings would discard the copy.
 func (r *runner) storeCoverage(ctx context.Context, c coverage) {
 	l := r.link()
 	if c == leaderStateOf(l).Coverage ||

@@ -12,15 +12,19 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// A source that its clients have left makes no more revisions, so its standby looks as if it had no
-// lag. This file looks for the signs of that: a fence that another keyspace has raised, a restore
-// that has retired the source, and members that disagree.
+// If the tenant's clients have moved from the source to another cluster, the source makes no more
+// revisions, and its standby seems to have no lag although it is out of date. This file looks for
+// three signs of such a move:
+//   - Another keyspace has fenced the source.
+//   - A restore has retired the source, and put a successor in its place.
+//   - The source's members disagree, so they are no longer one cluster.
 
-// Moved is the problem of a copy that has all of its source, while the tenant's clients may write
+// Moved means that the copy has everything from its source, but the tenant's clients may be writing
 // elsewhere.
 var Moved = Kind(findings.SourceMoved.Code)
 
 const (
+	// These name the two checks as activities of the runner, each of which can have a problem.
 	checkingStanding = "checking that the source takes writes"
 	checkingMembers  = "checking the source's other members"
 )
@@ -31,15 +35,16 @@ const retiredSource = "a restore has replaced the source, and the node that answ
 // the goroutine of runner.watchSource.
 type sourceWatch struct {
 	*runner
-	// These say when the source's standing was last checked, when its other members were, and when
-	// a successor may next be sought.
+	// standingChecked is when the source was last asked whether it is fenced or retired (its
+	// source.Standing), and membersChecked when its other members were last read. nextSearch is the
+	// earliest time for seekSuccessor to look again.
 	standingChecked, membersChecked, nextSearch time.Time
 	// searchDelay and copyDelay are the last backoffs after a search that has found nothing, and
 	// after a copy that has failed.
 	searchDelay, copyDelay time.Duration
 }
 
-// watchSource runs until the runner ends.
+// watchSource runs the checks of this file periodically, until the runner ends.
 func (r *runner) watchSource(ctx context.Context) {
 	w := sourceWatch{
 		runner:          r,
@@ -51,6 +56,8 @@ func (r *runner) watchSource(ctx context.Context) {
 	}
 }
 
+// step checks the source if the link follows it normally. If the link has a problem that a restore
+// of the source would explain, it looks for the source's successor.
 func (w *sourceWatch) step(ctx context.Context) {
 	switch l, s := w.link(), w.verified.Load(); {
 	case l.State == linkwire.Switched:
@@ -66,8 +73,7 @@ func (w *sourceWatch) step(ctx context.Context) {
 	}
 }
 
-// checkCurrent makes the checks that are due. One that gets no answer leaves its last result
-// standing.
+// checkCurrent runs the checks that are due. A check that gets no answer keeps its last result.
 func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	now := time.Now()
 	if now.Sub(w.standingChecked) > mirrorInterval-idleProbeInterval/2 {
@@ -92,8 +98,9 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	}
 }
 
-// whyNoWrites returns why a source takes no writes, or "". An alarm may be the link's own if the
-// link had its attempt before the source was asked, or has it afterwards.
+// whyNoWrites returns why a source takes no writes, or "". before and after are the link as it was
+// before and after the source was asked. The alarms of the attempts in either are the link's own,
+// and do not count.
 func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	if s.Retired {
 		return retiredSource
@@ -108,8 +115,9 @@ func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	return ""
 }
 
-// whyMembersDiffer returns how one of the source's URLs leads to writes that the followed member
-// lacks, or "". Only a member that serves a linearizable read counts, since no other takes writes.
+// whyMembersDiffer describes how one of the source's URLs leads to writes that the followed member
+// lacks, or returns "". It considers only members that serve a linearizable read, since no others
+// take writes.
 func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Client) (string, error) {
 	var ahead *source.Client
 	var highest int64
@@ -127,7 +135,7 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 		}
 	}
 
-	// this read is the later one, so in one cluster its revision cannot be lower
+	// Read the followed member last. If all are one cluster, its revision cannot be lower then.
 	revision, err := followed.Revision(ctx)
 	if err == nil && revision < highest {
 		return fmt.Sprintf("the source has split: %v, which the keyspace follows, is at revision %d, and %v at %d",
@@ -136,8 +144,8 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 	return "", err
 }
 
-// recordMoved records the result of a check. reason is empty if it has passed. Otherwise the lag
-// counts from the check before.
+// recordMoved records the result of the check named work. reason is empty if the check has passed.
+// Otherwise the lag counts from lastChecked, the time of the previous check.
 func (w *sourceWatch) recordMoved(work, reason string, lastChecked time.Time) {
 	if reason != "" {
 		w.lag.doubt(lastChecked)
@@ -161,8 +169,8 @@ func (r *runner) movedProblem() error {
 	return nil
 }
 
-// checkSoleWriter fails if the tenant may take writes that the followed member lacks, and that a
-// switch would lose. The alarms have a check of their own.
+// checkSoleWriter fails if the tenant may be taking writes that the followed member lacks, which a
+// switch would lose. It ignores the source's alarms, which checkSourceAlarms covers.
 func (r *runner) checkSoleWriter(ctx context.Context) error {
 	if p := r.problemSet.all()[checkingMembers]; p.Kind != "" {
 		return &p

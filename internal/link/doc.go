@@ -11,6 +11,24 @@
 // or was replaced leaves a standby as it is. Only a keyspace that shows the source's tenant id
 // after a restore is copied again.
 //
+// # Words
+//
+//   - The source is the cluster that is followed, and a member is one of its nodes. The copy is the
+//     keyspace here.
+//   - A session is one watch at one member. It is verified once the member is known to continue
+//     the copy's history.
+//   - A switch makes the keyspace take over, and each try is an attempt. A promotion is a switch
+//     without the source.
+//   - The fence is etcd's alarm CORRUPT at the source, which makes it refuse writes.
+//   - In a survey, the leader asks all the keyspace's voters whether they reach the source.
+//
+// # The folder
+//
+//	source    the client that talks to a source
+//	standby   keeps a link for every keyspace of another cluster, as an operator has declared
+//	failover  switches all keyspaces of such a standby, from the client's side
+//	linkwire  the replicated record of a link, and its commands
+//
 // # Files
 //
 // The core:
@@ -66,7 +84,7 @@
 //
 // Forwarding:
 //
-//	forwarder.go       Forwarder: a request at the client's node, from the check of its rights to its acknowledgement
+//	forwarder.go       Forwarder: a request at the client's node, from its check to its answer
 //	forwardrequest.go  which requests go to the source, and their bytes
 //	forward.go         sending them, at the leader
 //	barrier.go         what a linearizable read waits for
@@ -78,7 +96,7 @@
 //	switch.go        Switch: its options and result, and what a caller learns if the leader fails
 //	switchchecks.go  the checks before the pause
 //	fencechecks.go   those that tell whether the source can be fenced, and at what price
-//	fitchecks.go     those that tell whether the source's clients fit the keyspace: limits, quota, API v2
+//	fitchecks.go     those that tell whether the source's clients fit: limits, quota, API v2
 //	costs.go         what the dry run says of the load on the source
 //	attempt.go       the steps of the pause, and the abort
 //	fence.go         watching the fence, and raising it again

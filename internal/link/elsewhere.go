@@ -11,12 +11,12 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// An operator does not choose the node that takes the command follow. If that node lacks the
-// credentials or stands behind a firewall, it passes the command to a node that reaches the source.
+// An operator does not choose which node receives `flotilla keyspace follow`. If that node lacks
+// the credentials or is behind a firewall, it passes the command to a node that reaches the source.
 
 var (
-	// identifyService fails unless the node could follow a source. followService has it carry out
-	// Follow, without passing that on.
+	// identifyService succeeds at a node that can reach and identify a source. followService has
+	// that node carry out Follow, without passing the command on again.
 	identifyService = peerrpc.NewService("link.identify", peerrpc.Record[linkwire.Source](&leaderCodec), peerrpc.Empty)
 	followService   = peerrpc.NewService(
 		"link.follow",
@@ -30,8 +30,9 @@ type followRequest struct {
 	Options Options
 }
 
-// findNodeFor returns another node that reaches a source, or 0. failure is what this node has got
-// there. It asks only active nodes, because a new keyspace has its first replica where it is made.
+// findNodeFor returns another node that reaches a source, or 0. failure is the error that this node
+// got from the source. It asks only active nodes, because a new keyspace has its first replica at
+// the node that creates it.
 func (m *Manager) findNodeFor(ctx context.Context, s linkwire.Source, failure error) flotilla.NodeID {
 	if kind := source.KindOf(failure); kind != source.Credentials && kind != source.Unreachable {
 		return 0

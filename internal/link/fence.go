@@ -15,7 +15,11 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The problems of a fence.
+// The fence is etcd's alarm CORRUPT at the source, which makes the source refuse writes. A switch
+// raises it, with the id of its attempt as the member id. This file keeps the fence up after the
+// switch, and reports a breach: a fence that was lifted, or a source that has changed despite it.
+//
+// These are the problems that a fence can have.
 var (
 	// Disarmed means that the fence was lifted after the switch, and either cannot be raised again
 	// or has just been.
@@ -44,18 +48,19 @@ const (
 	sourceTimeout = 6 * time.Second
 )
 
-// raisingAgain is the activity whose problem reports such a fence. It sorts after "fence", so a
-// fence that is down now comes first.
+// raisingAgain is the activity whose problem reports a fence that was lifted and raised again.
+// Problems are listed by the name of their activity, and this one sorts after "fence", so a fence
+// that is down now comes first.
 const raisingAgain = "raising the fence again"
 
-// watchFence keeps the source's alarms in line with the link. While the link has no attempt, it has
-// no timer and makes no call.
+// watchFence calls reconcileFence whenever the link changes, and every fenceInterval while the link
+// has an attempt, current or aborted. Without one, it has no timer and makes no call to the source.
 func (r *runner) watchFence(ctx context.Context) {
 	timer := time.NewTimer(fenceInterval)
 	defer timer.Stop()
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
-		_ = r.reconcileFence(ctx) // it has reported the problem
+		_ = r.reconcileFence(ctx) // reconcileFence has reported the problem
 		timer.Stop()
 		if l := r.link(); l.Attempt != 0 || len(l.Unlifted) > 0 {
 			timer.Reset(fenceInterval)
@@ -68,8 +73,9 @@ func (r *runner) watchFence(ctx context.Context) {
 	}
 }
 
-// reconcileFence waits for an attempt under way, and then does what the link's state calls for. It
-// reports and returns what is wrong.
+// reconcileFence waits for an attempt under way. Then it verifies the fence if the keyspace has
+// switched, and otherwise lifts the fences of aborted attempts. It reports any problem in the
+// status, and also returns it.
 func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	if err := r.fencing.Acquire(ctx, 1); err != nil {
 		return err
@@ -118,6 +124,7 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 
 	breach, err := r.findBreach(ctx, l)
 	if err != nil {
+		// The source cannot be checked, so report the breach that was recorded last, if any.
 		breach = Problem{Kind(l.Cause), l.Reason}
 	} else if string(breach.Kind) != l.Cause || breach.Detail != l.Reason {
 		_, err = r.change(ctx, linkwire.Change{
@@ -162,9 +169,12 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// mayFence returns nil if this keyspace is still the one that takes the writes. A deposed leader
-// must not fence a source that an operator has taken back into use after the link has ended. And if
-// a later switch has fenced this keyspace, the source may be its successor.
+// mayFence returns nil if this keyspace is still the one that takes the writes. That guards against
+// two mistakes:
+//   - A deposed leader fences a source that an operator has taken back into use after the link
+//     has ended.
+//   - A later switch has fenced this keyspace, and this keyspace fences the one that has
+//     taken over.
 func (r *runner) mayFence(ctx context.Context, l linkwire.Link) error {
 	switch now, _, err := r.m.node.ReadLink(ctx, r.id); {
 	case err != nil:
@@ -174,14 +184,15 @@ func (r *runner) mayFence(ctx context.Context, l linkwire.Link) error {
 	case r.machine.Head().Fenced():
 		return errors.New("the keyspace is fenced itself, and leaves the source as it is")
 	case l.Fenced && r.m.host.View().IsSuspended(r.id):
-		// the link of a declared standby runs on under a suspension
+		// The link of a declared standby keeps running while its keyspace is suspended.
 		return errors.New("the keyspace is suspended, and leaves the source as it is until it is resumed")
 	}
 	return nil
 }
 
-// renewAlarm restores the effect of an alarm that is listed and has none. etcd 3.4 and 3.5 act only
-// on the first alarm CORRUPT, so all must be lifted before it is raised again.
+// renewAlarm handles a source that lists the fence's alarm but still takes writes. etcd 3.4 and 3.5
+// act only on the first alarm CORRUPT, so all such alarms must be lifted before the fence is
+// raised again.
 func (r *runner) renewAlarm(ctx context.Context, member *source.Client, l linkwire.Link) error {
 	alarms, err := member.Alarms(ctx)
 	if err != nil {
@@ -212,9 +223,9 @@ func (r *runner) renewAlarm(ctx context.Context, member *source.Client, l linkwi
 	return errors.New("it takes writes despite the alarm CORRUPT")
 }
 
-// fenceHolds reports whether the source refuses writes. Each member of etcd is tried. A keyspace
-// lists its alarms from the very state by which it refuses a write, on all replicas alike. So there
-// the list is as good as a try, and costs no entry in its log.
+// fenceHolds reports whether the source refuses writes. With etcd, it tries a write at each member.
+// With a flotilla source, it only lists the alarms, which costs no log entry and is just as good:
+// every replica there lists its alarms from the same state by which it refuses a write.
 func (r *runner) fenceHolds(ctx context.Context, l linkwire.Link, grace time.Duration) (bool, error) {
 	if !leaderStateOf(l).Flotilla {
 		return r.source.RefusesWrites(ctx, grace)
@@ -223,8 +234,9 @@ func (r *runner) fenceHolds(ctx context.Context, l linkwire.Link, grace time.Dur
 	return hasFence(alarms, l.Attempt), err
 }
 
-// findBreach raises the fence again if it was lifted. It returns the zero Problem if the source is
-// then fenced and unchanged.
+// findBreach checks that the source is still fenced, and that its keys and users have not changed
+// since the switch. It raises the fence again if it was lifted. It returns the zero Problem if the
+// source is then fenced and unchanged.
 func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, error) {
 	holds, err := r.fenceHolds(ctx, l, watchGrace)
 	if err != nil {
@@ -232,7 +244,8 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	}
 
 	revision, err := r.source.Revision(ctx)
-	// a source that has become a follower takes no writes, and needs no fence
+	// Unsupported means that the source has become a follower. It takes no writes, and needs
+	// no fence.
 	if !holds && source.KindOf(err) != source.Unsupported {
 		if err := r.raiseFence(ctx, l); err != nil {
 			detail := fmt.Sprintf("the fence was lifted, so both sides take writes (split brain), and it cannot be raised again: %.200v",
@@ -265,15 +278,16 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	}
 
 	auth, err := r.source.Auth(ctx)
-	// etcd begins at 1, and a keyspace at 0
+	// etcd's Auth revision begins at 1, and a keyspace's at 0.
 	if err == nil && auth.Known && auth.Revision > max(l.AuthRevision, 1) {
 		return Problem{Written, "users or roles were changed at the source, and the keyspace lacks those changes"}, nil
 	}
 	return Problem{}, err
 }
 
-// reportRaisedAgain keeps a fence that was lifted in the status for a while, because whatever has
-// lifted it will do so again, also after the link has ended. The caller holds r.fencing.
+// reportRaisedAgain keeps a fence that was lifted and raised again in the status for a while.
+// Whatever has lifted it will do so again, also after the link has ended, when nothing raises it.
+// The caller holds r.fencing.
 func (r *runner) reportRaisedAgain() {
 	var problem error
 	if time.Since(r.raisedAgain) < raisedAgainFor {
@@ -289,6 +303,7 @@ func (r *runner) reportRaisedAgain() {
 	r.setProblem(raisingAgain, problem)
 }
 
+// hasFence reports whether alarms include the fence of an attempt.
 func hasFence(alarms []*pb.AlarmMember, attempt uint64) bool {
 	return slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool {
 		return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == attempt

@@ -10,9 +10,10 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// firstSoundFence is the minor version from which etcd keeps its alarms apart. An earlier one
-// replaces its whole chain of checks at each change of an alarm: with the refusal of that alarm
-// alone, or with none. That drops the check of permissions too.
+// firstSoundFence is the minor version from which etcd handles each alarm independently. In 3.4 and
+// 3.5, each change of an alarm replaces etcd's whole chain of request checks: by the refusal of
+// that one alarm, or by nothing. So the end of NOSPACE also lifts the fence (the alarm CORRUPT),
+// and raising the fence drops the check of permissions.
 const firstSoundFence = 6
 
 // hasOldEtcd reports whether any member of the source is etcd 3.4 or 3.5.
@@ -51,8 +52,9 @@ func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
 	return passed("the source has no alarm")
 }
 
-// checkFence tries the calls that raise and verify the fence. That also connects to every member,
-// for which the pause has no time.
+// checkFence checks before a switch that the source can be fenced, by trying the calls that raise
+// and verify the fence. That also connects to every member in advance, which would take too long
+// during the switch.
 func (p *preflight) checkFence(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()

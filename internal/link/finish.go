@@ -23,13 +23,15 @@ var (
 	settleService = newLeaderService[struct{}, struct{}]("link.settle")
 )
 
-// Finish ends the link of a switched keyspace, and returns sentences for the operator. The source
-// keeps its alarm.
+// Finish ends the link of a switched keyspace, and returns notes for the operator. The source keeps
+// the alarm that fences it, but nothing watches that alarm afterwards.
 func (m *Manager) Finish(ctx context.Context, id flotilla.GroupID, o FinishOptions) (notes []string, err error) {
 	reply, err := finishService.call(ctx, m, id, o)
 	return reply.Notes, err
 }
 
+// serveFinish checks the fence one last time, and commits the end of the link. If the fence has not
+// held, it refuses unless o.Force is set.
 func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finishReply, _ error) {
 	l, _, err := r.m.node.ReadLink(ctx, r.id)
 	if r.ctx.Err() != nil {
@@ -69,19 +71,20 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		return reply, conflictf("%s; to end the link all the same, use --force", breach.Detail)
 	}
 
-	// The end of the link ends the runner, and ctx with it, perhaps before the answer is here.
+	// Ending the link ends the runner, which cancels ctx, perhaps before the commit is answered.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)
 	defer cancel()
 	_, err = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: l.Attempt})
 	return reply, err
 }
 
-// Settle is called before a keyspace is deleted, suspended or replaced, after which no leader would
-// lift a fence. It waits for an attempt under way, and lifts the alarms of aborted ones. An error
-// means that the source may stay fenced.
+// Settle makes sure that no aborted switch has left the source fenced. It is called before a
+// keyspace is deleted, suspended or replaced, after which no leader would lift a fence. It waits
+// for an attempt under way, and lifts the alarms of aborted ones. An error means that the source
+// may stay fenced.
 //
-// A keyspace without a quorum must remain deletable. So if nothing shows an attempt, Settle
-// returns nil.
+// A keyspace without a quorum must remain deletable. So Settle returns nil unless the link, as far
+// as it can be read, shows an attempt.
 func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 	l, here := m.node.LocalLink(id)
 	if !here || l.Follows() {

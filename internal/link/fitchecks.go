@@ -16,16 +16,18 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// These checks name what works at the source and would not work at the keyspace. They only warn,
-// because just the operator knows whether a client relies on it.
+// The checks in this file run before a switch, and after a first copy. They look for things that
+// work at the source and would not work at the keyspace: larger requests, a larger quota, and
+// etcd's API v2. They only warn, because only the operator knows whether a client relies on these.
 
 // adviceTimeout bounds those checks after a first copy. It allows for reading a few gigabytes here.
 const adviceTimeout = time.Minute
 
 var adviceService = newLeaderService[peerrpc.None, []string]("link.advice")
 
-// advise returns what a switch would find that is better known from the start: a standby is
-// promoted without these checks. A failure is no reason to fail the copy.
+// advise runs the checks of this file after a first copy, and returns their warnings. The operator
+// should hear them this early, because a promotion skips the checks. advise ignores errors, which
+// are no reason to fail the copy.
 func (m *Manager) advise(ctx context.Context, id flotilla.GroupID) []string {
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
@@ -37,7 +39,8 @@ func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []strin
 	p := preflight{runner: r}
 	p.oldEtcd, _ = r.hasOldEtcd(ctx) // if the source does not answer, the checks say so
 	checks := []Check{p.checkLimits(ctx), p.checkQuota(ctx), p.checkV2(ctx)}
-	// at etcd, the role root that has taken the snapshot can fence
+	// Only a flotilla source needs this check. At etcd, taking the snapshot has already needed the
+	// role root, which can fence.
 	if leaderStateOf(r.link()).Flotilla {
 		checks = append(checks, r.checkMayFence(ctx))
 	}
@@ -52,8 +55,8 @@ func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []strin
 	return notes, nil
 }
 
-// checkLimits reads the copy only if the source allows more than the nodes do, to tell whether its
-// clients have made use of that.
+// checkLimits compares the source's limits on requests with those of this cluster's nodes. If the
+// source allows more, it also reads the copy, to tell whether clients have made use of that.
 func (p *preflight) checkLimits(ctx context.Context) Check {
 	ours, err := p.m.node.LowestRequestLimits(ctx)
 	if err != nil {
@@ -80,7 +83,7 @@ func (p *preflight) checkLimits(ctx context.Context) Check {
 	if found == nil {
 		return passed("the source takes no larger requests or transactions than this cluster")
 	}
-	if !p.rehearsed { // else the dry run has told
+	if !p.rehearsed { // after a rehearsal, its dry run has reported this already
 		found = append(found, p.describeUse(ctx, ours))
 	}
 	return warned("%s", strings.Join(found, "; "))
@@ -99,8 +102,8 @@ func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits
 		largest.PairBytes, largest.RevisionPuts, largest.RevisionBytes)
 }
 
-// sourceLimits returns the largest request of the source, and the operations of its largest
-// transaction if those exceed floor.
+// sourceLimits returns the source's limit on the bytes of a request, and its limit on the
+// operations of a transaction if that exceeds floor.
 func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()

@@ -22,7 +22,8 @@ const (
 // errNeedsSnapshot says that only a snapshot can bring the copy up to date.
 var errNeedsSnapshot = errors.New("the source has compacted revisions that the copy lacks")
 
-// wantsCopy reports whether the keyspace has nothing that a snapshot must not replace.
+// wantsCopy reports whether a snapshot should replace the keyspace: it awaits its first copy, or it
+// has diverged and an administrator has asked for a new one.
 func (r *runner) wantsCopy(l linkwire.Link) bool {
 	return l.State == linkwire.Copying || l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id
 }
@@ -31,7 +32,7 @@ func (r *runner) wantsCopy(l linkwire.Link) bool {
 // runner.follow.
 type follower struct {
 	*runner
-	// reconnect and recopy are the last backoffs after a failure.
+	// reconnect and recopy are the last backoffs after a failed connection and after a failed copy.
 	reconnect, recopy time.Duration
 	// timeout is how long the next watch may be silent.
 	timeout time.Duration
@@ -42,15 +43,16 @@ func (r *runner) follow(ctx context.Context) {
 	active := func(l linkwire.Link) bool { return l.Replays() || r.wantsCopy(l) }
 	for r.awaitLink(ctx, active) {
 		f := follower{runner: r, timeout: watchIdleTimeout}
-		r.while(ctx, active, f.step)
+		r.repeatWhile(ctx, active, f.step)
 		for _, work := range []string{connecting, replaying, copyingSnapshot} {
 			r.setProblem(work, nil)
 		}
 	}
 }
 
-// while repeats step, and cancels it as soon as the link no longer meets a condition.
-func (r *runner) while(ctx context.Context, met func(linkwire.Link) bool, step func(context.Context)) {
+// repeatWhile calls step again and again, and cancels it as soon as the link no longer meets a
+// condition.
+func (r *runner) repeatWhile(ctx context.Context, met func(linkwire.Link) bool, step func(context.Context)) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -65,7 +67,8 @@ func (r *runner) while(ctx context.Context, met func(linkwire.Link) bool, step f
 	}
 }
 
-// step makes one connection or one copy, and then waits until another is worth trying.
+// step follows the source through one session until that fails, and takes a snapshot if one is
+// needed. Then it reports the error, and waits until another try is worthwhile.
 func (f *follower) step(ctx context.Context) {
 	began := time.Now()
 	var err error
@@ -89,7 +92,7 @@ func (f *follower) step(ctx context.Context) {
 	f.reconnect = min(max(2*f.reconnect, minReconnect), maxReconnect)
 	switch problem := problemFromError(err); {
 	case source.KindOf(err) == source.Compacted:
-		// the next session finds out whether the copy needs a snapshot
+		// This is no problem yet. The next session finds out whether the copy needs a snapshot.
 	case errors.Is(err, errSilentWatch):
 		f.setProblem(replaying, err)
 		f.timeout = min(2*f.timeout, maxWatchIdleTimeout)
@@ -113,8 +116,8 @@ func (f *follower) step(ctx context.Context) {
 // limit. It keeps no watch open, because one that is not read burdens the source.
 func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
 	before := r.machine.Summary()
-	for end := time.Now().Add(limit); time.Now().Before(end) &&
-		syncutil.Sleep(ctx, untilNext(idleProbeInterval)) == nil; {
+	end := time.Now().Add(limit)
+	for time.Now().Before(end) && syncutil.Sleep(ctx, untilNext(idleProbeInterval)) == nil {
 		if now := r.machine.Summary(); now.Quota != before.Quota || now.Size < before.Size || !now.NoSpace {
 			return
 		}

@@ -18,8 +18,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file is the leader's part of forwarding. All requests pass the leader, so that it can
-// distinguish them from the source's own writers.
+// A following keyspace can forward its clients' writes to the source. This file is the leader's
+// part of that, and forwarder.go is the part at the client's node. All requests go through the
+// leader, so that it can tell them from those of clients that write to the source directly
+// (writers.go).
 
 const (
 	// writeTimeout bounds the wait for the source's answer to a write. It is etcd's own timeout.
@@ -27,7 +29,8 @@ const (
 	// drainTimeout is how long a runner that ends waits for such answers, so that a transfer of the
 	// leadership fails no write.
 	drainTimeout = time.Second
-	// forwardMemory is counted for a request at the leader, besides two copies of its bytes.
+	// forwardMemory is the memory that a request is charged at the leader, besides two copies of
+	// its bytes.
 	forwardMemory = 16 << 10
 )
 
@@ -35,12 +38,13 @@ var (
 	// forwardService sends a request to the source, at most once with effect. The calling node has
 	// checked the client's rights.
 	forwardService = newLeaderService[forwardRequest, forwardReply]("link.forward")
-	// largeRequestService answers a forwardRequest's Ticket with its message.
+	// largeRequestService lets the leader fetch a large request from the client's node, by its
+	// forwardRequest.Ticket.
 	largeRequestService = peerrpc.NewService("link.request", peerrpc.Record[uint64](new(record.Codec)), peerrpc.Bytes)
 )
 
-// forwardRequest has etcd's request of Size bytes in Message, or says at which Node it waits under
-// which Ticket.
+// forwardRequest carries an etcd request of Size bytes to the leader. A small request is in
+// Message. A large one stays at Node, where the leader fetches it with Ticket.
 type forwardRequest struct {
 	Op      mvccwire.Op
 	Size    int64
@@ -54,10 +58,10 @@ type forwardReply struct {
 	// The source has carried out the request. Response lacks its header, which had Revision.
 	Revision int64
 	Response []byte
-	// The source has rejected it with this gRPC status.
+	// The source has rejected the request with this gRPC status.
 	Code uint32
 	Text string
-	// It has had no effect, and may be sent again.
+	// The request has had no effect, and may be sent again.
 	Blocked blockedError
 }
 
@@ -72,6 +76,8 @@ func (m *Manager) serveForwarding() {
 	})
 }
 
+// serveForward sends one client request to the source. After a write, it waits briefly for the
+// write's revision to reach the copy.
 func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardReply, err error) {
 	op, known := forwardedOps[q.Op]
 	if !known {
@@ -107,8 +113,8 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 
 	memory.Count(int64(len(reply.Response)))
 	if op.changesKeys && reply.Revision > 0 {
-		// The wait only saves the calling node from polling, so the reply stands whatever becomes
-		// of it.
+		// This wait only saves the calling node from polling, so the reply stands even if it times
+		// out. A timeout makes awaitStream block later writes until the copy has caught up.
 		limited, cancel := context.WithTimeout(ctx, tryTimeout)
 		defer cancel()
 		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
@@ -131,7 +137,7 @@ func (r *runner) copyGrant(ctx context.Context, response []byte) {
 	_ = r.replayCommands(ctx, linkwire.Leases([]linkwire.Lease{granted}, nil)...)
 }
 
-// whyNotForward returns why this leader asks nothing of the source for clients, or "".
+// whyNotForward returns why this leader must not forward client requests now, or "".
 func (r *runner) whyNotForward() blockedError {
 	switch {
 	case Refusal(r.link()) != nil:
@@ -142,8 +148,8 @@ func (r *runner) whyNotForward() blockedError {
 	return ""
 }
 
-// awaitStream returns "" if revisions reach the copy. Otherwise a write would take effect, and
-// could not be acknowledged.
+// awaitStream returns "" if the source's revisions are reaching the copy, and otherwise the reason
+// to block a write. Such a write would take effect at the source, but could not be acknowledged.
 func (r *runner) awaitStream(ctx context.Context) blockedError {
 	ctx, cancel := context.WithTimeout(ctx, maxRetryDelay)
 	defer cancel()
@@ -156,23 +162,28 @@ func (r *runner) awaitStream(ctx context.Context) blockedError {
 	return ""
 }
 
-// sendWrite waits for the source's answer even if the client has left. Without it, the write would
-// be mistaken for one of a direct writer.
+// sendWrite sends a write to the source, and records its outcome in the writerLog. It waits for the
+// answer even if the client has left, because an unrecorded write would be mistaken for that of a
+// direct writer.
 func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply, error) {
-	defer r.writers.sending()()
+	recorded := r.writers.sending()
+	defer recorded()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()
-	defer context.AfterFunc(r.ctx, func() {
+	// If the runner ends, wait only drainTimeout longer.
+	stop := context.AfterFunc(r.ctx, func() {
 		_ = syncutil.Sleep(ctx, drainTimeout)
 		cancel()
-	})()
+	})
+	defer stop()
 
 	before := r.revision()
 	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
 	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
 	switch {
 	case result.Outcome == source.Unknown, made && result.Revision <= before:
-		// the latter: the source has just been restored
+		// A new revision that the copy has already passed means that the source has just been
+		// restored, so that outcome counts as unknown too.
 		r.writers.recordUnknown(time.Now())
 		return forwardReply{}, &flotilla.Error{
 			Code:   flotilla.CodeUnknownOutcome,
@@ -180,6 +191,7 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 			Detail: "the source has not answered",
 		}
 	case result.Outcome != source.Done:
+		// The request has had no effect, so there is nothing to record.
 	case q.Op == mvccwire.OpLeaseGrant:
 		r.writers.recordRenewal(
 			numberIn(result.Response, etcdfield.LeaseGrantResponseID),
@@ -238,7 +250,8 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 	return forwardReply{Blocked: r.blockedBy(result.Err)}
 }
 
-// blockedBy returns what a client gets for an error of the source or of the stream.
+// blockedBy translates an error of the source or of the watch into the reason that a client
+// is given.
 func (r *runner) blockedBy(err error) blockedError {
 	s := r.verified.Load()
 	switch kind := problemFromError(err).Kind; {

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// forwardBytes bounds the requests of one keyspace that a node has under way to the leader, and
-	// each counts as minForward or more. So a keyspace whose source hangs leaves most of the calls
-	// between two nodes to its neighbours.
+	// forwardBytes bounds the bytes of the requests that one node has in flight to one keyspace's
+	// leader. Each request counts as at least minForward. So a keyspace whose source hangs leaves
+	// most of the calls between two nodes free for other keyspaces.
 	forwardBytes = 512 << 10
 	minForward   = 2 << 10
 	// renewalBytes is the same bound for keep-alives.
@@ -82,8 +82,9 @@ func (e blockedError) GRPCStatus() *status.Status {
 type Forwarder struct {
 	m     *Manager
 	group *flotilla.Group
+	// calls bounds the bytes of the requests in flight to the leader.
 	calls *semaphore.Weighted
-	// renewals is what calls is for other requests, so that stalled writes let no lease expire.
+	// renewals is a separate bound for keep-alives, so that stalled writes let no lease expire.
 	renewals *semaphore.Weighted
 	barrier  *sharedBarrier
 }
@@ -100,10 +101,10 @@ func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
 	}
 }
 
-// Send has the source carry out a command or query whose op Forwards accepts, and returns the
-// answer in the machine's form. During a switch it blocks the request, until shortly before the
-// deadline that ctx must have. Errors are ErrSwitched, a mvccwire.Refusal, a *flotilla.Error or a
-// gRPC status.
+// Send forwards a command or query to the source, and returns the answer in the form that the
+// keyspace's machine would give. Forwards must accept the command's op, and ctx must have a
+// deadline. During a switch, Send holds the request back until shortly before that deadline. Errors
+// are ErrSwitched, a mvccwire.Refusal, a *flotilla.Error or a gRPC status.
 func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	q, err := readClientRequest(command)
 	if err != nil {
@@ -122,6 +123,7 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 		return nil, err
 	}
 
+	// rejection is nil if the source has carried out the request.
 	rejection := status.Error(codes.Code(reply.Code), reply.Text)
 	if q.op == mvccwire.OpCompact && (rejection == nil || errors.Is(rejection, rpctypes.ErrGRPCCompacted)) {
 		if retryUntilDone(ctx, func() error { return f.compactCopy(ctx, q) }) != nil {
@@ -138,13 +140,15 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	case q.repeatable:
 		return nil, err
 	}
-	// any other error would say that the write has had no effect
+	// The source has carried out the write. Any error but a timeout would tell the client that it
+	// had no effect.
 	return nil, rpctypes.ErrGRPCTimeout
 }
 
 // check returns nil if q may go to the source now.
 func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
-	// A compaction that overtook the stream would force a new copy.
+	// Two kinds of request wait for the copy to catch up. A compaction that overtook the copy would
+	// force a new snapshot. And a user's right to a lease depends on the lease's current keys.
 	if q.op == mvccwire.OpCompact || q.hasUser && q.namesLease {
 		if _, err := f.Barrier(ctx); err != nil {
 			return err
@@ -160,8 +164,8 @@ func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
 	return Refusal(l)
 }
 
-// Refusal returns nil if a keyspace with the link l forwards requests, ErrSwitched if it serves
-// them itself, and else their refusal.
+// Refusal returns nil if a keyspace with the link l forwards requests, and ErrSwitched if it serves
+// them itself. Otherwise it returns the error with which the keyspace refuses them.
 func Refusal(l linkwire.Link) error {
 	switch {
 	case !l.Follows():
@@ -223,13 +227,10 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 // compactCopy compacts the copy as q has compacted the source, so that no read gets a revision
 // which the client knows to be gone.
 func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
-	_, err := f.m.node.Replay(
-		ctx,
-		f.group.ID(),
-		0,
-		linkwire.Compact(numberIn(q.message, etcdfield.CompactionRequestRevision)),
-	)
-	// switched meanwhile; if the machine refuses, it has compacted that far
+	revision := numberIn(q.message, etcdfield.CompactionRequestRevision)
+	_, err := f.m.node.Replay(ctx, f.group.ID(), 0, linkwire.Compact(revision))
+	// If the keyspace has switched meanwhile, propose the client's own command. If the machine
+	// refuses that, it is already compacted that far.
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		_, err = f.m.node.Propose(ctx, f.group, q.command)
 	} else if errors.Is(err, mvccwire.ErrFutureRevision) {
@@ -238,13 +239,14 @@ func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
 	return withoutEffect(err)
 }
 
-// confirm returns nil if the client may have the source's reply to q.
+// confirm is the second linearizable read. It returns nil if the keyspace has the effect of q, so
+// that the client may be given the source's reply.
 func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forwardReply) error {
 	l, revision, err := f.readLink(ctx, linkwire.InfoQuery())
 	if err != nil {
 		return err
 	}
-	if !q.changesKeys { // the copy may lack the source's revision, and leases must not wait for it
+	if !q.changesKeys { // answer with the copy's revision: leases must not wait for the source's
 		reply.Revision = revision
 	}
 
@@ -258,14 +260,15 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	case l.State == linkwire.Switched && q.changesKeys && reply.Revision <= l.Final:
 		return nil
 	case l.State == linkwire.Switched && !q.changesKeys && !l.Promoted:
-		// it came before the fence, after which the leases were copied
+		// The source took the lease request before the fence, and the switch copied the leases
+		// after the fence.
 		return nil
 	}
 	return rpctypes.ErrGRPCTimeout
 }
 
-// withoutEffect returns the error of something that can safely be repeated, which therefore has no
-// unknown outcome.
+// withoutEffect turns an unknown outcome into CodeNotApplied. It is for operations that can safely
+// be repeated.
 func withoutEffect(err error) error {
 	if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: err.Error()}
@@ -293,8 +296,9 @@ func isBlocked(err error) bool {
 	return blocked
 }
 
-// repeatWhile gives up shortly before the deadline of ctx, because a refusal after that is an
-// unknown outcome to the client.
+// repeatWhile calls try until it returns an error that is not retryable, or nil. It gives up when
+// nine tenths of the time to the deadline of ctx have passed, because a client that has timed out
+// cannot know that its request was refused.
 func repeatWhile(ctx context.Context, retryable func(error) bool, try func() error) error {
 	began := time.Now()
 	deadline, _ := ctx.Deadline()

@@ -23,8 +23,8 @@ type forwardedOp struct {
 	namesLease bool
 }
 
-// forwardedOps has all that goes to the source. Alarms and users are missing on purpose: no client
-// may lift the fence.
+// forwardedOps lists the operations that are forwarded to the source. Alarms and users are missing
+// on purpose: no client may lift the fence, which is an alarm.
 var forwardedOps = map[mvccwire.Op]forwardedOp{
 	mvccwire.OpPut: {
 		method:      pb.KV_Put_FullMethodName,
@@ -132,8 +132,8 @@ func numberIn(message []byte, field int) (value int64) {
 	return value
 }
 
-// madeRevision reports whether a response shows a put or a deleted key. Otherwise its header names
-// somebody else's revision.
+// madeRevision reports whether a request has created a revision, which it has if its response shows
+// a put or a deleted key. Otherwise the revision in the response's header belongs to another write.
 func madeRevision(op mvccwire.Op, response []byte) bool {
 	switch op {
 	case mvccwire.OpPut:
@@ -153,8 +153,8 @@ func madeRevision(op mvccwire.Op, response []byte) bool {
 	return false
 }
 
-// opOfResponse has the fields of etcd's ResponseOp that can show a change. They have the numbers of
-// their requests.
+// opOfResponse maps the fields of etcd's ResponseOp that can show a change to their operations.
+// These fields have the same numbers as those of RequestOp.
 var opOfResponse = map[int]mvccwire.Op{
 	etcdfield.RequestOpRequestPut:         mvccwire.OpPut,
 	etcdfield.RequestOpRequestDeleteRange: mvccwire.OpDeleteRange,

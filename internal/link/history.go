@@ -17,16 +17,18 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// An etcd that was restored from a snapshot can have its old cluster id, and may have passed the
-// copy's revision by the time that it is reached again. Then only its contents show it. If both
-// sides still have the copy's last revisions, those must be equal (checkOverlap). Otherwise the
-// source's keys must be able to descend from those of the copy (checkLineage).
+// This file checks that the source continues the history of the copy, and has not been restored
+// from a backup. Ids and revisions do not prove that: a restored etcd can have its old cluster id,
+// and may have passed the copy's revision by the time that it is reached again. So the contents are
+// compared:
+//   - If both sides still have the copy's last revisions, those must be equal (checkOverlap).
+//   - Otherwise the source's keys must be able to descend from those of the copy (checkLineage).
 //
-// The reasons name revisions and no keys, because status is shown to people who may not read the
+// The errors name revisions and no keys, because status is shown to people who may not read the
 // keyspace.
 
-// checkNotBehind compares a linearizable revision of the source with one that the copy had before
-// that read.
+// checkNotBehind fails if the source has gone back. revision is from a linearizable read of the
+// source, and applied is a revision that the copy had before that read.
 func checkNotBehind(revision, applied int64) error {
 	if revision < applied {
 		return restoredf("it went back to revision %d, and the copy has %d", revision, applied)
@@ -34,8 +36,9 @@ func checkNotBehind(revision, applied int64) error {
 	return nil
 }
 
-// lastEvents returns some whole revisions of the copy that end with last, and that no compaction
-// has touched on either side.
+// lastEvents returns the events of the copy's last few revisions, up to last. It returns only whole
+// revisions that neither side has compacted, and takes fewer if they exceed overlapBytes. compacted
+// is the source's compact revision.
 func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 	oldest := max(compacted, r.machine.Summary().Compacted) + 1
 	for span := int64(overlapRevisions); span > 0 && oldest <= last; span /= 4 {
@@ -51,8 +54,8 @@ func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 	return nil, nil
 }
 
-// checkOverlap reads from watch the events that the copy knows, and returns those that came with
-// the last of them.
+// checkOverlap checks that watch begins by repeating known, the copy's last events. It returns the
+// new events that came in the same response as the last known one.
 func (s *session) checkOverlap(
 	ctx context.Context,
 	watch *source.Watch,
@@ -88,9 +91,9 @@ func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), keyValueOf(theirs.Kv).Append(nil))
 }
 
-// checkLastPut looks at the source for the newest put among known. That takes one read, so a source
-// that was found restored can be asked again and again, whereas each watch would make it read its
-// whole backlog.
+// checkLastPut checks that the source has the newest put among known. It is a cheap test for a
+// source that was found restored, and is checked again and again: it takes one read, whereas each
+// watch would make the source read its whole backlog.
 func (s *session) checkLastPut(ctx context.Context, known []mvcc.Event) error {
 	for _, ours := range slices.Backward(known) {
 		if ours.Deleted {
@@ -105,7 +108,8 @@ func (s *session) checkLastPut(ctx context.Context, known []mvcc.Event) error {
 			return err
 		}
 
-		// its revision may have changed the key again
+		// Compare with a read of the copy and not with the event, because the same revision may
+		// have changed the key again.
 		mine, err := s.r.rangeOfCopy(ctx, &pb.RangeRequest{Key: ours.Key, Revision: ours.Revision})
 		if err == nil && firstDifference(mine.Kvs, theirs.Kvs) != nil {
 			return errOtherRevision(ours.Revision)
@@ -143,7 +147,8 @@ func keysOfGroup(g *flotilla.Group) keyReader {
 	}
 }
 
-// readKeys is a keyReader that gives the member as much rest as work.
+// readKeys is the keyReader of the session's member. After a full page it pauses about as long as
+// the read took, to limit the load on the member.
 func (s *session) readKeys(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 	asked := time.Now()
 	response, err := s.member.Range(ctx, request)
@@ -157,17 +162,18 @@ func (s *session) readKeys(ctx context.Context, request *pb.RangeRequest) (*pb.R
 	return response, err
 }
 
-// checkLineage reads the keys of both sides without their values. revision and compacted are the
-// source's. This is weaker evidence than an overlap, so it never clears a source that was found
-// restored.
+// checkLineage checks that the source's keys can descend from the copy's, by the rules of type
+// lineage. It reads the keys of both sides in pages, without their values. revision and compacted
+// are the source's. This is weaker evidence than an overlap, so it never clears a source that was
+// found restored.
 func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, compacted int64) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
-	l := lineage{copied: r.revision(), compacted: compacted}
-	var at int64 // the latest, which no compaction can take away during the check
-	if compacted <= l.copied && revision >= l.copied {
-		at, l.exact = l.copied, true
+	descent := lineage{copied: r.revision(), compacted: compacted}
+	var readAt int64 // 0 reads the latest revision, which no compaction can remove during the check
+	if compacted <= descent.copied && revision >= descent.copied {
+		readAt, descent.exact = descent.copied, true
 	}
 
 	for from, more := []byte{0}, true; more; {
@@ -176,7 +182,7 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 			RangeEnd: []byte{0},
 			Limit:    lineagePage,
 			KeysOnly: true,
-			Revision: l.copied,
+			Revision: descent.copied,
 		})
 		if err != nil {
 			return err
@@ -194,25 +200,26 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 			Limit:        4 * lineagePage,
 			KeysOnly:     true,
 			Serializable: true,
-			Revision:     at,
+			Revision:     readAt,
 		}
-		if err := r.checkPage(ctx, read, &l, ours.Kvs, page); err != nil {
+		if err := r.checkPage(ctx, read, &descent, ours.Kvs, page); err != nil {
 			return err
 		}
 		from = end
 	}
 
-	if err := l.result(); err != nil || l.newest == nil {
+	if err := descent.result(); err != nil || descent.newest == nil {
 		return err
 	}
-	return r.checkValue(ctx, read, l.newest)
+	return r.checkValue(ctx, read, descent.newest)
 }
 
-// checkPage shows l the keys of both sides in one range.
+// checkPage passes the keys of one range to the lineage: first each key of the source, then each
+// key that only the copy has. ours has the copy's keys, and page is the request for the source's.
 func (r *runner) checkPage(
 	ctx context.Context,
 	read keyReader,
-	l *lineage,
+	descent *lineage,
 	ours []*mvccpb.KeyValue,
 	page *pb.RangeRequest,
 ) error {
@@ -227,10 +234,10 @@ func (r *runner) checkPage(
 			return err
 		}
 		for _, kv := range theirs.Kvs {
-			if err := l.present(unmatched[string(kv.Key)], kv); err != nil {
+			if err := descent.present(unmatched[string(kv.Key)], kv); err != nil {
 				return err
 			}
-			if kv.CreateRevision <= l.copied {
+			if kv.CreateRevision <= descent.copied {
 				delete(unmatched, string(kv.Key))
 			}
 		}
@@ -241,16 +248,16 @@ func (r *runner) checkPage(
 	}
 
 	for _, kv := range unmatched {
-		if kv.CreateRevision <= l.lost {
+		if kv.CreateRevision <= descent.lost {
 			continue
 		}
-		// a list of keys has no leases
-		whole, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: l.copied})
+		// Read the key again, because a keys-only range omits its lease.
+		whole, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: descent.copied})
 		if err != nil {
 			return err
 		}
 		for _, kv := range whole.Kvs {
-			l.missing(kv)
+			descent.missing(kv)
 		}
 	}
 	return nil
@@ -273,6 +280,7 @@ func (r *runner) checkValue(ctx context.Context, read keyReader, kv *mvccpb.KeyV
 	return err
 }
 
+// keyAfter returns the smallest key after the last key of a page.
 func keyAfter(page []*mvccpb.KeyValue) []byte {
 	return append(bytes.Clone(page[len(page)-1].Key), 0)
 }

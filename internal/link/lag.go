@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// lagMeter measures the age of the oldest write that the copy may lack. etcd's events carry no
-// time, and a watch that delivers nothing may be idle or stuck. So the meter relies on linearizable
-// reads of the source's revision, and on this node's clock alone.
+// lagMeter measures the lag, which is the age of the oldest write that the copy may lack. etcd's
+// events carry no time, and a watch that delivers nothing may be idle or stuck. So the meter relies
+// on probes, which are linearizable reads of the source's revision, and on this node's clock alone.
 //
-// A revision counts from the probe that first saw it. After a time without answers it counts from
-// the last answer, since it may have been written right then. While answers are missing, the lag
-// grows for the same reason.
+//   - The age of a revision counts from the probe that first saw it.
+//   - If probes were missing before that, it counts from the last answered probe, since the
+//     revision may have been written right then.
+//   - While probes are missing, the lag grows for the same reason.
 type lagMeter struct {
 	mu sync.Mutex
 	// pending has the revisions that the copy had not reached when last checked, in rising order.
@@ -79,7 +80,8 @@ func (m *lagMeter) disconnect() {
 	m.connected = false
 }
 
-// doubt has the lag count from since at the latest, whatever the probes show, until endDoubt.
+// doubt records that clients may have written elsewhere since a time. Until endDoubt, the lag is at
+// least the time since then, whatever the probes show.
 func (m *lagMeter) doubt(since time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

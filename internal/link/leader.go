@@ -23,8 +23,9 @@ var errInterrupted = errors.New("the keyspace's leader or link has changed")
 
 var leaderCodec = record.Codec{SkipUnknown: true}
 
-// leaderService is a call from any node to the runner of a keyspace. It needs neither a replica at
-// the caller nor group 0.
+// leaderService is a call from any node to the runner of a keyspace, which is at the keyspace's
+// leader. Q is the request, and R the reply. The caller needs neither a replica of the keyspace nor
+// a quorum of group 0.
 type leaderService[Q, R any] struct {
 	service peerrpc.Service[leaderRequest[Q], leaderReply[R]]
 }
@@ -52,7 +53,7 @@ func newLeaderService[Q, R any](name string) leaderService[Q, R] {
 	}
 }
 
-// serve has handle answer the service. Its context also ends with the runner.
+// serve registers handle for the service. The handler's context also ends when the runner does.
 func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Context, Q) (R, error)) {
 	s.service.Serve(m.host, func(ctx context.Context, _ flotilla.NodeID, q leaderRequest[Q]) (leaderReply[R], error) {
 		r := m.enter(q.Group)
@@ -66,7 +67,8 @@ func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Cont
 		if errors.Is(err, errInterrupted) {
 			return leaderReply[R]{Interrupted: true}, nil
 		}
-		// the caller would take it that the handler has not run
+		// Do not pass on CodeUnreachable. The caller would conclude that the handler has not run,
+		// and send the request again.
 		if flotilla.CodeOf(err) == flotilla.CodeUnreachable {
 			err = conflictf("%v", err)
 		}
@@ -84,7 +86,8 @@ func (s leaderService[Q, R]) call(ctx context.Context, m *Manager, id flotilla.G
 	return none, conflictf("the keyspace's leader keeps changing: see `flotilla status`, and try again")
 }
 
-// callOnce waits up to leaderTimeout for there to be a runner.
+// callOnce sends the request to the keyspace's leader. It retries for up to leaderTimeout while no
+// runner gets the request, unless it finds that none is going to run.
 func (s leaderService[Q, R]) callOnce(
 	ctx context.Context,
 	m *Manager,
@@ -106,6 +109,7 @@ func (s leaderService[Q, R]) callOnce(
 		if reply.Served || err != nil && flotilla.CodeOf(err) != flotilla.CodeUnreachable {
 			return reply.Reply, err
 		}
+		// No runner has got the request. Find out whether waiting for one can help.
 		if l, _, err := m.node.ReadLink(search, id); err == nil && l.State == linkwire.None {
 			return none, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
 		}

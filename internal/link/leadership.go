@@ -18,11 +18,11 @@ import (
 // fence. So a leader that cannot reach the source hands over to a voter that can. That voter's
 // surveys then keep the leadership from moving back (limitLeaders).
 
-// suspectAccess has watchAccess look at once. It does not block.
+// suspectAccess wakes watchAccess, so that it checks immediately. It does not block.
 func (r *runner) suspectAccess() { syncutil.Notify(r.suspicion) }
 
-// watchAccess looks for a successor while the link's work fails. It makes no call while all
-// is well.
+// watchAccess tries to hand over the leadership while the link's work fails, or while an aborted
+// switch may have left the source fenced. It makes no call while all is well.
 func (r *runner) watchAccess(ctx context.Context) {
 	timer := time.NewTimer(idleProbeInterval)
 	defer timer.Stop()
@@ -30,11 +30,13 @@ func (r *runner) watchAccess(ctx context.Context) {
 	var backoff time.Duration
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
-		switch fenced := r.link().Follows() && len(r.link().Unlifted) > 0; {
+		fenced := r.link().Follows() && len(r.link().Unlifted) > 0
+		switch {
 		case !fenced && !r.inTrouble():
 			due, backoff = time.Time{}, 0
 		case time.Now().Before(due):
-		case fenced: // neither side may be taking writes
+			// The backoff has not passed yet.
+		case fenced: // urgent, because neither side may be taking writes
 			r.handOver(ctx, fencedProbeTimeout)
 			due = time.Now().Add(fenceInterval)
 		default:
@@ -58,14 +60,16 @@ func (r *runner) watchAccess(ctx context.Context) {
 // inTrouble reports whether some work has failed, or a probe is overdue. A call that hangs takes
 // much longer to fail.
 func (r *runner) inTrouble() bool {
-	return r.problemSet.any() ||
-		r.link().Replays() &&
-			!r.copying.active.Load() &&
-			r.lag.sinceContact(time.Now()) > idleProbeInterval+probeTimeout
+	if r.problemSet.any() {
+		return true
+	}
+	probing := r.link().Replays() && !r.copying.active.Load()
+	return probing && r.lag.sinceContact(time.Now()) > idleProbeInterval+probeTimeout
 }
 
-// handOver gives the leadership to a voter that gets further with the source than this node. All
-// get the same timeout, so that a slow source does not look better from elsewhere.
+// handOver gives the leadership to a voter that has better access to the source than this node, if
+// there is one. All nodes get the same timeout, so that a slow source does not look better from
+// elsewhere.
 func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	candidates := slices.DeleteFunc(slices.Clone(r.voters()), func(n flotilla.NodeID) bool {
 		return !r.maySucceed(n)
@@ -82,7 +86,8 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	q := successorQuestion
 	q.Timeout = timeout
 	s := r.survey(ctx, candidates, q)
-	// The source may have come back for all just now, as after an election.
+	// Check this node's access again. The source may have just come back for all nodes, as after an
+	// election there.
 	if best := s.best(); best <= own || best <= r.ownAccess(ctx, timeout) || ctx.Err() != nil {
 		return
 	}
@@ -97,8 +102,8 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	time.AfterFunc(handOverInterval, func() { r.m.handedOver.Delete(r.id) })
 }
 
-// ownAccess asks on the connections with which the runner works: first the member that is in use,
-// and soon afterwards all at once.
+// ownAccess returns this node's access to the source, measured on the runner's own connections. It
+// asks the member that is in use first, and all members in parallel after stragglerWait.
 func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -110,10 +115,11 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 			if i > 0 && syncutil.Sleep(ctx, stragglerWait) != nil {
 				return
 			}
-			switch err := guard.Catch(func() error {
+			err := guard.Catch(func() error {
 				_, err := member.Revision(ctx)
 				return err
-			}); {
+			})
+			switch {
 			case err == nil:
 				got[i] = served
 				cancel()
@@ -126,8 +132,8 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	return slices.Max(got)
 }
 
-// mayLead reports whether placement would leave the leadership at node n. It takes that from a node
-// that is drained or loses its replica.
+// mayLead reports whether placement would leave the leadership at node n. Placement moves it away
+// from a node that is being drained or is losing its replica.
 func (r *runner) mayLead(n flotilla.NodeID) bool {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
@@ -143,8 +149,9 @@ func (r *runner) maySucceed(n flotilla.NodeID) bool {
 		!slices.Contains(slices.Concat(replica.Unfit, replica.Behind, replica.Refusing), n)
 }
 
-// chooseSuccessor takes one of the voters that get furthest: the preferred leader, or one in its
-// zone, or any. The group's id decides among equals, so that many keyspaces spread over them.
+// chooseSuccessor picks the next leader among the voters with the best access: the preferred
+// leader, or else one in its zone, or else any. The group's id decides among equals, so that many
+// keyspaces spread over them.
 func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
@@ -170,8 +177,8 @@ func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	return choice[uint64(r.id)%uint64(len(choice))]
 }
 
-// handsOver reports whether the leader of a keyspace that has a problem is about to give way to a
-// voter that lacks it.
+// handsOver reports whether the leader of keyspace id, which has problem p, is about to hand over
+// to a voter that does not have it.
 func (m *Manager) handsOver(ctx context.Context, id flotilla.GroupID, p Problem) bool {
 	if p.Kind != Credentials && p.Kind != Unreachable {
 		return false

@@ -10,11 +10,11 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// leaderState is what a runner's successors must know, though the machine need not. It is stored in
-// linkwire.Source.Options.
+// leaderState is what a leader has learned about the source and must pass on to later leaders. It
+// is stored in linkwire.Source.Options, which the keyspace's machine does not interpret.
 type leaderState struct {
-	// Restored says how the source has contradicted the copy. Later writes and compactions there
-	// can erase the evidence.
+	// Restored describes how the source's history has contradicted the copy, or is empty. It is
+	// stored because later writes and compactions at the source can erase the evidence.
 	Restored string `cut:"note"`
 	// Discard is the group of a diverged copy that an administrator wants replaced.
 	Discard flotilla.GroupID
@@ -22,21 +22,21 @@ type leaderState struct {
 	Flotilla bool
 	// Coverage is stored from level.Version05 on, because version 0.4 refuses a further field.
 	Coverage coverage `record:",optional"`
-	// Tenant is the tenant id of that keyspace, if it has told one. It is stored from upgrade level
-	// 5 on.
+	// Tenant is the tenant id of a flotilla source, if it has reported one. It is stored from
+	// upgrade level 5 on.
 	Tenant uint64 `record:",optional"`
-	// Deleted says that the source's cluster has deleted that keyspace. Only a declared standby
-	// stores it, which needs level 5.
+	// Deleted says that the source's cluster has deleted the source keyspace. Only a declared
+	// standby stores it, which needs level 5.
 	Deleted bool `record:",optional"`
 }
 
 var leaderStateCodec = record.Codec{Limits: record.Limits{"note": maxReasonBytes}}
 
-func leaderStateOf(l linkwire.Link) (n leaderState) {
-	if len(l.Options) > 0 && leaderStateCodec.Unmarshal(l.Options, &n) != nil {
+func leaderStateOf(l linkwire.Link) (state leaderState) {
+	if len(l.Options) > 0 && leaderStateCodec.Unmarshal(l.Options, &state) != nil {
 		return leaderState{Restored: "what earlier leaders knew of the source cannot be read"}
 	}
-	return n
+	return state
 }
 
 // firstState returns the encoded leaderState with which a link begins.
@@ -48,7 +48,7 @@ func (m *Manager) firstState(ctx context.Context, s linkwire.Source, info source
 	})
 }
 
-// configure commits what edit makes of the link's settings and its leaderState.
+// configure lets edit change the link's settings and its leaderState, and commits the result.
 func (r *runner) configure(ctx context.Context, edit func(*linkwire.Source, *leaderState)) error {
 	if err := r.configuring.Acquire(ctx, 1); err != nil {
 		return err
@@ -81,16 +81,16 @@ func (m *Manager) SetSourceDeleted(ctx context.Context, id flotilla.GroupID, del
 }
 
 func (r *runner) serveDeleted(ctx context.Context, q deletedRequest) (peerrpc.None, error) {
-	return peerrpc.None{}, r.configure(ctx, func(_ *linkwire.Source, n *leaderState) {
-		n.Deleted = q.Deleted
+	return peerrpc.None{}, r.configure(ctx, func(_ *linkwire.Source, state *leaderState) {
+		state.Deleted = q.Deleted
 	})
 }
 
-// recordRestored stores why the source counts as restored, or with "" that it no longer does. The
-// first reason stays.
+// recordRestored stores why the source counts as restored. An empty reason clears that mark. A
+// stored reason is not replaced by a later one.
 func (r *runner) recordRestored(ctx context.Context, reason string) error {
 	if (leaderStateOf(r.link()).Restored == "") == (reason == "") {
 		return nil
 	}
-	return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Restored = reason })
+	return r.configure(ctx, func(_ *linkwire.Source, state *leaderState) { state.Restored = reason })
 }

@@ -13,20 +13,24 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// leaseMirror is what a runner remembers between two lists of the source's leases. No watch shows a
-// grant. The machine grants a placeholder when a put names an unknown lease, and the next list
-// brings its TTL, and the leases without keys.
+// leaseMirror is the state with which a runner copies the source's leases.
+//
+// A watch does not show grants, so the runner lists the source's leases periodically. If a replayed
+// put names a lease that the copy lacks, the machine grants a placeholder with
+// linkwire.PlaceholderTTL. The next list corrects that TTL, and also brings the leases that have
+// no keys.
 type leaseMirror struct {
 	// gate is held from a list until its changes are committed, so that an older list never undoes
 	// a newer one.
 	gate *fair.Gate
-	// realTTLs has the sorted ids of the leases whose true TTL is that of a placeholder. It belongs
-	// to the holder of gate.
+	// realTTLs has the sorted ids of the leases whose true TTL happens to equal PlaceholderTTL, so
+	// that the source is not asked about them again. It belongs to the holder of gate.
 	realTTLs []int64
 
 	mu sync.Mutex
-	// used has up to leaseBatch leases that have got a new key. Their ids may have been granted
-	// again, with another TTL.
+	// used has up to leaseBatch leases to which a new key was attached since the last list. Their
+	// TTLs are checked again, because the source may have granted the same id anew with
+	// another TTL.
 	used map[int64]bool
 }
 
@@ -69,9 +73,10 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 
 	reservation := r.tenant.Memory.Reservation()
 	defer reservation.Close()
-	// each id, and its entry in the list of uncertain leases
+	// Count each id, and its entry in the list of uncertain leases.
 	reservation.Count(24 * int64(len(ids)))
-	// a lease that is gone has lost its keys by then
+	// Wait until the copy is as new as the list. By then, a lease that is gone has lost its keys
+	// here too, and can be dropped.
 	if err := r.awaitRevision(ctx, revision); err != nil {
 		return err
 	}
@@ -92,8 +97,9 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	return nil
 }
 
-// diffLeases compares the sorted ids of the source with the copy. The uncertain leases have their
-// TTL here, or 0 if they are missing.
+// diffLeases merges the source's sorted lease ids with the copy's leases. gone has the leases that
+// only the copy has. uncertain has those whose TTL must be asked of the source, each with its TTL
+// in the copy, or 0 if the copy lacks it.
 func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
 	var realTTLs []int64
@@ -104,8 +110,10 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 		}
 
 		for _, ours := range page {
-			for from = ours.ID + 1; len(ids) > 0 && ids[0] < ours.ID; ids = ids[1:] {
+			from = ours.ID + 1
+			for len(ids) > 0 && ids[0] < ours.ID { // only the source has these
 				uncertain = append(uncertain, linkwire.Lease{ID: ids[0]})
+				ids = ids[1:]
 			}
 			if len(ids) == 0 || ids[0] != ours.ID {
 				gone = append(gone, ours.ID)
@@ -113,13 +121,14 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 			}
 			ids = ids[1:]
 			_, known := slices.BinarySearch(r.leases.realTTLs, ours.ID)
-			if used[ours.ID] || ours.TTL == linkwire.PlaceholderTTL && !known {
+			isPlaceholder := ours.TTL == linkwire.PlaceholderTTL && !known
+			if used[ours.ID] || isPlaceholder {
 				uncertain = append(uncertain, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
 			} else if known {
 				realTTLs = append(realTTLs, ours.ID)
 			}
 		}
-		more = len(page) == leaseBatch && from != math.MinInt64
+		more = len(page) == leaseBatch && from != math.MinInt64 // from wraps after the highest id
 	}
 
 	for _, id := range ids {
@@ -129,7 +138,8 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 	return uncertain, gone, nil
 }
 
-// copyTTLs asks the source about leases, and grants those whose TTL here is another.
+// copyTTLs asks the source for the TTLs of some leases, and grants each lease again whose TTL in
+// the copy differs.
 func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []linkwire.Lease) error {
 	ids := make([]int64, len(ours))
 	for i, l := range ours {

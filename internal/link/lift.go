@@ -8,9 +8,12 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// liftAborted aborts an abandoned attempt, and lifts the alarms of aborted ones. An attempt whose
-// alarm it does not find stays on the list, because the request of a paused leader may arrive at
-// any time.
+// liftAborted cleans up after attempts to switch that have failed. Each may have left its fence,
+// the alarm CORRUPT, at the source. liftAborted aborts an attempt that was abandoned, and lifts the
+// alarms of all aborted ones.
+//
+// If it does not find an attempt's alarm, the attempt stays in Link.Unlifted, because a paused
+// leader's request to raise the alarm may still arrive.
 func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	if l.State == linkwire.Switching {
 		if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Abort, Attempt: l.Attempt}); err != nil {
@@ -39,6 +42,7 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	return nil
 }
 
+// liftAndRecord lifts the alarm of an aborted attempt, and removes the attempt from Link.Unlifted.
 func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 	if err := r.source.Lift(ctx, aborted); err != nil {
 		return err
@@ -48,9 +52,9 @@ func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 	return err
 }
 
-// awaitLift lifts the alarm of an attempt whose abort is committed. A leader that cannot reach the
-// source hands over meanwhile, so it also succeeds if the link shows that a successor has lifted
-// the alarm.
+// awaitLift lifts the alarm of an attempt whose abort is committed. If this leader cannot reach the
+// source, it hands over meanwhile. So awaitLift also succeeds when the link shows that the next
+// leader has lifted the alarm.
 func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -40,11 +40,11 @@ const (
 	// membersInterval is how often the members that the link does not follow are asked for their
 	// revisions.
 	membersInterval = 15 * idleProbeInterval
-	// mirrorBackoffFactor is how many times its own duration a poll then sleeps, up to
-	// maxMirrorBackoff. So a million leases are listed less often.
+	// After a slow poll, the runner sleeps mirrorBackoffFactor times as long as the poll took, up
+	// to maxMirrorBackoff. So a million leases are listed less often.
 	mirrorBackoffFactor = 10
 	maxMirrorBackoff    = 5 * time.Minute
-	// backoffPerLease bounds the sleep after a list of leases by its length.
+	// backoffPerLease bounds the sleep after listing leases, in proportion to their number.
 	backoffPerLease = maxMirrorBackoff / 1_000_000
 	// Without an Auth revision, users are listed every listUsersInterval, and their passwords
 	// copied every copyUsersInterval.
@@ -84,10 +84,12 @@ const (
 	// in overlapBytes.
 	overlapRevisions = 64
 	overlapBytes     = 2 << 20
-	// lineagePage is the number of keys in one read of the source. So few do not delay its writes.
+	// lineagePage is the number of keys in one read of the source. It is small enough not to delay
+	// the source's writes.
 	lineagePage = 500
-	// minBump is the number of revisions without a trace from which they count as skipped by a
-	// restore. minLossyBump is that number if the newest key of the copy is gone as well.
+	// If minBump compacted revisions have left no trace in the source's keys, a restore is taken to
+	// have skipped them. minLossyBump is the lower threshold that applies if the newest key of the
+	// copy is gone as well.
 	minBump      = 500_000
 	minLossyBump = 100
 
@@ -125,8 +127,8 @@ const (
 	// fencedProbeTimeout replaces probeTimeout in a hand-over while an aborted switch may have left
 	// the source read-only.
 	fencedProbeTimeout = time.Second
-	// stragglerWait is how long a leader waits for a better successor than the first, and for one
-	// member before it asks all.
+	// stragglerWait is how long a survey waits for further voters after the first has been served.
+	// It is also how long ownAccess waits for one member before it asks all.
 	stragglerWait = 200 * time.Millisecond
 	// The backoff of a leader that finds no successor doubles from surveyInterval to
 	// maxSuccessorBackoff.

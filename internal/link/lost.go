@@ -11,21 +11,26 @@ import (
 	"flotilla/internal/link/source"
 )
 
+// sourceAnswers is the advice for an operator who declares a source lost that still answers.
 const sourceAnswers = "switch without --source-lost, which loses nothing, or stop the source first"
 
-// checkLost returns the checks "source" and "voters" of a promotion. The first fails if the source
-// serves any voter. It also fails if the source may be serving others, unless the operator has
-// chosen to ignore its writers.
+// checkLost decides whether the source is really lost, before the keyspace is promoted without it.
+// A wrong promotion would leave both sides taking writes, so all voters are asked to try
+// the source.
+//
+// It returns the checks "source" and "voters". The first fails if the source serves any voter. It
+// also fails if the source may be serving other clients, unless the operator has chosen to ignore
+// its writers.
 func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters Check) {
 	notAsked := Check{Verdict: Skipped, Detail: "the leader knows enough"}
 	for _, p := range r.currentProblems() {
-		if p.Kind == Restored { // whatever answers there has lost the history
+		if p.Kind == Restored { // whatever answers at the source has lost the copy's history
 			return warned("%s", p.Detail), notAsked
 		}
 	}
 
-	// New connections for a thousand keyspaces could all time out on a busy node, so one that
-	// exists is tried first.
+	// Try the existing connection first. On a busy node, new connections for a thousand keyspaces
+	// could all time out.
 	if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -50,7 +55,8 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 	return lost, passed("every voter has asked the source")
 }
 
-// judgeLoss decides from a survey with lostQuestion. ignoreWriters turns each doubt into a warning.
+// judgeLoss returns the check "source" for a survey that asked lostQuestion. With ignoreWriters, a
+// doubt about the loss is a warning and not a failure.
 func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	if !slices.ContainsFunc(s.views, func(v voterView) bool { return len(v.Answers) > 0 }) {
 		return failed("no voter has asked the source: try again")
@@ -91,8 +97,8 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 // doubtOfLoss says why a source that serves no voter may be serving its own clients, or returns "".
 func (s surveyResult) doubtOfLoss(c coverage) string {
 	for i := range s.endpoints {
-		// What a member tells a voter that it has let in counts for more than its refusal of
-		// another.
+		// If a member has let one voter in and said why it cannot serve, ignore that it has refused
+		// another voter.
 		if _, node := s.find(i, source.NoLeader, source.Replaced, source.Unsupported); node != 0 {
 			continue
 		}
@@ -116,7 +122,8 @@ func (s surveyResult) doubtOfLoss(c coverage) string {
 	return ""
 }
 
-// findAnywhere is find at the first endpoint that has such an answer.
+// findAnywhere returns the first answer of one of the kinds at any endpoint, and the node that got
+// it. The node is 0 if there is none. The kind "" means that the source has served the read.
 func (s surveyResult) findAnywhere(kinds ...source.Kind) (endpoint int, _ source.Answer, _ flotilla.NodeID) {
 	for i := range s.endpoints {
 		if a, node := s.find(i, kinds...); node != 0 {

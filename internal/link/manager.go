@@ -23,7 +23,9 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Manager is one node's part of all links. It is safe for concurrent use.
+// Manager is one node's part of all links. It starts a runner for each linked keyspace that the
+// node leads, and passes commands such as Follow and Switch to the runner at the keyspace's leader.
+// It is safe for concurrent use.
 type Manager struct {
 	node *keyspaces.Node
 	host *flotilla.Host
@@ -105,16 +107,17 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 	defer r.cancel()
 	defer context.AfterFunc(m.ctx, r.cancel)()
 	if m.add(r) {
-		// The limit ends only after remove, because a call that r still serves may set one.
+		// Lift the limit on leaders only after remove, because a call that r still serves may
+		// set one.
 		defer r.group.LimitLeaders(nil)
 		defer m.remove(r)
-		// until the first survey has shown which voters reach the source
+		// Keep the leadership here until the first survey has shown which voters reach the source.
 		r.group.LimitLeaders([]flotilla.NodeID{m.host.NodeID()})
 		r.run()
 	}
 }
 
-// add reports whether r may run, which it may not after Close.
+// add registers r, and reports whether it may run. After Close, no runner may.
 func (m *Manager) add(r *runner) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -126,7 +129,7 @@ func (m *Manager) add(r *runner) bool {
 	return true
 }
 
-// remove waits for the calls that r still serves.
+// remove unregisters r, and waits for the calls that r still serves.
 func (m *Manager) remove(r *runner) {
 	defer m.running.Done()
 	m.mu.Lock()

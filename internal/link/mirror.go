@@ -12,11 +12,12 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// mirrorLoop polls for compactions, leases and users until ctx ends. Each has its own goroutine,
-// because users may need a snapshot. A poll that finds no change writes nothing.
+// mirrorLoop copies what the watch does not show: compactions, leases and users. It polls the
+// source for them until ctx ends. Each has its own goroutine, because users may need a snapshot. A
+// poll that finds no change writes nothing.
 func (s *session) mirrorLoop(ctx context.Context) error {
-	// A poll of leases or compactions may be slow only because it waited for the copy or the
-	// source. It must not back off for that.
+	// These functions bound the backoff after a slow poll. A poll of leases or compactions may be
+	// slow only because it waited for the copy or the source, and must not back off for that.
 	none := func() time.Duration { return 0 }
 	byLeases := func() time.Duration {
 		return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease
@@ -29,7 +30,8 @@ func (s *session) mirrorLoop(ctx context.Context) error {
 	return polls.Wait()
 }
 
-// poll calls mirror again and again. After a slow call it backs off, for maxBackoff at most.
+// poll calls mirror every mirrorInterval, and reports its errors as the problem of the activity
+// work. After a slow call it backs off, for maxBackoff at most.
 func (s *session) poll(
 	ctx context.Context,
 	work string,
@@ -45,13 +47,17 @@ func (s *session) poll(
 		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error {
 			return mirror(ctx, s.member)
 		})
-		failures++
 		if err == nil {
 			failures = 0
 			s.r.setProblem(work, nil)
-		} else if kind := problemFromError(err).Kind; ctx.Err() == nil &&
-			(failures > 1 || kind == Credentials || kind == QuotaFull) {
-			s.r.setProblem(work, fmt.Errorf("%s: %w", work, err))
+		} else {
+			// Report a single failure only if it needs an operator.
+			failures++
+			kind := problemFromError(err).Kind
+			lasting := failures > 1 || kind == Credentials || kind == QuotaFull
+			if ctx.Err() == nil && lasting {
+				s.r.setProblem(work, fmt.Errorf("%s: %w", work, err))
+			}
 		}
 		if backoff := min(mirrorBackoffFactor*time.Since(began), maxBackoff()); backoff > mirrorInterval {
 			_ = syncutil.Sleep(ctx, min(backoff, maxMirrorBackoff))

@@ -28,8 +28,8 @@ var (
 	Stalled     = Kind(findings.LinkStalled.Code) // for any other reason
 )
 
-// bySeverity has the most severe first. Kinds that it lacks concern the fence or a difference, and
-// come before all of these.
+// bySeverity orders the kinds, the most severe first. Kinds that are not listed concern the fence
+// or a difference, and sort before all of these.
 var bySeverity = []Kind{Restored, Replaced, Moved, Suspended, Credentials, QuotaFull, Unreachable, Stalled}
 
 // Problem is something wrong with a link that an operator should know.
@@ -67,7 +67,8 @@ func problemFromError(err error) Problem {
 	return Problem{Stalled, err.Error()}
 }
 
-// problemSet has the current problem of each activity of a runner.
+// problemSet has the current problem of each activity of a runner. An activity is a kind of work,
+// such as connecting or replaying, and is named by a string.
 type problemSet struct {
 	mu sync.Mutex
 	of map[string]Problem

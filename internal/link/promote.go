@@ -12,11 +12,12 @@ import (
 
 const maxBump = restore.MaxBumpRevision
 
-// promote makes the keyspace writable without its source. watchFence fences the source if it
+// promote makes the keyspace writable without its source, which the operator has declared lost.
+// Writes that have not reached the copy are lost with it. watchFence fences the source if it
 // comes back.
 func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	own := r.checkOwnAlarms(ctx)
-	if own.Verdict == Failed { // there is no working source to stay with
+	if own.Verdict == Failed { // only warn: there is no working source to fall back on
 		own.Verdict = Warned
 	}
 
@@ -38,9 +39,10 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	if result.Refusal() != nil || ctx.Err() != nil {
 		return result, ctx.Err()
 	}
-	// The source's clients may have seen any revision that it has made, so the keyspace goes on
-	// above all of them.
-	bump := max(revisions.Fresh(max(report.Revision, report.SourceRevision), time.Now())-report.Revision, o.Bump)
+	// The source's clients may have seen revisions that the copy lacks. Raise (bump) the keyspace's
+	// revision above any that the source can have made.
+	highest := max(report.Revision, report.SourceRevision)
+	bump := max(revisions.Fresh(highest, time.Now())-report.Revision, o.Bump)
 	result.Notes = []string{
 		mayBeMissing(report),
 		"the revision is bumped and the history compacted, so watchers list again; each lease gets its full TTL",
@@ -54,11 +56,8 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	if o.DryRun {
 		return result, nil
 	}
-	if _, err := r.change(ctx, linkwire.Change{
-		Step:    linkwire.Promote,
-		Attempt: r.newAttemptID(),
-		Bump:    bump,
-	}); err != nil {
+	promotion := linkwire.Change{Step: linkwire.Promote, Attempt: r.newAttemptID(), Bump: bump}
+	if _, err := r.change(ctx, promotion); err != nil {
 		return result, err
 	}
 

@@ -9,15 +9,15 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// eventQueue passes responses from one goroutine to one other, and counts them in their
-// keyspace's memory.
+// eventQueue passes watch responses from the goroutine that receives them to the one that replays
+// them. It holds at most maxQueuedBytes, and charges them to the keyspace's memory.
 type eventQueue struct {
 	account   *budget.Account
 	space     *semaphore.Weighted
 	responses chan queuedEvents
 }
 
-// queuedEvents is whole revisions.
+// queuedEvents is one response of the watch. It holds only whole revisions.
 type queuedEvents struct {
 	events      []*mvccpb.Event
 	reservation *budget.Reservation
@@ -33,7 +33,8 @@ func queueWeight(size int64) int64 {
 	return min(max(size, maxQueuedBytes/maxQueuedResponses), maxQueuedBytes)
 }
 
-// push waits for space. The memory exists already, so it is counted and not asked for.
+// push waits for space, and queues events. They are already allocated, so their memory is charged
+// without asking the budget for it.
 func (q *eventQueue) push(ctx context.Context, events []*mvccpb.Event) error {
 	var size int64
 	for _, e := range events {
@@ -48,7 +49,7 @@ func (q *eventQueue) push(ctx context.Context, events []*mvccpb.Event) error {
 	return nil
 }
 
-// take waits for a response, and returns all that are queued. release must follow.
+// take waits for a response, and returns all that are queued. The caller must pass them to release.
 func (q *eventQueue) take(ctx context.Context) ([]queuedEvents, error) {
 	select {
 	case first := <-q.responses:

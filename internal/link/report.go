@@ -77,9 +77,10 @@ func (r *runner) report() Report {
 		Revision: r.revision(),
 		Troubles: r.currentProblems(),
 	}
-	report.Copying, report.CopiedBytes = r.copying.active.Load() ||
-		report.Link.State == linkwire.Copying, r.copying.bytes.Load()
-	report.ComparedKeys, report.Warnings = r.comparing.keys.Load(), r.surveys.lastingWarnings()
+	report.Copying = r.copying.active.Load() || report.Link.State == linkwire.Copying
+	report.CopiedBytes = r.copying.bytes.Load()
+	report.ComparedKeys = r.comparing.keys.Load()
+	report.Warnings = r.surveys.lastingWarnings()
 	now := time.Now()
 	if report.Link.Follows() {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)

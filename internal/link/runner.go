@@ -18,8 +18,11 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// runner works for one link, in any state, at the keyspace's leader during one term. It is not a
-// lock: a deposed leader's runner may still be at work, but the machine refuses its commands.
+// runner does all the work of one link, in any state, at the keyspace's leader during one term. It
+// runs the goroutines that tasks lists, and serves the calls that other nodes make about the link.
+//
+// Two runners of one link can exist at the same time, because a deposed leader's runner may still
+// be at work. The keyspace's machine refuses the commands of that one.
 type runner struct {
 	m       *Manager
 	id      flotilla.GroupID
@@ -29,7 +32,7 @@ type runner struct {
 	tenant  *keyspaces.Tenant
 	log     *slog.Logger
 	source  *source.Client
-	// dialed has the settings from which source was made.
+	// dialed has the link's settings as they were when the client in source was created.
 	dialed linkwire.Source
 
 	ctx    context.Context
@@ -38,13 +41,13 @@ type runner struct {
 	calls sync.WaitGroup
 	// configuring is held from reading the link's Source until its replacement is committed.
 	configuring *fair.Gate
-	// fencing is held by an attempt to switch from before its begin to its end. So any other holder
-	// who finds the state Switching knows that the attempt was abandoned.
+	// fencing is held by an attempt to switch, from before it commits Begin until it ends. So any
+	// other holder that finds the state Switching knows that the attempt was abandoned.
 	fencing *fair.Gate
 	// raisedAgain is when the fence was last found lifted, and raised again. It belongs to the
 	// holder of fencing.
 	raisedAgain time.Time
-	// examined is the last result of lastWritten, under fencing.
+	// examined caches the last result of lastWritten. It belongs to the holder of fencing.
 	examined struct {
 		revision int64
 		written  bool
@@ -59,7 +62,7 @@ type runner struct {
 	overdue    atomic.Int64 // the last revision for which a forwarded write has timed out waiting
 	lag        lagMeter
 	copying    copyProgress
-	verified   atomic.Pointer[session] // the last one whose source continued the copy's history
+	verified   atomic.Pointer[session] // the last session whose source continued the copy's history
 	leases     leaseMirror
 	users      userMirror
 	surveys    surveyLog
@@ -92,9 +95,12 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 		return nil, err
 	}
 
-	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
-	r.leases.gate, r.users.gate = fair.NewGate(1), fair.NewGate(1)
-	r.comparing.gate, r.configuring = fair.NewGate(1), fair.NewGate(1)
+	r.dialed = l.Source
+	r.log = m.log.With("keyspace", r.name(), "group", id)
+	r.leases.gate = fair.NewGate(1)
+	r.users.gate = fair.NewGate(1)
+	r.comparing.gate = fair.NewGate(1)
+	r.configuring = fair.NewGate(1)
 	r.fencing = fair.NewGate(1)
 	r.suspicion = make(chan struct{}, 1)
 	r.lag.start(time.Now())
@@ -127,15 +133,17 @@ func (r *runner) tasks() []task {
 	}
 }
 
-// run returns when the runner has ended. A panic ends it, because the tasks share its state.
+// run runs the tasks, and returns when the runner has ended. A panic in one task ends the runner,
+// because all tasks share its state.
 func (r *runner) run() {
 	var tasks sync.WaitGroup
 	for _, t := range r.tasks() {
 		tasks.Go(func() {
-			if r.m.node.Guard().Persist(r.id, t.name, func() error {
+			err := r.m.node.Guard().Persist(r.id, t.name, func() error {
 				t.run(r.ctx)
 				return nil
-			}) != nil {
+			})
+			if err != nil {
 				r.cancel()
 			}
 		})
@@ -143,13 +151,14 @@ func (r *runner) run() {
 	tasks.Wait()
 }
 
-// watchSettings ends the runner when its client is out of date.
+// watchSettings ends the runner when the link's endpoints or credentials change. The node then
+// starts a new runner, which dials with the new settings.
 func (r *runner) watchSettings(ctx context.Context) {
 	r.awaitLink(ctx, func(l linkwire.Link) bool {
-		return l.State != linkwire.None &&
-			(!slices.Equal(l.Endpoints, r.dialed.Endpoints) || l.Credentials != r.dialed.Credentials)
+		unchanged := slices.Equal(l.Endpoints, r.dialed.Endpoints) && l.Credentials == r.dialed.Credentials
+		return l.State != linkwire.None && !unchanged
 	})
-	if r.configuring.Acquire(ctx, 1) == nil { // the call that made the change gets its answer first
+	if r.configuring.Acquire(ctx, 1) == nil { // let the call that made the change get its answer
 		defer r.configuring.Release(1)
 	}
 	r.cancel()

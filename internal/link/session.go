@@ -17,8 +17,15 @@ import (
 var errSilentWatch = errors.New("the source has later revisions, but its watch delivers none")
 
 // session is one watch at one member of the source. A member cannot be restored without breaking
-// its watches. So the source's history is checked once in each session, and what the member says
-// can be believed for as long as the session lasts.
+// its watches. So the source's history is checked once in each session, and the member can then be
+// trusted for as long as the session lasts. Such a session is called verified.
+//
+// A session has four goroutines, and ends when any of them fails:
+//   - receive reads the watch, checks the history, and queues new revisions.
+//   - replay commits the queued revisions to the copy.
+//   - probeLoop reads the source's revision, to measure the lag and to notice a stuck watch.
+//   - publish makes the session available to the runner, and polls for leases, users and
+//     compactions.
 type session struct {
 	r      *runner
 	member *source.Client
@@ -29,7 +36,7 @@ type session struct {
 	checked chan struct{}
 	queue   *eventQueue
 
-	// responses counts those of the watch, and through is their last revision.
+	// responses counts the watch's responses, and through is the last revision that they had.
 	responses, through atomic.Int64
 	// listening says that the session waits for the watch, and not for this cluster.
 	listening atomic.Bool
@@ -70,8 +77,8 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	return work.Wait()
 }
 
-// publish lets others use the session once it is checked, and then polls for what the watch does
-// not show.
+// publish waits until the history is checked, and stores the session in runner.verified for others
+// to use. Then it polls for what the watch does not show.
 func (s *session) publish(ctx context.Context) error {
 	select {
 	case <-s.checked:
@@ -79,7 +86,8 @@ func (s *session) publish(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// the right source is back only if its later revisions fit too
+	// If the source was marked as restored, clear the mark only after its later revisions have been
+	// replayed too. Only that proves that the right source is back.
 	if leaderStateOf(s.r.link()).Restored != "" {
 		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.first); err != nil {
 			return err
@@ -102,12 +110,14 @@ func (s *session) publish(ctx context.Context) error {
 	return s.mirrorLoop(ctx)
 }
 
-// probeLoop returns when the member hangs, has lost its quorum, or has a watch that is silent for
-// longer than timeout.
+// probeLoop reads the member's revision periodically. It returns when the member hangs, has lost
+// its quorum, or is ahead of a watch that stays silent for longer than timeout.
 func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbeInterval)
 	defer idle.Stop()
-	for responses, progressed := int64(0), time.Now(); ; {
+	// progressed is when the watch was last known not to be stuck, and responses its count then.
+	responses, progressed := int64(0), time.Now()
+	for {
 		idle.Reset(untilNext(idleProbeInterval))
 		select {
 		case <-idle.C:
@@ -121,13 +131,14 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		revision, err := s.r.probe(limited, s.member)
 		cancel()
-		now := s.responses.Load()
-		// an answer may be stuck behind many events
-		if err != nil && (now == before || source.KindOf(err) != source.Unreachable) {
+		after := s.responses.Load()
+		// Tolerate an unanswered probe while the watch delivers, because the answer may be stuck
+		// behind many events.
+		if err != nil && (after == before || source.KindOf(err) != source.Unreachable) {
 			return err
 		}
-		if now != responses || !s.listening.Load() || revision <= s.through.Load() {
-			responses, progressed = now, time.Now()
+		if after != responses || !s.listening.Load() || revision <= s.through.Load() {
+			responses, progressed = after, time.Now()
 		} else if time.Since(progressed) > timeout {
 			return errSilentWatch
 		}
@@ -149,8 +160,8 @@ func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
 	return revision, nil
 }
 
-// awaitSession waits for a verified session. It fails at once if the link has a problem that keeps
-// one from coming.
+// awaitSession waits for a verified session. It fails immediately if the link has a problem that
+// prevents one.
 func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, minReconnect) {
 		if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
@@ -186,7 +197,11 @@ func (r *runner) withMember(ctx context.Context, do func(context.Context, *sourc
 			_ = syncutil.Sleep(bound, busyProbeInterval) // the session may be about to notice
 		}
 		cancel()
-		if err == nil || ctx.Err() != nil || s.ctx.Err() == nil && problemFromError(err).Kind != Unreachable {
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		memberFailed := s.ctx.Err() != nil || problemFromError(err).Kind == Unreachable
+		if !memberFailed {
 			return err
 		}
 	}

@@ -14,8 +14,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// receive opens the watch, checks the source's history, and queues the revisions that the
-// copy lacks.
+// receive opens the session's watch, checks the source's history, and queues the revisions that the
+// copy lacks. The watch begins a few revisions early, so that it repeats the copy's last events. If
+// those match, the source continues the copy's history. If they are compacted, the keys are
+// compared instead (history.go).
 func (s *session) receive(ctx context.Context) error {
 	compacted, err := s.member.CompactRevision(ctx)
 	if err != nil {
@@ -38,7 +40,8 @@ func (s *session) receive(ctx context.Context) error {
 	}
 
 	if err := s.checkBacklog(ctx, s.first-last, sampleOfCopy(known)); err != nil {
-		// with no revision in common, the history is checked on a new copy
+		// Replaying a backlog needs revisions in common to check the history. Without any, take a
+		// new copy, whose keys are checked.
 		if errors.Is(err, errLongBacklog) && len(known) == 0 {
 			return errNeedsSnapshot
 		}
@@ -64,7 +67,7 @@ func (s *session) receive(ctx context.Context) error {
 		err = s.r.checkLineage(ctx, s.readKeys, s.first, compacted)
 	}
 	if err == nil {
-		err = s.r.compactTo(ctx, compacted) // first, because the quota may be full
+		err = s.r.compactTo(ctx, compacted) // before any replay, to free space if the quota is full
 	}
 	if err != nil {
 		return err
@@ -73,15 +76,17 @@ func (s *session) receive(ctx context.Context) error {
 	return s.relay(ctx, watch, last, events)
 }
 
-// relay queues events, and then all that the watch delivers. last is the revision before them.
+// relay queues events, and then everything that the watch delivers, after checking that no revision
+// is missing. last is the revision before events.
 func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, events []*mvccpb.Event) (err error) {
-	for wasBehind, pushed := true, time.Now(); err == nil; events, err = s.next(watch) {
+	wasBehind, pushed := true, time.Now()
+	for ; err == nil; events, err = s.next(watch) {
 		if len(events) == 0 {
 			continue
 		}
-		// A watch of etcd that has caught up has one revision in each response. One that has not
-		// reads the history, where etcd 3.4 leaves out the deletes at the compact revision
-		// silently.
+		// Check for a compaction whenever the watch may have read etcd's history, because etcd 3.4
+		// silently leaves out the deletes at the compact revision there. Several revisions in one
+		// response show that: a watch that has caught up gets one revision in each.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
 		if gap != 0 || (behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla {
@@ -122,8 +127,8 @@ func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
 	return events, nil
 }
 
-// consecutive returns up to which revision events continue revision last, and the first revision
-// that does not, or 0.
+// consecutive checks that events continue revision last without a gap. through is the last revision
+// that does. gap is the first revision that does not, or 0.
 func consecutive(last int64, events []*mvccpb.Event) (through, gap int64) {
 	for i, e := range events {
 		if revision := e.Kv.ModRevision; revision == last+1 {
@@ -149,13 +154,14 @@ func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
 	return err
 }
 
-// received sees the events of each response before they are replayed.
+// received notes the leases and the writes in a response, before its events are replayed.
 func (r *runner) received(events []*mvccpb.Event) {
 	r.leases.recordUses(events)
 	r.writers.recordEvents(events, time.Now())
 }
 
-// replay proposes what is queued. All that arrives during one proposal goes into the next.
+// replay proposes the queued revisions in batches. All that arrive during one proposal go into
+// the next.
 func (s *session) replay(ctx context.Context) error {
 	for {
 		batch, err := s.queue.take(ctx)
@@ -206,8 +212,8 @@ func keyValueOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {
 	}
 }
 
-// replayCommands commits commands of package linkwire in order. They take turns with other
-// keyspaces as clients' writes do.
+// replayCommands commits commands of package linkwire in order. They share the node fairly with
+// other keyspaces, as clients' writes do.
 func (r *runner) replayCommands(ctx context.Context, commands ...[]byte) error {
 	for _, command := range commands {
 		if err := r.replayCommand(ctx, command); err != nil {
@@ -220,7 +226,8 @@ func (r *runner) replayCommands(ctx context.Context, commands ...[]byte) error {
 func (r *runner) replayCommand(ctx context.Context, command []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	// Forwarded writes have had their turn, and may fill the lane while they wait for this command.
+	// Skip the keyspace's lane for writes if the link forwards. Forwarded writes have passed the
+	// lane already, and may fill it while they wait for this command.
 	lane, weight := &r.tenant.Share.Writes, fair.Weight(len(command))
 	if !r.link().Forward {
 		if err := lane.Enter(ctx, weight); err != nil {

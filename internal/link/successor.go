@@ -13,10 +13,10 @@ import (
 	"flotilla/internal/recovery/revisions"
 )
 
-// After a restore at a flotilla source, or of its whole cluster, the tenant goes on in a successor
-// with another history. A link that follows then copies the successor, and a link that has switched
-// fences it. Anything else at those URLs is a stranger. It is reported, and neither copied
-// nor fenced.
+// When a flotilla source or its whole cluster is restored, the tenant goes on in a successor: a
+// keyspace with the same tenant id, but another history. This file finds the successor. A link that
+// follows then copies it, and a link that has switched fences it. Any other cluster at the source's
+// URLs is only reported, and neither copied nor fenced.
 
 const copyingSuccessor = "copying the source's successor"
 
@@ -24,9 +24,9 @@ const copyingSuccessor = "copying the source's successor"
 // nodes store and compare it, so it never changes.
 const successorBehind = "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"
 
-// wentBack reports whether a keyspace of the source's tenant is, or has been, behind a copy. A
-// restore raises the revision, so this keyspace may be an earlier one, and the copy the only place
-// that has the later writes.
+// wentBack reports whether a supposed successor at revision theirs is behind the copy at revision
+// copied, or was behind it earlier. A restore raises the revision, so such a keyspace may really be
+// a predecessor, and the copy the only place that has the later writes.
 func wentBack(l linkwire.Link, copied, theirs int64) bool {
 	return l.Replays() && (theirs < copied || leaderStateOf(l).Restored == successorBehind)
 }
@@ -40,9 +40,11 @@ type urlAnswer struct {
 	revision int64
 }
 
+// serves reports whether the keyspace at the URL has a quorum and has not been replaced.
 func (a urlAnswer) serves() bool { return a.revision > 0 && !a.Retired }
 
-// dialOne returns a client of one of the source's URLs, with other ids pinned than the link's.
+// dialOne returns a client for one of the source's URLs. It accepts only answers with the given
+// ids, in place of the link's. With 0 it accepts any.
 func (r *runner) dialOne(url string, clusterID, tenant uint64) (*source.Client, error) {
 	cfg := r.m.sourceConfig(r.id, r.link())
 	cfg.Endpoints = []string{url}
@@ -51,6 +53,7 @@ func (r *runner) dialOne(url string, clusterID, tenant uint64) (*source.Client, 
 	return source.New(cfg)
 }
 
+// askUnpinned asks whichever cluster answers at url, even if it is not the link's source.
 func (r *runner) askUnpinned(ctx context.Context, url string) urlAnswer {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
@@ -80,7 +83,9 @@ func (r *runner) askAllUnpinned(ctx context.Context) []urlAnswer {
 	return answers
 }
 
-// seekSuccessor looks for what has taken the place of the source, unless it has just done so.
+// seekSuccessor looks for a keyspace that has taken the place of the source. If it finds one, it
+// copies it, or directs the fence at it if this keyspace has switched. It does nothing during its
+// backoff.
 func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	if time.Now().Before(w.nextSearch) || !leaderStateOf(w.link()).Flotilla {
 		return
@@ -112,12 +117,13 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	delay := w.searchDelay
 	switch l := w.link(); {
 	case found.serves() && !wentBack(l, w.revision(), found.revision):
-		// after a success the runner is about to end with its group
+		// Set the backoff even after a success. The runner then ends with its replaced
+		// group anyway.
 		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found))
 		w.copyDelay = min(max(2*w.copyDelay, minRecopy), maxRecopy)
 		delay = w.copyDelay
 	case found.serves() && leaderStateOf(l).Restored != successorBehind:
-		// it is stored, because later writes there hide it
+		// The successor is behind the copy. Store that, because later writes there would hide it.
 		w.setProblem(copyingSuccessor, w.configure(ctx, func(_ *linkwire.Source, n *leaderState) {
 			n.Restored = successorBehind
 		}))
@@ -127,25 +133,26 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	w.nextSearch = time.Now().Add(delay)
 }
 
-// soleSuccessor returns an answer of the keyspace that succeeds the source with these ids. It
-// returns none if several clusters take writes, because only an operator knows which one the
-// clients use.
+// soleSuccessor returns an answer from the successor of the source with these ids. It returns the
+// zero answer if there is none, or if several clusters take writes, because only an operator knows
+// which one the clients use.
 func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool {
 		return !a.serves()
 	})
-	if len(answers) == 0 || slices.ContainsFunc(answers, func(a urlAnswer) bool {
-		return a.ClusterID != answers[0].ClusterID ||
-			a.ClusterID == clusterID ||
-			!sameTenant(a.Tenant, tenant, clusterID)
-	}) {
+	isAnother := func(a urlAnswer) bool {
+		succeeds := a.ClusterID != clusterID && sameTenant(a.Tenant, tenant, clusterID)
+		return !succeeds || a.ClusterID != answers[0].ClusterID
+	}
+	if len(answers) == 0 || slices.ContainsFunc(answers, isAnother) {
 		return urlAnswer{}
 	}
 	return answers[0]
 }
 
-// recoveredInPlace returns an answer of the source if a recovery has raised its revision. That
-// keeps the cluster id. A source whose disks were reverted has its old ids too, but nobody has
+// recoveredInPlace returns an answer of the source if a recovery has raised its revision, and
+// otherwise the zero answer. A recovered source keeps its cluster id, and counts as its own
+// successor. A source whose disks were reverted keeps its ids too, but does not count: nobody has
 // chosen its state, and its revision has not jumped.
 func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAnswer {
 	if !sameTenant(s.Tenant, r.source.Tenant(), s.ClusterID) {
@@ -193,8 +200,9 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	})
 }
 
-// lastWritten returns the revision of a fenced source, or l.Final if only a restore has raised it
-// above that. The caller holds r.fencing.
+// lastWritten tells real writes at a fenced source from a restore that has only raised its
+// revision. It returns l.Final if a restore explains the source's revision, and otherwise revision.
+// The caller holds r.fencing.
 func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int64) (int64, error) {
 	if revision-l.Final < minBump || !leaderStateOf(l).Flotilla {
 		return revision, nil
@@ -208,7 +216,7 @@ func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int6
 		if err != nil && ctx.Err() == nil {
 			return 0, err
 		}
-		// there may be too many keys to read in time
+		// If the keys were too many to read in time, assume that there were writes.
 		r.examined.revision = revision
 		r.examined.written = written || err != nil
 	}
@@ -219,6 +227,7 @@ func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int6
 	return l.Final, nil
 }
 
+// followsThisKeyspace reports whether the answer comes from a standby of this keyspace.
 func (r *runner) followsThisKeyspace(a urlAnswer) bool {
 	view := r.m.host.View()
 	return a.Source == view.TenantOf(r.id) || a.Source == ClusterID(view, r.id)
@@ -228,6 +237,6 @@ func (r *runner) followsThisKeyspace(a urlAnswer) bool {
 // fence there.
 func (r *runner) endLink(ctx context.Context) {
 	r.log.Info("the link ends, because its source follows the keyspace")
-	// the next search tries again
+	// If this fails, the next search tries again.
 	_, _ = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: r.link().Attempt})
 }

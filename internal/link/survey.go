@@ -31,7 +31,7 @@ type probeRequest struct {
 	Question source.Question
 }
 
-// The questions differ in what a voter may answer from memory.
+// The questions of the surveys. They differ in how old an answer a voter may give from memory.
 var (
 	routineQuestion = source.Question{
 		Timeout:         sourceTimeout,
@@ -39,19 +39,20 @@ var (
 		ServedWithin:    servedMemory,
 		FailedWithin:    failureMemory,
 	}
-	// An operator may have just repaired something.
+	// operatorQuestion repeats failed reads, because an operator may have just repaired something.
 	operatorQuestion = source.Question{
 		Timeout:         sourceTimeout,
 		ConnectedWithin: time.Second,
 		ServedWithin:    servedMemory,
 	}
-	// A successor must be served at present.
+	// successorQuestion looks for the next leader, which the source must serve right now.
 	successorQuestion = source.Question{
 		ConnectedWithin: time.Second,
 		FailedWithin:    failureMemory,
 		UntilServed:     true,
 	}
-	// The timeout outlasts an election at the source, which must not be taken for its loss.
+	// lostQuestion checks that the source is lost. Its timeout outlasts an election at the source,
+	// which must not be taken for a loss.
 	lostQuestion = source.Question{
 		Timeout:         sourceTimeout,
 		ConnectedWithin: time.Second / 2,
@@ -70,17 +71,19 @@ func (m *Manager) serveProbe(ctx context.Context, _ flotilla.NodeID, q probeRequ
 	return m.prober.Probe(ctx, m.sourceConfig(q.Group, l), q.Question)
 }
 
-// access says how far a node gets with the source. More is better.
+// access ranks what a node can get from the source. Higher is better.
 type access int
 
 const (
 	noAccess access = iota
-	// answered means that a member says that the source is suspended or another. Only a leader that
-	// hears this can act on it.
+	// answered means that a member replies, but says that the source is suspended or is another
+	// cluster. That beats noAccess, because only a leader that hears this can act on it.
 	answered
+	// served means that the source has served a linearizable read.
 	served
 )
 
+// accessOf ranks the kind of error that a read has got. The kind "" is a success.
 func accessOf(kind source.Kind) access {
 	switch kind {
 	case "":
@@ -118,8 +121,8 @@ func (r *runner) voters() []flotilla.NodeID {
 	return replica.Voters
 }
 
-// survey asks nodes at once. If the question is only whether the source serves, it ends soon after
-// one has been served.
+// survey asks nodes in parallel. With q.UntilServed, it ends soon after the source has served one
+// of them.
 func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Question) surveyResult {
 	ctx, cancel := context.WithTimeout(ctx, q.Timeout+surveySlack)
 	defer cancel()
@@ -141,7 +144,7 @@ func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Q
 	return s
 }
 
-// best returns the access of the voter that gets furthest.
+// best returns the best access that any voter has.
 func (s surveyResult) best() (best access) {
 	for _, v := range s.views {
 		best = max(best, v.access())

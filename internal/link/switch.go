@@ -32,11 +32,11 @@ type SwitchOptions struct {
 	Quiet time.Duration
 	// Bump is the minimum amount by which SourceLost raises the revision.
 	Bump int64
-	// Failover says that the clients move after the switch. They may then write at a source whose
-	// fence stops lease renewals too.
+	// Failover says that the clients move only after the switch. They may then still be writing at
+	// the source, provided that its fence stops lease renewals too.
 	Failover bool `record:",optional"`
-	// Rehearsed lets the comparison of a dry run count, so that the keyspaces of a site switch in
-	// quick succession.
+	// Rehearsed reuses the comparison of an earlier dry run, so that the keyspaces of a site switch
+	// in quick succession.
 	Rehearsed bool `record:",optional"`
 }
 
@@ -137,6 +137,7 @@ func (m *Manager) awaitOutcome(ctx context.Context, id flotilla.GroupID) (linkwi
 	}
 }
 
+// serveSwitch runs a switch at the leader: the checks first, and then one attempt.
 func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	l, revision, err := r.m.node.ReadLink(ctx, r.id)
 	switch {
@@ -184,8 +185,9 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	return result, nil
 }
 
-// repeatSwitch answers for a keyspace that has switched before. It tells of a fence that was raised
-// again, which status then stops doing.
+// repeatSwitch answers a switch of a keyspace that has switched before, by checking the fence. If
+// the fence was lifted and raised again, it tells the operator. Unless this is a dry run, it then
+// clears that warning from the status.
 func (r *runner) repeatSwitch(
 	ctx context.Context,
 	l linkwire.Link,

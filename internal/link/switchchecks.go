@@ -19,11 +19,11 @@ const (
 	maxSwitchLag = 500 * time.Millisecond
 	// lagSamples is how often that is measured, so that one slow sync refuses no switch.
 	lagSamples = 3
-	// rehearsalLasts is how long the comparison of a dry run counts. It allows for comparing the
-	// other keyspaces of a site.
+	// rehearsalLasts is how long the comparison of a dry run stays valid. It allows for comparing
+	// the other keyspaces of a site.
 	rehearsalLasts = time.Hour
-	// safeTTL is the shortest TTL, in seconds, that outlasts a fence which a failed leader has left
-	// to its successor.
+	// safeTTL is the shortest lease TTL, in seconds, that is safe if the leader fails during a
+	// switch. The source then stays fenced until the next leader lifts the fence.
 	safeTTL = 10
 )
 
@@ -58,6 +58,7 @@ func (c Check) named(name string) Check {
 // takes writes.
 type preflight struct {
 	*runner
+	// These are the options of the switch; see SwitchOptions.
 	quiet                       time.Duration
 	dryRun, failover, rehearsed bool
 
@@ -72,7 +73,7 @@ func (p *preflight) run(ctx context.Context) (checks []Check) {
 	for _, step := range []struct {
 		name     string
 		check    func(context.Context) Check
-		required bool // by the checks after it
+		required bool // if it fails, the later checks are skipped
 	}{
 		{"replicas", p.checkReplicas, false},
 		{"voters", p.checkVoters, false},

@@ -13,9 +13,11 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// A link pins two ids of its source. etcd's cluster id stands for one history, and every answer
-// must have it. The tenant id, which only a keyspace has, stays the same when a restore begins
-// another history. A keyspace that is deleted and created again has another.
+// A link pins two ids of its source, which means that it stores them and refuses answers
+// with others:
+//   - etcd's cluster id stands for one history. Every answer must have it.
+//   - The tenant id, which only a flotilla keyspace has, stays the same when a restore begins
+//     another history. A keyspace that is deleted and created again gets a new one.
 
 // ClusterID returns the cluster id that etcd's clients see for keyspace id.
 func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
@@ -42,9 +44,9 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	return i, nil
 }
 
-// sameTenant reports whether a keyspace with the tenant id got is the source that has these ids, or
-// its successor. If the link knows no tenant id, the source may have stored none either, and then
-// passes on its cluster id.
+// sameTenant reports whether a keyspace with the tenant id got is the source with the ids tenant
+// and clusterID, or its successor after a restore. If the link knows no tenant id, the source may
+// have stored none either. Its successor then has the source's cluster id as its tenant id.
 func sameTenant(got, tenant, clusterID uint64) bool {
 	return got != 0 && got == cmp.Or(tenant, clusterID)
 }
@@ -56,8 +58,8 @@ func Pins(l linkwire.Link, clusterID, tenant uint64) bool {
 	return l.ClusterID == clusterID && (pinned == 0 || tenant == 0 || pinned == tenant)
 }
 
-// storableTenant returns tenant, or 0 while a node of version 0.4 may come to lead, which could not
-// read a leaderState with it.
+// storableTenant returns tenant if it may be stored in the leaderState, and otherwise 0. It may not
+// while a node of version 0.4 can become the leader, because that node could not read the field.
 func (m *Manager) storableTenant(tenant uint64) uint64 {
 	if m.host.View().Level() < level.Version05 {
 		return 0
@@ -65,8 +67,8 @@ func (m *Manager) storableTenant(tenant uint64) uint64 {
 	return tenant
 }
 
-// learnTenant pins the tenant id of a source that is known to continue the copy. The link lacks it
-// if either side was at version 0.4.
+// learnTenant pins the tenant id of a source that is known to continue the copy. The link lacks
+// that id if either side was at version 0.4 when the link was made.
 func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if s.Tenant == 0 {
 		return nil
@@ -78,11 +80,13 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	return nil
 }
 
-// fenceTag returns the upper half of the ids of a tenant's attempts. So a fence names who has
-// raised it, also after the link has ended.
+// fenceTag returns the upper 32 bits of the ids of a tenant's attempts to switch. The attempt's id
+// is in the alarm that fences the source, so the fence shows which tenant has raised it, even after
+// the link has ended.
 func fenceTag(tenant uint64) uint64 { return tenant >> 33 }
 
-// newAttemptID never returns 0, which stands for no attempt.
+// newAttemptID returns a random id with this tenant's fenceTag. It is never 0, which stands for no
+// attempt.
 func (r *runner) newAttemptID() uint64 {
 	return fenceTag(r.m.host.View().TenantOf(r.id))<<32 | uint64(rand.Uint32()) | 1
 }

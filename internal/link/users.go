@@ -10,21 +10,24 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// userMirror decides when users and roles are copied. Password hashes are only in snapshots, so
-// each copy costs the source one. The Auth revision tells when one is due. The other fields stand
-// in for it where it is not known, as with etcd 3.4.
+// userMirror decides when the source's users and roles are copied. Only a snapshot has the password
+// hashes, so each copy costs the source a snapshot.
+//
+// Normally a change of the source's Auth revision tells that a copy is due. Where that revision is
+// not known, as with etcd 3.4, the runner lists the users and roles to notice changes, and copies
+// them now and then for the passwords. The fields below serve that case.
 type userMirror struct {
 	gate *fair.Gate
-	// differing is the list for which the users were last copied, and listed is when the source was
-	// last asked for one. Both belong to the holder of gate.
+	// differing is the last list of users and roles that differed from the copy's, and listed is
+	// when the source was last asked for a list. Both belong to the holder of gate.
 	differing source.Access
 	listed    time.Time
 	// copied is when this runner last took the users from a snapshot, in Unix milliseconds.
 	copied atomic.Int64
 }
 
-// reconcileUsers gives the copy the source's users and roles. If it has users and no Auth revision,
-// that always takes a snapshot.
+// reconcileUsers gives the copy the source's current users and roles. If the source has users and
+// shows no Auth revision, that always takes a snapshot.
 func (r *runner) reconcileUsers(ctx context.Context) error {
 	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error {
 		return r.refreshUsers(ctx, member, 0, 0)
@@ -35,8 +38,9 @@ func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
 	return r.refreshUsers(ctx, member, listUsersInterval, copyUsersInterval)
 }
 
-// refreshUsers copies the users if they have changed. Without an Auth revision it relies on a list
-// and a copy of up to the given ages.
+// refreshUsers copies the users and roles if they have changed. Without an Auth revision, it lists
+// them if the last list is older than listAge, and copies them in any case if the last copy is
+// older than copyAge.
 func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAge, copyAge time.Duration) error {
 	u := &r.users
 	if err := u.gate.Acquire(ctx, 1); err != nil {
@@ -44,8 +48,9 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	}
 	defer u.gate.Release(1)
 
-	enabled, listed := r.machine.Summary().AuthEnabled, time.Since(u.listed) < listAge
-	if enabled && listed { // to see that Auth is still on may take a failed login, which etcd logs
+	enabled := r.machine.Summary().AuthEnabled
+	listed := time.Since(u.listed) < listAge
+	if enabled && listed { // asking may take a failed login, which etcd logs
 		return nil
 	}
 
@@ -54,7 +59,8 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	case err != nil:
 		return err
 	case auth.Enabled != enabled, auth.Known && max(auth.Revision, 1) != max(r.link().AuthRevision, 1):
-		// etcd begins at 1
+		// Auth was turned on or off, or its revision has changed. etcd's revision begins at 1, and
+		// a keyspace's at 0.
 		return r.copyUsers(ctx, member, auth)
 	case auth.Known, listed:
 		return nil
@@ -70,15 +76,15 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		return err
 	}
 
-	// The link begins with a snapshot. Another node may have noted that time, so it can lie in
-	// the future.
+	// The link's first snapshot counts as a copy too. Another node's clock may have noted its time,
+	// so the age can be negative.
 	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
 	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
 	if d == nil {
 		access = source.Access{}
 	}
 
-	// a difference that a copy did not mend gets no second one
+	// Do not take a second snapshot for a difference that the first did not repair.
 	if stale || d != nil && !reflect.DeepEqual(access, u.differing) {
 		if err := r.copyUsers(ctx, member, auth); err != nil {
 			return err

@@ -19,7 +19,10 @@ import (
 	"flotilla/server/survey"
 )
 
-// The warnings of a survey.
+// In a survey, the leader asks each of the keyspace's voters to try the source (survey.go). This
+// file runs the routine surveys and acts on their results.
+//
+// These are the kinds of warning that a survey can give.
 var (
 	// VoterCutOff means that a voter could not do the link's work if it led.
 	VoterCutOff = Kind(findings.LinkVoters.Code)
@@ -27,8 +30,8 @@ var (
 	MembersMissed = Kind(findings.SourceMembers.Code)
 )
 
-// warning is a Problem that status shows once surveys have found it for some time. subject tells it
-// from others of its kind.
+// warning is a Problem that a survey has found. Status shows it once it has lasted for the duration
+// after. subject identifies it from one survey to the next.
 type warning struct {
 	Problem
 	subject string
@@ -38,17 +41,19 @@ type warning struct {
 // surveyLog is what a runner keeps of its surveys.
 type surveyLog struct {
 	mu sync.Mutex
-	// members is the source's last list of them, and troubled whether the link had a problem. One
-	// of the two last changed at changed.
+	// members is the source's last list of its members, and troubled is whether the link had a
+	// problem at the last survey. changed is when either of them last changed.
 	members  []source.Member
 	troubled bool
 	changed  time.Time
 	// answered has the ids of the members that have served a voter.
 	answered map[uint64]bool
-	// cutOff are the voters that got less far than another, when last any voter got somewhere.
+	// cutOff has the voters with worse access than another voter, as of the last survey in which
+	// any voter had access.
 	cutOff []flotilla.NodeID
 	// since says when each subject of a warning was first found.
-	since   map[string]time.Time
+	since map[string]time.Time
+	// lasting has the warnings that have lasted long enough to be shown.
 	lasting []Problem
 }
 
@@ -60,11 +65,12 @@ func (r *runner) watchVoters(ctx context.Context) {
 	}
 }
 
-// review surveys all voters, and draws the consequences: for the leadership, for the stored
-// coverage and for status.
+// review surveys all voters. With the result it limits which voters may lead, stores the coverage
+// of the source's members, and updates the warnings in the status.
 func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, []warning) {
 	members := r.listMembers(ctx)
-	// Answers from before a change at the source would make some voters look better than others.
+	// Allow no remembered answers from before the last change at the source. They would make some
+	// voters look better than others.
 	steady := r.surveys.steadyFor(members, r.problemSet.any())
 	q.ServedWithin = min(q.ServedWithin, steady)
 	q.FailedWithin = min(q.FailedWithin, steady)
@@ -89,7 +95,8 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	return s, warnings
 }
 
-// listMembers returns nil unless that costs only one call on a connection that works.
+// listMembers returns the source's voting members. It returns nil if the link no longer follows or
+// has no working connection, so that it never costs more than one call.
 func (r *runner) listMembers(ctx context.Context) []source.Member {
 	if !r.link().Follows() || r.problemSet.all()[connecting].Kind != "" {
 		return nil
@@ -116,8 +123,8 @@ func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Durat
 	return time.Since(l.changed)
 }
 
-// count adds up the members over all surveys, because the URL of a load balancer leads to one after
-// the other.
+// count returns the coverage and the members that no URL leads to. It accumulates the members over
+// all surveys, because the URL of a load balancer leads to a different member each time.
 func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []source.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,8 +134,9 @@ func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []
 	return coverageOf(members, s.endpoints, s.answered(l.answered))
 }
 
-// limitLeaders keeps the balancer from moving the leadership to a voter that would hand it back. An
-// outage of the source shows nothing about the voters, so it changes nothing.
+// limitLeaders keeps the balancer from moving the leadership to a voter that cannot use the source,
+// and would hand it back. An outage of the source shows nothing about the voters, so the voters
+// that were cut off before it stay excluded.
 func (r *runner) limitLeaders(s surveyResult) {
 	best, self := s.best(), r.m.host.NodeID()
 	r.surveys.mu.Lock()
@@ -137,14 +145,17 @@ func (r *runner) limitLeaders(s surveyResult) {
 		r.surveys.cutOff = nil
 	}
 
-	allowed, readable := []flotilla.NodeID{self}, slices.ContainsFunc(s.views, func(v voterView) bool {
+	allowed := []flotilla.NodeID{self}
+	// A voter's Credentials is its error in reading the credentials, or empty.
+	anyHasCredentials := slices.ContainsFunc(s.views, func(v voterView) bool {
 		return v.Credentials == ""
 	})
 	for _, v := range s.views {
 		switch {
 		case v.access() < best:
 			r.surveys.cutOff = append(r.surveys.cutOff, v.node)
-		case v.Credentials != "" && readable, slices.Contains(r.surveys.cutOff, v.node):
+		case v.Credentials != "" && anyHasCredentials, slices.Contains(r.surveys.cutOff, v.node):
+			// The voter lacks credentials that another has, or was cut off before the outage.
 		case r.mayLead(v.node):
 			allowed = append(allowed, v.node)
 		}
@@ -159,7 +170,7 @@ func (r *runner) limitLeaders(s surveyResult) {
 	}
 }
 
-// voterWarnings names the voters that lack the credentials, or get less far than another.
+// voterWarnings names the voters that lack the credentials, or have worse access than another.
 func (s surveyResult) voterWarnings() (list []warning) {
 	best := s.best()
 	for _, v := range s.views {
@@ -177,12 +188,11 @@ func (s surveyResult) voterWarnings() (list []warning) {
 	return list
 }
 
-// failureOf returns what v has got at a URL that works for another voter.
+// failureOf returns the error that v has got at a URL that works for another voter.
 func (s surveyResult) failureOf(v voterView) string {
 	for i, a := range v.Answers {
-		if slices.ContainsFunc(s.answersAt(i), func(other source.Answer) bool {
-			return accessOf(other.Kind) > v.access()
-		}) {
+		isBetter := func(other source.Answer) bool { return accessOf(other.Kind) > v.access() }
+		if slices.ContainsFunc(s.answersAt(i), isBetter) {
 			return a.Detail
 		}
 	}
@@ -218,7 +228,8 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 	return list
 }
 
-// record keeps those of the warnings that have lasted, joined into one for each kind.
+// record takes the warnings of a survey. It keeps those that have lasted long enough, joined into
+// one Problem for each kind.
 func (l *surveyLog) record(warnings []warning) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -283,7 +294,8 @@ type surveyReply struct {
 
 func (r *runner) serveSurvey(ctx context.Context, _ peerrpc.None) (reply surveyReply, _ error) {
 	s, warnings := r.review(ctx, operatorQuestion)
-	reply.Warnings, reply.Served = s.sentences(warnings), r.ownAccess(ctx, probeTimeout) == served
+	reply.Warnings = s.sentences(warnings)
+	reply.Served = r.ownAccess(ctx, probeTimeout) == served
 	reply.Successor = !reply.Served &&
 		slices.ContainsFunc(s.views, func(v voterView) bool {
 			return v.access() == served && r.maySucceed(v.node)

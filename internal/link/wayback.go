@@ -17,15 +17,16 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// After a failover the old primary has data of its own, and is fenced. The way back begins with
-// making it the standby of the keyspace that has taken over. It keeps its name, trust and settings,
-// and its old content is set aside.
+// After a failover, the old primary has data of its own, and is fenced: the keyspace that has taken
+// over has raised the alarm CORRUPT there. To fail back, the operator first makes the old primary a
+// standby of that keyspace, which this file implements. The old primary keeps its name, trust and
+// settings, and its old content is set aside.
 //
-// No cycle can form that way. The new source must serve linearizable reads to a link, which no
-// follower does, and must not be fenced, as it would have to be to turn into a follower itself.
+// No cycle of links can form that way. The new source must serve linearizable reads to a link, so
+// it is no follower. And it must not be fenced, so it cannot be turning into a follower itself.
 
 // turnAround makes the fenced keyspace id follow the keyspace that has fenced it. With Options.Anew
-// any fence will do.
+// it does not matter who has raised the fence.
 func (m *Manager) turnAround(
 	ctx context.Context,
 	name string,
@@ -43,10 +44,12 @@ func (m *Manager) turnAround(
 		if _, err := m.checkTakenOver(ctx, name, id, info, o); err != nil {
 			return err
 		}
-		// The link that has fenced the keyspace may outlive this step. It must not take the
-		// keyspace for its source's successor, or it would fence it again after the next switch.
+		// Give the old content a random tenant id. The link that has fenced it may outlive this
+		// step, and must not take this keyspace for its source's successor, or it would fence it
+		// again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
+	// The old content expires automatically only if the new source has all its writes.
 	kept := "until you delete it, because it may have writes that the source lacks"
 	expires := func(ctx context.Context) bool {
 		if !m.nothingLeftBehind(ctx, id, info.Identity) {
@@ -68,8 +71,8 @@ func (m *Manager) turnAround(
 	return m.awaitReplacement(ctx, name, id, empty.Group, kept)
 }
 
-// checkTakenOver returns the head of keyspace id if the source that info describes has taken over
-// from it.
+// checkTakenOver fails unless the source that info describes has taken over from keyspace id. It
+// returns the keyspace's head.
 func (m *Manager) checkTakenOver(
 	ctx context.Context,
 	name string,
@@ -126,7 +129,7 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 		head.Auth.Revision > max(successor.AuthRevision, 1) {
 		return false
 	}
-	// it has gone back, so its last revisions may be others than those that were copied
+	// The keyspace has gone back, so its last revisions may differ from those that were copied.
 	if head.Revision < successor.Final {
 		return false
 	}
@@ -134,15 +137,15 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	return err == nil && !written
 }
 
-// writtenAfter reports whether a fenced source that is at revision, and is compacted at compacted,
-// has writes after the revision final. A restore raises the revision and compacts there without any
-// write, so then the keys decide.
+// writtenAfter reports whether a fenced source has writes after the revision final. revision and
+// compacted are the source's. Usually a higher revision proves a write. But a restore raises the
+// revision and compacts there without any write, and then the keys' mod revisions decide.
 func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
 	if revision <= final || compacted != revision || revision-final < minBump {
 		return revision > final, nil
 	}
-	// With a filter, a range loads all its keys whatever its limit. So this reads them in pages,
-	// and filters here.
+	// Read the keys in pages and filter them here. With a filter in the request, the source would
+	// load all keys of the range, whatever the limit.
 	page := &pb.RangeRequest{
 		Key:      []byte{0},
 		RangeEnd: []byte{0},

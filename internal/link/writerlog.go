@@ -23,7 +23,7 @@ const (
 type unmatchedWrite struct {
 	revision int64
 	at       time.Time
-	// key is that of its first put, or without one of its first delete.
+	// key is the key of the revision's first put, or of its first delete if it has no put.
 	key []byte
 }
 
@@ -33,28 +33,31 @@ type ownRenewal struct {
 	ttl int64
 }
 
-// writerLog compares what the source has done with what this leader has asked of it. The zero value
-// is ready.
+// writerLog records the source's writes that this leader has not forwarded. They reveal clients
+// that still write to the source directly (writers.go). The zero value is ready.
 //
-// The events of a forwarded write and its answer come in any order. The first to come is kept, and
-// the second removes it.
+// The leader sees each forwarded write twice, in either order: in the source's answer, and in the
+// events of the watch. The log keeps whichever comes first, and removes it when the other comes.
+// Events that remain are unmatched.
 type writerLog struct {
 	mu sync.Mutex
-	// since is when the log began, and is zero before. Revisions up to baseline are older.
+	// since is when the log began, or zero until then. Revisions up to baseline are older than the
+	// log, and are ignored.
 	since    time.Time
 	baseline int64
-	// latest is the last revision whose events have come. early has the later ones that forwarded
-	// writes have made.
+	// latest is the last revision whose events have come. early has the revisions of forwarded
+	// writes whose answers have come before their events.
 	latest int64
 	early  map[int64]struct{}
 	// puts and deletes have the latest unmatched writes, oldest first. A revision without a put may
 	// be the expiry of a lease.
 	puts, deletes []unmatchedWrite
-	// displaced is the last unmatched write for which puts had no space.
+	// displaced is the last unmatched write that was dropped from puts for lack of space.
 	displaced unmatchedWrite
 	// unknownAt is when a forwarded write last ended without an answer.
 	unknownAt time.Time
-	// renewals loses its expired leases whenever it has grown to sweepAt.
+	// renewals has the leases that this leader has granted or renewed. Expired ones are removed
+	// whenever its size reaches sweepAt.
 	renewals map[int64]ownRenewal
 	sweepAt  int
 	// underWay has a channel for each request at the source. It is closed once the outcome is
@@ -106,6 +109,7 @@ func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(events) > 0 {
+		// Represent each revision by its first put, or else by its first event.
 		informative := events[0]
 		revision := events[0].Kv.ModRevision
 		for ; len(events) > 0 && events[0].Kv.ModRevision == revision; events = events[1:] {
@@ -122,12 +126,15 @@ func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 }
 
 func (w *writerLog) addLocked(e *mvccpb.Event, now time.Time) {
-	s := unmatchedWrite{e.Kv.ModRevision, now, bytes.Clone(e.Kv.Key[:min(len(e.Kv.Key), maxUnmatchedKey)])}
+	write := unmatchedWrite{e.Kv.ModRevision, now, bytes.Clone(e.Kv.Key[:min(len(e.Kv.Key), maxUnmatchedKey)])}
 	if e.Type != mvccpb.Event_PUT {
-		w.deletes = append(w.deletes[len(w.deletes)/maxUnmatched:], s)
+		if len(w.deletes) >= maxUnmatched {
+			w.deletes = w.deletes[1:]
+		}
+		w.deletes = append(w.deletes, write)
 		return
 	}
-	w.puts = append(w.puts, s)
+	w.puts = append(w.puts, write)
 	if len(w.puts) > maxUnmatched {
 		w.displaced, w.puts = w.puts[0], w.puts[1:]
 	}
@@ -144,8 +151,9 @@ func (w *writerLog) recordForwarded(revision int64) {
 		w.early[revision] = struct{}{}
 		return
 	}
-	same := func(s unmatchedWrite) bool { return s.revision == revision }
-	w.puts, w.deletes = slices.DeleteFunc(w.puts, same), slices.DeleteFunc(w.deletes, same)
+	same := func(write unmatchedWrite) bool { return write.revision == revision }
+	w.puts = slices.DeleteFunc(w.puts, same)
+	w.deletes = slices.DeleteFunc(w.deletes, same)
 }
 
 func (w *writerLog) recordUnknown(now time.Time) {
@@ -166,7 +174,7 @@ func (w *writerLog) recordRenewal(lease, ttl int64, now time.Time) {
 	if w.renewals == nil {
 		w.renewals = map[int64]ownRenewal{}
 	}
-	w.renewals[lease] = (ownRenewal{now, ttl})
+	w.renewals[lease] = ownRenewal{now, ttl}
 	if len(w.renewals) >= w.sweepAt {
 		maps.DeleteFunc(w.renewals, func(_ int64, r ownRenewal) bool {
 			return now.Sub(r.at.Add(time.Minute)).Seconds() > float64(r.ttl)
@@ -182,7 +190,7 @@ func (w *writerLog) renewedAt(lease int64) time.Time {
 	return w.renewals[lease].at
 }
 
-// unmatchedWrites is a part of a writerLog.
+// unmatchedWrites is an excerpt of a writerLog, with the same meaning of the fields.
 type unmatchedWrites struct {
 	since, unknownAt time.Time
 	puts, deletes    []unmatchedWrite
@@ -192,8 +200,8 @@ type unmatchedWrites struct {
 func (w *writerLog) observed(from time.Time, through int64) unmatchedWrites {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	outside := func(s unmatchedWrite) bool {
-		return s.revision <= w.baseline || s.revision > through || s.at.Before(from)
+	outside := func(write unmatchedWrite) bool {
+		return write.revision <= w.baseline || write.revision > through || write.at.Before(from)
 	}
 	o := unmatchedWrites{
 		w.since,

@@ -13,9 +13,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file finds the clients that still write to the source directly. The fence would fail their
-// writes. etcd's would not even stop their keep-alives, so a forgotten holder of a lock would go on
-// believing that it holds it.
+// This file finds the clients that still write to the source directly, before a switch fences the
+// source. The fence would fail their writes. And etcd's fence does not stop keep-alives, so a
+// forgotten holder of a lock would go on believing that it holds the lock.
 
 const (
 	// leasesPerPoll is the number of leases whose remaining times count as read at one moment.
@@ -36,7 +36,10 @@ type writersFound struct {
 	Observed time.Duration
 }
 
-// checkWriters lets a failover go on under writers if the fence stops their renewals too. No
+// checkWriters passes once the source has had no direct writer for the quiet period, and waits for
+// that if necessary.
+//
+// A failover may go on despite direct writers if the fence stops their lease renewals too. No
 // acknowledged write is lost then, and a lock cannot have two holders: its lease starts again here
 // with its full TTL, after the last renewal that the source has confirmed.
 func (p *preflight) checkWriters(ctx context.Context) Check {
@@ -75,8 +78,8 @@ func (p *preflight) checkWriters(ctx context.Context) Check {
 	}
 }
 
-// observeWriters begins the writerLog. Earlier leaders may have forwarded whatever the source has
-// by now, so that is no evidence.
+// observeWriters starts the writerLog. If the link forwards, the log ignores the revisions that the
+// source already has, because earlier leaders may have forwarded them.
 func (r *runner) observeWriters(ctx context.Context) {
 	var baseline int64
 	for baseline == 0 && r.link().Forward && r.link().Follows() {
@@ -89,9 +92,10 @@ func (r *runner) observeWriters(ctx context.Context) {
 	r.writers.begin(baseline, time.Now())
 }
 
-// renewOwn renews leases at the source, and records that no direct writer did.
+// renewOwn renews leases at the source, and records the renewals as this leader's own.
 func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err error) {
-	defer r.writers.sending()()
+	recorded := r.writers.sending()
+	defer recorded()
 	ttls, err = r.source.Renew(ctx, ids...)
 	if err != nil {
 		r.writers.recordUnknown(time.Now())
@@ -130,6 +134,8 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	return found, err
 }
 
+// findEvidence describes a direct write, or returns "". It looks for an unmatched put, then for a
+// delete that no expired lease explains, and then for the renewal of a lease.
 func (r *runner) findEvidence(ctx context.Context, seen unmatchedWrites, from time.Time) (string, error) {
 	if len(seen.puts) > 0 {
 		return seen.puts[len(seen.puts)-1].describe("put"), nil
@@ -153,13 +159,13 @@ func (s unmatchedWrite) describe(what string) string {
 		what, s.key, s.revision, time.Since(s.at).Round(time.Second))
 }
 
-// mayBeExpiry reports whether the key that s has deleted had a lease which is not among the live
-// ones, or whether the copy cannot tell.
+// mayBeExpiry reports whether the expiry of a lease may explain an unmatched delete: the deleted
+// key had a lease that is not among the live ones, or the copy cannot tell.
 func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64) (bool, error) {
+	// Read the key as it was just before the delete.
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, s.key)
-	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(
-		mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1),
-	))
+	query = mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1)
+	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(query))
 	if err != nil {
 		return false, err
 	}
@@ -179,8 +185,10 @@ func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64
 	return lease != 0 && !isLive, err
 }
 
-// findRenewal needs no polling, because the time that a lease has used up tells when it was last
-// renewed. The source rounds the remaining time down, so the result is never too late.
+// findRenewal describes a lease that another client has renewed at the source since from, or
+// returns "". It needs no polling, because the time that a lease has used up tells when it was last
+// renewed. The source rounds the remaining time down, so the estimate is never later than the real
+// renewal.
 func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (string, error) {
 	for part := range slices.Chunk(ids, leasesPerPoll) {
 		asked := time.Now()
@@ -194,10 +202,8 @@ func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (
 
 		for _, l := range leases {
 			renewed := asked.Add(-time.Duration(max(l.Granted-l.Remaining, 0)) * time.Second)
-			if l.Granted > 0 &&
-				l.Remaining > 0 &&
-				!renewed.Before(from) &&
-				renewed.After(r.writers.renewedAt(l.ID).Add(renewalSlack)) {
+			alive := l.Granted > 0 && l.Remaining > 0
+			if alive && !renewed.Before(from) && renewed.After(r.writers.renewedAt(l.ID).Add(renewalSlack)) {
 				return fmt.Sprintf("lease %x was granted or renewed at the source %v ago, by a request that was not forwarded or by an election there",
 					l.ID, time.Since(renewed).Round(time.Second)), nil
 			}

@@ -25,8 +25,9 @@ import (
 
 const (
 	// maxSwitches bounds the planned switches under way. Each has a connection of its own, and is
-	// aborted if its pause grows long. The quiet periods overlap all the same, because each leader
-	// has been watching its source before it is asked.
+	// aborted if its pause grows long. The limit does not make the keyspaces wait for their quiet
+	// periods in turn, because each leader watches its source's writers before it is asked
+	// to switch.
 	maxSwitches = 16
 	// maxPromotions bounds the promotions under way. A promotion mostly waits for its source, so
 	// they run side by side.
@@ -50,8 +51,8 @@ var (
 
 // Options are the choices of Site.Switch.
 type Options struct {
-	// Request has the options of each switch, and no keyspace. With a QuietMS, clients that write
-	// to the source refuse the switch.
+	// Request has the options of each switch, without a keyspace. If QuietMS is set, a client that
+	// writes to the source prevents the switch.
 	Request ops.SwitchRequest
 	// DryRun runs the checks and no more.
 	DryRun bool
@@ -62,9 +63,10 @@ type Options struct {
 	Confirm func(ready []*Tenant) error
 }
 
-// Switch runs the dry run of each pending keyspace, and then switches those that are ready. The
-// results are in the site's Tenants, and a keyspace that has failed is no error. The error is
-// ErrNotLost, ErrNotReady, that of Confirm, or the end of ctx during the checks.
+// Switch runs the dry run of each pending keyspace, and then switches those that are ready. It
+// leaves each keyspace's result in the site's Tenants, and returns no error for a keyspace that has
+// failed. The error is ErrNotLost, ErrNotReady, the error of Confirm, or the end of ctx during
+// the checks.
 func (s *Site) Switch(ctx context.Context, o Options) error {
 	pending, q := s.Filter((*Tenant).Pending), o.Request
 	q.Failover = q.QuietMS == 0
@@ -111,17 +113,18 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 // decide returns the keyspaces to switch after their dry runs, or the reason to switch none.
 //
 // A planned failover can wait until all keyspaces are ready, which keeps the site together. After
-// the loss of a site, every keyspace that can be promoted is. But if the source still serves most
-// keyspaces, the site is not lost, and promoting the few that it does not serve would split it.
+// the loss of a site, every keyspace that can be promoted is promoted. But if the source still
+// serves most keyspaces, the site is not lost, and promoting the few that it does not serve would
+// split it.
 func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
-	lost, answered, served := o.Request.SourceLost, 0, 0
+	lost := o.Request.SourceLost
+	sourceNotLost := func(c ops.Check) bool { return c.Name == "source" && c.Verdict == "failed" }
+	answered, served := 0, 0
 	for _, t := range checked {
 		if t.Err == nil && !t.absent {
 			answered++
 		}
-		if slices.ContainsFunc(t.Checks, func(c ops.Check) bool {
-			return c.Name == "source" && c.Verdict == "failed"
-		}) {
+		if slices.ContainsFunc(t.Checks, sourceNotLost) {
 			served++
 		}
 		// A promotion makes its own checks, so a keyspace that was too slow for the dry run gets
@@ -153,16 +156,17 @@ type step struct {
 	timeout time.Duration
 }
 
-func (s *Site) call(ctx context.Context, p step, q ops.SwitchRequest, tenants []*Tenant) {
-	s.each(ctx, p.done, tenants, p.limit, func(ctx context.Context, t *Tenant) (err error) {
-		if p.timeout > 0 {
+// call runs one step for some keyspaces, and stores each result in its Tenant.
+func (s *Site) call(ctx context.Context, phase step, q ops.SwitchRequest, tenants []*Tenant) {
+	s.each(ctx, phase.done, tenants, phase.limit, func(ctx context.Context, t *Tenant) (err error) {
+		if phase.timeout > 0 {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeoutCause(ctx, p.timeout, protocol.NoAnswer(p.timeout))
+			ctx, cancel = context.WithTimeoutCause(ctx, phase.timeout, protocol.NoAnswer(phase.timeout))
 			defer cancel()
 		}
 		own := q
 		own.Keyspace = t.Name
-		t.Switchover, err = p.op.Call(ctx, s.cluster, own)
+		t.Switchover, err = phase.op.Call(ctx, s.cluster, own)
 		return err
 	})
 }
@@ -170,15 +174,10 @@ func (s *Site) call(ctx context.Context, p step, q ops.SwitchRequest, tenants []
 // Finish ends the links of the keyspaces that have switched, and leaves the notes or the error of
 // each in its Tenant.
 func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
-	s.each(
-		ctx,
-		"finished",
-		s.Filter(func(t *Tenant) bool { return t.Switched }),
-		maxFinishes,
-		func(ctx context.Context, t *Tenant) error {
-			r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force})
-			t.Notes = r.Notes
-			return err
-		},
-	)
+	switched := s.Filter(func(t *Tenant) bool { return t.Switched })
+	s.each(ctx, "finished", switched, maxFinishes, func(ctx context.Context, t *Tenant) error {
+		r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force})
+		t.Notes = r.Notes
+		return err
+	})
 }

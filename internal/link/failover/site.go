@@ -35,8 +35,8 @@ const (
 	// settleInterval.
 	settleTimeout  = 15 * time.Second
 	settleInterval = time.Second
-	// findTimeout allows for that, for a last read of a source that hangs, and for the list of
-	// keyspaces.
+	// findTimeout bounds Find. It allows for settleTimeout, for a last read of a source that hangs,
+	// and for the list of keyspaces.
 	findTimeout = settleTimeout + 2*protocol.MaxTimeout
 )
 
@@ -49,8 +49,8 @@ type Cluster interface {
 
 // Choice says which site Find looks for.
 type Choice struct {
-	// Following has URLs of the source, for links that were made by hand. Without it, the site is
-	// the declared one.
+	// Following has URLs of the source, for links that were made by hand. If it is empty, the site
+	// is the one whose standby the cluster is declared to be.
 	Following []string
 	// SourceLost keeps Find from waiting for the source.
 	SourceLost bool
@@ -63,8 +63,8 @@ type Site struct {
 	Tenants []*Tenant
 	// Notes are sentences for the operator about the whole site.
 	Notes []string
-	// Progress, if set, is told that n of total keyspaces are done, which is a word such as
-	// "checked". Its calls do not overlap.
+	// Progress, if set, is called when n of total keyspaces have finished a step. done names the
+	// step with a word such as "checked". The calls do not overlap.
 	Progress func(done string, n, total int)
 
 	cluster Cluster
@@ -104,7 +104,9 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.Source, s.Notes, s.declared = plan.Declared.Of, slices.Concat(plan.Problems, plan.Warnings), true
+		s.Source = plan.Declared.Of
+		s.Notes = slices.Concat(plan.Problems, plan.Warnings)
+		s.declared = true
 	}
 
 	keyspaces, err := c.Keyspaces(ctx)
@@ -116,14 +118,15 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	for _, k := range keyspaces {
 		switch {
 		case catalog.IsReplaced(k.Name, k.Group):
-			// an old copy keeps its link, but has no clients and cannot switch
+			// Leave out a replaced copy. It keeps its link, but has no clients and cannot switch.
 		case k.Link != nil && slices.Contains(copies, k.Name):
-			// its link may have other addresses than the declaration
+			// The plan lists it as a copy, even if its link has other addresses than the
+			// declaration.
 			s.Tenants = append(s.Tenants, tenantOf(k))
 		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
 			t := tenantOf(k)
-			// A second follower of a keyspace must not take its place. If the URLs name no
-			// keyspace, only the plan can tell.
+			// A keyspace that follows one of another name is a second follower, and must not take
+			// the original's place. If the URLs name no keyspace, only the plan can tell.
 			_, original := source.CutKeyspace(k.Link.Source)
 			if s.declared && !t.Switched && original != k.Name && (original != "" || len(copies) > 0) {
 				t.Skipped = "it does not follow the source's keyspace of its own name"
@@ -135,6 +138,7 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 				Skipped: "it follows other addresses than those of the declaration",
 			})
 		case k.Measured:
+			// A replica has answered, and the keyspace does not follow this site.
 		case plan.Declared.Covers(k.Name):
 			s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
 		case !s.declared:
@@ -181,8 +185,8 @@ func readPlan(ctx context.Context, c Cluster, choice Choice) (ops.StandbyPlan, e
 	}
 }
 
-// applyPlan skips the keyspaces that a declared failover leaves out, and adds as failures those of
-// the source that it cannot take over.
+// applyPlan marks the keyspaces that a declared failover skips. It also adds a failed Tenant for
+// each keyspace of the source that the cluster cannot take over.
 func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 	byName := map[string]*Tenant{}
 	for _, t := range s.Tenants {
@@ -201,7 +205,8 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 			if t := byName[name]; t == nil {
 				s.Tenants = append(s.Tenants, absentTenant(name, why))
 			} else if !choice.SourceLost || t.Skipped != "" {
-				// the last plan before a loss may be older than the link
+				// After a loss, a link that exists counts for more than the last plan, which may
+				// be older.
 				*t = *absentTenant(name, why)
 			}
 		}
@@ -215,8 +220,8 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 	fail(plan.Update, "it lacks the latest quota, settings or access of its original: see `flotilla status`")
 }
 
-// addLatecomers adds as failures the keyspaces that the source has got since Find. They would stay
-// behind unnoticed otherwise.
+// addLatecomers adds a failed Tenant for each keyspace that was created at the source since Find.
+// Otherwise it would stay behind unnoticed.
 func (s *Site) addLatecomers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, protocol.MaxTimeout)
 	defer cancel()
@@ -271,8 +276,8 @@ func (s *Site) Filter(met func(*Tenant) bool) []*Tenant {
 	return slices.DeleteFunc(slices.Clone(s.Tenants), func(t *Tenant) bool { return !met(t) })
 }
 
-// each calls do for up to limit keyspaces at a time, and stores its error. Once ctx has ended, the
-// others get that as their error.
+// each calls do for up to limit keyspaces at a time, and stores each error in its Tenant. Once ctx
+// has ended, the remaining keyspaces get its cause as their error.
 func (s *Site) each(
 	ctx context.Context,
 	done string,

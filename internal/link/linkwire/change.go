@@ -10,10 +10,11 @@ import (
 // Step names a transition of a link.
 type Step uint8
 
-// The steps, each with the fields of Change that it uses.
+// The steps, each with the fields of Change that it uses. A planned switch is Begin and then Commit
+// or Abort. Its attempt is also the member id of the alarm that fences the source meanwhile.
 const (
 	Begin Step = iota + 1 // Attempt: from Following to Switching
-	// Attempt: back to Following. Only after this has succeeded may the alarm be lifted
+	// Attempt: back to Following. The alarm may be lifted only after this has succeeded.
 	Abort
 	// Attempt, Revision: to Switched, if the keyspace is exactly at Revision
 	Commit
@@ -28,7 +29,8 @@ const (
 	Finish    // Attempt: from Switched to no link
 	Seal      // Successor: see Link.Successor
 	Unseal    // Successor: that group can no longer take the name
-	// from level 5 on: an operator has declared an inherited link the real one, so it fences again
+	// Adopt makes an inherited link one that fences its source again, because an operator has
+	// declared it the real one. It needs level 5.
 	Adopt
 )
 
@@ -66,7 +68,8 @@ func (c Change) Command() []byte {
 		changeBump:      c.Bump,
 		changeTime:      c.Time,
 	})
-	b = appendText(appendText(b, changeCause, c.Cause), changeReason, cut(c.Reason, maxReason))
+	b = appendText(b, changeCause, c.Cause)
+	b = appendText(b, changeReason, cut(c.Reason, maxReason))
 	return appendText(b, changeSource, string(c.Source.append(nil)))
 }
 
@@ -100,8 +103,8 @@ func cut(text string, size int) string {
 	return strings.ToValidUTF8(text[:min(len(text), size)], "")
 }
 
-// After returns the link after c, for a keyspace at a revision. The error is
-// mvccwire.ErrLinkChanged.
+// After returns the link after c, for a keyspace at a revision. If the link's state does not allow
+// c, the error is mvccwire.ErrLinkChanged.
 func (l Link) After(c Change, revision int64) (Link, error) {
 	next, allowed := l, false
 	switch {
@@ -132,6 +135,8 @@ func (l Link) After(c Change, revision int64) (Link, error) {
 
 func (l *Link) is(s State, attempt uint64) bool { return l.State == s && l.Attempt == attempt }
 
+// begin and the other transitions below change l if its state allows the step. They report whether
+// l has the step's result afterwards, so a repeated step succeeds too.
 func (l *Link) begin(attempt uint64) bool {
 	if l.State == Following &&
 		l.Successor == 0 &&
@@ -142,7 +147,8 @@ func (l *Link) begin(attempt uint64) bool {
 	return l.is(Switching, attempt)
 }
 
-// abort also lists an attempt that has not begun, because its Begin may still be on its way.
+// abort ends an attempt, and lists it in Unlifted. It also lists an attempt that has not begun,
+// because its Begin may still be on its way, and must then fail.
 func (l *Link) abort(attempt uint64) bool {
 	if l.is(Switching, attempt) {
 		l.endAttempt()
@@ -156,7 +162,9 @@ func (l *Link) abort(attempt uint64) bool {
 // Unlifted.
 func (l *Link) endAttempt() {
 	if l.State == Switching {
-		l.State, l.Attempt, l.Unlifted = Following, 0, append(slices.Clip(l.Unlifted), l.Attempt)
+		l.Unlifted = append(slices.Clip(l.Unlifted), l.Attempt)
+		l.State = Following
+		l.Attempt = 0
 	}
 }
 
@@ -176,7 +184,8 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 		return false
 	}
 
-	// this may be a test of the standby, and the source in production
+	// An inherited link must not fence: this may be a test of a restored standby, whose source is
+	// in production.
 	if l.Cause == CauseInherited {
 		attempt = 0
 	}
@@ -190,11 +199,13 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 	return true
 }
 
-// diverge keeps the first cause.
+// diverge moves the link to Diverged. If it is there already, it keeps the first cause.
 func (l *Link) diverge(c Change) bool {
 	if l.Follows() && l.State != Diverged {
 		l.endAttempt()
-		l.State, l.Cause, l.Reason = Diverged, cut(c.Cause, maxCause), cut(c.Reason, maxReason)
+		l.State = Diverged
+		l.Cause = cut(c.Cause, maxCause)
+		l.Reason = cut(c.Reason, maxReason)
 	}
 	return l.State == Diverged
 }

@@ -3,8 +3,8 @@ package linkwire
 import "flotilla/mvcc/mvccwire"
 
 const (
-	// commandBytes is the size of a part, and that from which a command takes no further item. So
-	// no command has much more than twice as many.
+	// commandBytes is the size of one part of a large revision. A command that has reached this
+	// size also takes no further item, so no command is much more than twice as large.
 	commandBytes = 512 << 10
 	// entryBytes is about what a record or a lease takes in a file, besides keys and values.
 	entryBytes = 64
@@ -18,7 +18,8 @@ const (
 type Encoder struct {
 	done    [][]byte
 	command []byte // the one that is being filled
-	// what is in no command yet of the current revision; Sum is that of the part before
+	// chunk holds the events of the current revision that are in no command yet. Its Sum is the
+	// checksum of the previous part.
 	chunk Chunk
 	pair  []byte // scratch
 }
@@ -30,22 +31,22 @@ func (e *Encoder) Lease(id, ttl int64) {
 
 // Event adds a copy of the next event. Its revision is kv.ModRevision, also for a deletion.
 func (e *Encoder) Event(kv mvccwire.KeyValue, deleted bool) {
-	p := &e.chunk
+	chunk := &e.chunk
 	if kv.ModRevision < 1 {
-		kv.ModRevision = -1 // the keyspace refuses this, but would take 0 for the users
+		kv.ModRevision = -1 // the keyspace refuses -1, whereas 0 would mean a chunk of users
 	}
-	if p.Revision != 0 && p.Revision != kv.ModRevision {
+	if chunk.Revision != 0 && chunk.Revision != kv.ModRevision {
 		e.endChunk()
 	}
 
-	p.Revision = kv.ModRevision
+	chunk.Revision = kv.ModRevision
 	if deleted {
-		p.Body = mvccwire.AppendBytes(p.Body, EventDelete, kv.Key)
-		p.Growth += keyCopies * int64(len(kv.Key)+entryBytes)
+		chunk.Body = mvccwire.AppendBytes(chunk.Body, EventDelete, kv.Key)
+		chunk.Growth += keyCopies * int64(len(kv.Key)+entryBytes)
 	} else {
 		e.pair = kv.Append(e.pair[:0])
-		p.Body = mvccwire.AppendBytes(p.Body, EventPut, e.pair)
-		p.Growth += int64(len(e.pair) + entryBytes)
+		chunk.Body = mvccwire.AppendBytes(chunk.Body, EventPut, e.pair)
+		chunk.Growth += int64(len(e.pair) + entryBytes)
 	}
 	e.cutParts()
 }
@@ -83,10 +84,11 @@ func (e *Encoder) endCommand() {
 	}
 }
 
-// cutParts leaves some of the body for the last part.
+// cutParts cuts full parts off the current chunk's body. It always leaves some bytes for the
+// last part.
 func (e *Encoder) cutParts() {
-	for p := &e.chunk; len(p.Body) > commandBytes; p.Body = p.Body[commandBytes:] {
-		e.addPart(Chunk{Body: p.Body[:commandBytes], Growth: commandBytes})
+	for chunk := &e.chunk; len(chunk.Body) > commandBytes; chunk.Body = chunk.Body[commandBytes:] {
+		e.addPart(Chunk{Body: chunk.Body[:commandBytes], Growth: commandBytes})
 	}
 }
 
@@ -100,11 +102,12 @@ func (e *Encoder) addPart(part Chunk) {
 	e.done = append(e.done, part.appendAs(e.open(), ItemPart))
 }
 
+// endChunk ends the current revision: as a whole item, or as the last part if it was cut.
 func (e *Encoder) endChunk() {
-	if p := e.chunk; p.Index == 0 {
-		e.command = p.appendAs(e.open(), ItemWhole)
+	if chunk := e.chunk; chunk.Index == 0 {
+		e.command = chunk.appendAs(e.open(), ItemWhole)
 	} else {
-		e.addPart(Chunk{Body: p.Body, Growth: p.Growth, Last: true})
+		e.addPart(Chunk{Body: chunk.Body, Growth: chunk.Growth, Last: true})
 	}
 	e.chunk = Chunk{Body: e.chunk.Body[:0]}
 }

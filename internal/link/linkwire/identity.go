@@ -16,8 +16,8 @@ const (
 	identityRetired
 )
 
-// Identity is what a keyspace tells a link about itself. That of etcd, and of a keyspace of version
-// 0.4, is zero.
+// Identity is what a source keyspace tells a link about itself, in an extra field of its status.
+// etcd, and a keyspace of version 0.4, send none, which reads as the zero Identity.
 type Identity struct {
 	// Tenant is its tenant id, which a restore does not change.
 	Tenant uint64
@@ -27,8 +27,8 @@ type Identity struct {
 	Attempt      uint64
 	Final        int64
 	AuthRevision uint64
-	// Retired says that a restore has replaced it, and that the node which answers has not heard
-	// of that.
+	// Retired says that a restore has replaced the keyspace, and that the answering node does not
+	// know the replacement yet.
 	Retired bool
 }
 

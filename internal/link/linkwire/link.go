@@ -25,17 +25,18 @@ const (
 	CauseRecovered = "recovered" // the keyspace lost its quorum during a switch; see Link.InPlace
 )
 
-// State says who takes the writes of a linked keyspace.
+// State is the phase of a link, and decides which side takes the writes.
 type State uint8
 
 // The states.
 const (
-	None      State = iota // there is no link
-	Copying                // the source; the keyspace is empty and waits for its first copy
-	Following              // the source
-	Switching              // nobody, once the source is fenced
-	Switched               // the keyspace
-	Diverged               // the source; the copy is not to be trusted
+	None State = iota // there is no link
+	// the source takes writes; the keyspace is empty and awaits its first copy
+	Copying
+	Following // the source takes writes, and the keyspace replays them
+	Switching // neither side takes writes, once the source is fenced
+	Switched  // the keyspace takes writes
+	Diverged  // the source takes writes; the copy differs, and is not to be trusted
 )
 
 // String returns the word that status shows.
@@ -122,16 +123,17 @@ func (l Link) Inherit() Link {
 	return next
 }
 
-// Recovered is InPlace for a group that takes the place of the lost one. Staged parts are sent
-// again, and no other copy is about to take the name.
+// Recovered returns what becomes of l in a new group that replaces a lost one. It is like InPlace,
+// and also forgets the staged parts, which are sent again, and the successor, since no other copy
+// is about to take the name.
 func (l Link) Recovered() Link {
 	l.Successor, l.Staged = 0, Staged{}
 	return l.InPlace(l.Since)
 }
 
-// InPlace returns what becomes of l when its group goes on after the loss of its quorum, at a time.
-// A switch may have been completed by the lost replicas, which then took writes. So it is neither
-// completed nor aborted, and the source stays fenced.
+// InPlace returns what becomes of l when its group is recovered from the loss of its quorum, at the
+// Unix time millis. The lost replicas may have completed a switch that was under way, and then
+// taken writes. So such a switch is neither completed nor aborted, and the source stays fenced.
 func (l Link) InPlace(millis int64) Link {
 	if l.State == Switching {
 		l.State = Diverged

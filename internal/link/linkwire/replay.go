@@ -9,7 +9,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants by itself, because a
+// PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants automatically, because a
 // replayed put names it.
 const PlaceholderTTL = 61
 
@@ -19,8 +19,8 @@ func LeaseWarning(lease string) string {
 	return fmt.Sprintf("%s may be missing, or have a TTL of %d s in place of its own", lease, PlaceholderTTL)
 }
 
-// The message of mvccwire.OpReplay is a list of these fields. They are applied in order, and all or
-// none of them.
+// A replay command (mvccwire.OpReplay) brings changes of the source into the keyspace. Its message
+// is a list of these fields, called items. They are applied in order, and either all or none.
 const (
 	ItemTerm    = iota + 1 // see InTerm
 	ItemGrant              // a Lease
@@ -29,7 +29,8 @@ const (
 	ItemWhole              // a Chunk that is whole
 	ItemPart               // a Chunk of a larger message
 	ItemAmend              // see Amend
-	// of the proposal, in Unix milliseconds; it becomes Link.Since if the command diverges
+	// ItemTime is the time of the proposal, in Unix milliseconds. It becomes Link.Since if the
+	// command makes the link diverge.
 	ItemTime
 )
 
@@ -68,8 +69,8 @@ func ReadLease(item []byte) (Lease, error) {
 type Chunk struct {
 	Revision int64 // 0 for the users
 	Body     []byte
-	// Growth is about the bytes that applying the chunk writes. It serves the admission before the
-	// log, and has no effect.
+	// Growth estimates the bytes that applying the chunk writes. It is used only to admit the
+	// command to the log, and has no effect when the command is applied.
 	Growth int64
 
 	// Only a part has these.
@@ -141,13 +142,13 @@ func Leases(grant []Lease, drop []int64) [][]byte {
 // Compact returns the command that compacts at a revision, unless the keyspace is compacted
 // that far.
 func Compact(revision int64) []byte {
-	// also 0, which shows in HashKV
+	// Encode the revision by hand, so that 0 is not left out. A compaction at 0 shows in HashKV.
 	return binary.AppendUvarint([]byte{byte(mvccwire.OpReplay), ItemCompact << 3}, uint64(revision))
 }
 
-// Users returns the commands that replace all users and roles at once. Those are encoded as etcd
-// stores them. A user whose password stays the same stays logged in. The commands do nothing if
-// sourceRevision is not 0 and lies before Link.AuthRevision.
+// Users returns the commands that replace all users and roles atomically. users and roles are
+// encoded as etcd stores them. A user whose password stays the same stays logged in. The commands
+// do nothing if sourceRevision is not 0 and lies before Link.AuthRevision.
 func Users(sourceRevision uint64, enabled bool, users, roles [][]byte) [][]byte {
 	var e Encoder
 	body := mvccwire.AppendBool(mvccwire.AppendInt(nil, UsersRevision, int64(sourceRevision)), UsersEnabled, enabled)
@@ -169,14 +170,14 @@ func Amend(txn []byte) []byte {
 	return mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, ItemAmend, txn)
 }
 
-// InTerm returns a command of this package that counts only in a log entry of that term, unless the
-// term is 0. Otherwise a deposed leader, whose proposals are forwarded, could bring back a lease or
-// a password.
+// InTerm returns a copy of a command of this package that takes effect only in a log entry of the
+// given term, unless that term is 0. Without this, a deposed leader, whose proposals are forwarded,
+// could bring back a lease or a password.
 func InTerm(command []byte, term uint64) []byte {
 	return mvccwire.AppendInt(slices.Clip(command), ItemTerm, int64(term))
 }
 
-// items returns the fields of a replay command, and none of any other.
+// items returns the fields of a replay command. For any other command it returns none.
 func items(command []byte) mvccwire.Fields {
 	if len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpReplay {
 		return mvccwire.Fields{}
@@ -198,7 +199,7 @@ func Growth(command []byte) (size int64) {
 	return size
 }
 
-// Compacts reports whether Compact has made a command.
+// Compacts reports whether a command was made by Compact.
 func Compacts(command []byte) bool {
 	f := items(command)
 	return f.Next() && f.Number == ItemCompact
@@ -220,7 +221,7 @@ func MayBump(command []byte) bool {
 	return len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover
 }
 
-// TruncateAfter returns a command without the revisions after last that it replays, and whether it
+// TruncateAfter removes the revisions after last from a replay command, and reports whether it
 // had any.
 func TruncateAfter(command []byte, last int64) (_ []byte, shortened bool) {
 	f := items(command)

@@ -29,8 +29,8 @@ func (c *Client) Alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 // After an error the alarm may stand, or be raised later.
 func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 	return c.do(ctx, func(s *session) error {
-		// At flotilla, a restore can put another keyspace behind the same connection, and that one
-		// must not be fenced.
+		// Check the cluster id first. At flotilla, a restore can put another keyspace behind the
+		// same connection, and that one must not be fenced.
 		if _, err := s.revision(ctx); err != nil {
 			return err
 		}
@@ -58,19 +58,19 @@ func (c *Client) Lift(ctx context.Context, attempt uint64) error {
 }
 
 // MayFence returns nil if the credentials allow Fence. It lifts an alarm that nobody has raised,
-// which needs the same rights. The ids of attempts are odd.
+// which needs the same rights. It uses an even id, because the ids of real attempts are odd.
 func (c *Client) MayFence(ctx context.Context) error { return c.Lift(ctx, rand.Uint64()<<2|2) }
 
-// RefusesWrites tries the fence of an etcd at all its members, and reports whether it holds at each
-// that answers. After the first answer it waits no longer than grace for the others. It fails only
-// if none answers.
+// RefusesWrites tries a write at every member of an etcd, and reports whether all that answer
+// refuse it because of the fence. After the first refusal it waits no longer than grace for the
+// others. It fails only if no member answers.
 //
-// The list of alarms does not tell that. A member of etcd 3.4 or 3.5 obeys only the last change of
-// an alarm, so raising or disarming NOSPACE ends the fence while CORRUPT stays listed, until that
-// member restarts.
+// The list of alarms cannot tell whether the fence holds. A member of etcd 3.4 or 3.5 obeys only
+// the last change of an alarm, so raising or disarming NOSPACE ends the fence while CORRUPT stays
+// listed, until that member restarts.
 //
-// The request revokes the lease 0, which cannot exist. It passes the log, and each member answers
-// from its own state. A put would not do, because NOSPACE refuses that too.
+// The write revokes the lease 0, which cannot exist. It goes through the log, and each member
+// answers from its own state. A put would not do, because NOSPACE refuses puts too.
 func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()

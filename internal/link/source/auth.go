@@ -32,9 +32,12 @@ func (c *Client) Auth(ctx context.Context) (Auth, error) {
 	})
 }
 
-// auth sends AuthStatus only if no member of etcd 3.4 can come to apply it. That version panics at
-// the log entry, and again at each start. A cluster of 3.5 gives no notice before a member is
-// rolled back to 3.4, but that procedure needs Auth to be off.
+// auth reads the state of RBAC from etcd. Only the call AuthStatus shows the Auth revision, but it
+// is dangerous: a member of etcd 3.4 panics when it applies that log entry, and again at each
+// start. So auth sends it only if no such member can come to apply it:
+//   - From 3.6 on, it is always safe.
+//   - At 3.5, it is safe while Auth is on. A member can be rolled back to 3.4 without notice, but
+//     that procedure needs Auth to be off.
 func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	minor, err := r.clusterMinor(ctx, r.before)
 	if err != nil {
@@ -53,7 +56,7 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 		a, err = authStatus(ctx, r.logged)
 	}
 
-	r.conn.authCache.enabled = (time.Time{})
+	r.conn.authCache.enabled = time.Time{}
 	if a.Enabled {
 		r.conn.authCache.enabled = time.Now()
 	}
@@ -66,9 +69,12 @@ func authStatus(ctx context.Context, call func(context.Context, string, proto.Me
 	return Auth{Enabled: r.Enabled, Revision: r.AuthRevision, Known: true}, err
 }
 
-// isEnabled finds out whether Auth is on, with calls that etcd 3.4 knows. Auth needs the user root,
-// and then refuses a read without a token. If the certificate may read, only a login tells. That
-// comes last, because etcd logs its failure and counts it for its alerts.
+// isEnabled finds out whether Auth is on, using only calls that etcd 3.4 knows. It tries three
+// tests in turn:
+//  1. Without the user root, Auth cannot be on.
+//  2. With Auth on, a read without a token is refused, unless the client certificate may read.
+//  3. A login tells in any case. It comes last, because etcd logs its failure and counts it for
+//     its alerts.
 func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	var users pb.AuthUserListResponse
 	if err := r.logged(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil ||
@@ -110,8 +116,8 @@ func (c *Client) Access(ctx context.Context) (Access, error) {
 func (r *authReader) access(ctx context.Context) (Access, error) {
 	return ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
 		err := r.logged(ctx, method, request, into.(response))
-		if method == pb.Auth_UserGet_FullMethodName && errors.Is(err, rpctypes.ErrGRPCUserNotFound) ||
-			errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
+		userGone := method == pb.Auth_UserGet_FullMethodName && errors.Is(err, rpctypes.ErrGRPCUserNotFound)
+		if userGone || errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
 			return nil // it was deleted after it was listed
 		}
 		return err
@@ -148,7 +154,7 @@ func ReadAccess(
 		roles.Roles,
 		func(ctx context.Context, name string) (permissions []string, err error) {
 			var role pb.AuthRoleGetResponse
-			// it may do everything, and the versions of etcd list that differently
+			// The role root may do everything, and etcd's versions list that differently. Skip it.
 			if name != "root" {
 				err = call(ctx, pb.Auth_RoleGet_FullMethodName, &pb.AuthRoleGetRequest{Role: name}, &role)
 			}
@@ -161,6 +167,7 @@ func ReadAccess(
 	return a, err
 }
 
+// describeEach calls describe for all names in parallel, and returns the sorted results by name.
 func describeEach(
 	ctx context.Context,
 	names []string,

@@ -10,8 +10,8 @@ import (
 )
 
 // authCache has a connection's last answers about users and roles. etcd answers those reads through
-// its log, so each costs every member an fsync. The answers hold while the log gains no entries but
-// these reads, so polling an idle etcd writes nothing.
+// its log, so each costs every member an fsync. The cached answers stay valid as long as the log
+// has gained no entries but those of these reads. So polling an idle etcd writes nothing.
 type authCache struct {
 	// mu guards the fields below. It is held during the reads, so that each entry is counted in the
 	// call that has made it.
@@ -55,7 +55,7 @@ func cachedAuthRead[T any](
 	}
 	defer cache.mu.unlock()
 
-	// after this, the member's commit index includes every acknowledged change
+	// After this linearizable read, the member's commit index includes every acknowledged change.
 	if _, err := s.revision(ctx); err != nil {
 		return answer, err
 	}
@@ -77,6 +77,7 @@ func cachedAuthRead[T any](
 	if err != nil {
 		return answer, err
 	}
+	// Cache the answer only if the log has grown by exactly the entries of these reads.
 	if after, err := s.status(ctx); err == nil && after.RaftIndex == cache.index+r.entries.Load() {
 		cache.index, *slot = after.RaftIndex, &answer
 	}

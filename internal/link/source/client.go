@@ -33,7 +33,8 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Client calls a source. It is safe for concurrent use.
+// Client calls a source, and fails over between its members. A view is a Client that has only one
+// of those members; see Members and Pin. A Client is safe for concurrent use.
 type Client struct {
 	cluster *cluster
 	members []*member // all of the cluster's, or one
@@ -121,8 +122,9 @@ func (c *Client) String() string {
 	return strings.Join(urls, ",")
 }
 
-// do runs work at one member after the other, until it succeeds, or fails for a reason that is not
-// the member's, or may have had an effect.
+// do runs work at one member after the other, beginning with the preferred one. It stops when work
+// succeeds, fails for a reason that is not the member's fault, or may have had an effect. If all
+// members fail, it returns the most severe error.
 func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	var worst error
 	first := int(c.cluster.preferred.Load())

@@ -23,8 +23,9 @@ import (
 // connection is one TCP connection to a member.
 //
 // Left to itself, gRPC would reconnect in the background, perhaps to another cluster at the same
-// address, and would reduce TLS errors to text. So it gets one socket whose handshake is done, and
-// no second one. What was verified of a connection stays true.
+// address, and would reduce TLS errors to text. So dial opens the socket and does the TLS handshake
+// itself, and gives gRPC only that one socket. Whatever has been verified about a connection
+// therefore stays true.
 type connection struct {
 	grpc    *grpc.ClientConn
 	tcp     net.Conn
@@ -44,7 +45,8 @@ type connection struct {
 func (c *connection) usable() bool { return c.grpc.GetState() == connectivity.Ready }
 
 func (c *connection) close() {
-	// first, because gRPC and TLS would wait for a hung member to accept their closing frames
+	// Close the socket first. Otherwise gRPC and TLS would wait for a hung member to accept their
+	// closing frames.
 	_ = c.tcp.Close()
 	_ = c.grpc.Close()
 }
@@ -137,8 +139,9 @@ func (m *member) handshakeError(err error, s *secrets) error {
 		err)
 }
 
-// socket keeps the error that ended reading. In TLS 1.3, a client learns only there that its
-// certificate was refused.
+// socket is the net.Conn that gRPC gets. It keeps the error that ended reading, as the cause of the
+// context reading. In TLS 1.3, a client learns only from that error that its certificate was
+// refused.
 type socket struct {
 	net.Conn
 	taken      atomic.Bool
@@ -146,6 +149,7 @@ type socket struct {
 	endReading context.CancelCauseFunc
 }
 
+// takeOnce is gRPC's dialer. It hands out the socket only once, so gRPC cannot reconnect.
 func (s *socket) takeOnce(context.Context, string) (net.Conn, error) {
 	if s.taken.Swap(true) {
 		return nil, errors.New("the connection has ended")
@@ -161,6 +165,7 @@ func (s *socket) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Write waits briefly after a failure, so that Read can get the TLS alert that explains it.
 func (s *socket) Write(p []byte) (int, error) {
 	n, err := s.Conn.Write(p)
 	if err != nil && !errors.Is(err, net.ErrClosed) {

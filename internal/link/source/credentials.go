@@ -22,9 +22,12 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// These are the names of the files, as flotilla, Kubernetes Secrets, kubeadm, k3s and cfssl write
-// them. The first that exists counts. Names that mention etcd precede ca.crt, which beside them is
-// the CA of Kubernetes.
+// The credentials for a source are files in a directory: a CA, a client certificate with its key, a
+// user with a password, and a server name. All are optional.
+//
+// These are the accepted names of the files, as flotilla, Kubernetes Secrets, kubeadm, k3s and
+// cfssl write them. The first that exists counts. Names that mention etcd precede ca.crt, because a
+// ca.crt beside them is the CA of Kubernetes.
 var (
 	caNames = []string{
 		"etcd/ca.crt", "etcd-client-ca.crt", "etcd-ca.crt", "etcd-ca.pem", "server-ca.crt", "ca.crt",
@@ -96,23 +99,27 @@ type credentialDir struct {
 	path string
 
 	mu           sync.Mutex
-	valid        *secrets        // the last that could be read
-	reading      context.Context // ends when the last check of the files does
+	valid        *secrets        // the last secrets that could be read
+	reading      context.Context // ends when the latest check of the files is done
 	checked      time.Time
 	err          error
 	failingSince time.Time
 }
 
-// current returns the same pointer for as long as the files stay the same.
+// current returns the directory's secrets, and checks the files if the last check is older than
+// rereadAfter. It returns the same pointer for as long as the files stay the same. If they become
+// invalid, it keeps returning the old secrets for renewalGrace.
 func (d *credentialDir) current() (*secrets, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if old, reading := d.valid, d.reading; old != nil && reading != nil && reading.Err() == nil {
+		// Another call is checking the files. Wait for it, but only briefly: the disk may hang.
 		timeout := rereadWait - time.Since(d.checked)
 		d.mu.Unlock()
 		_ = syncutil.Sleep(reading, timeout)
 		d.mu.Lock()
 	} else if old == nil || time.Since(d.checked) >= rereadAfter {
+		// Check the files, without holding the lock.
 		reading, done := context.WithCancel(context.Background())
 		defer done()
 		d.checked, d.reading = time.Now(), reading
@@ -144,7 +151,7 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 	info, dirErr := os.Stat(dir)
 	switch {
 	case errors.Is(dirErr, fs.ErrNotExist):
-		// a Secret of Kubernetes has no directories, so the files may be DIR.ca.crt and so on
+		// A Secret of Kubernetes has no directories, so look for files such as DIR.ca.crt.
 		prefix = filepath.Clean(dir) + "."
 	case dirErr != nil:
 		return f, refuseDirectory(dirErr, "")
@@ -182,7 +189,8 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 	return f, nil
 }
 
-// readSecrets returns old, which may be nil, if the files have not changed.
+// readSecrets reads a directory of credentials. If the files have not changed since old was read,
+// it returns old. old may be nil.
 func readSecrets(dir string, old *secrets) (*secrets, error) {
 	s := &secrets{}
 	if dir == "" {

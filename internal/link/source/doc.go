@@ -36,7 +36,7 @@
 //	probe.go        Prober: what one node sees of each member, shared among its links
 //	version.go      the version of etcd's oldest member
 //	tenant.go       which tenant it serves, and whether it is fenced
-//	site.go         a whole flotilla cluster as a source: its description, and the URLs of its keyspaces
+//	site.go         a whole flotilla cluster as a source: its description and keyspace URLs
 //	kv.go           revisions, ranges and hashes
 //	watch.go        the stream of revisions
 //	snapshot.go     the stream of a snapshot

@@ -22,7 +22,7 @@ var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
 // of the other URLs, or else https if withTLS is set. A URL may end in KeyspacePath and a name.
 func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
-	// before splitting, because a password may contain separators
+	// Check this before splitting, because a password may contain separators.
 	if strings.ContainsAny(all, "@?") {
 		return nil, refuseInput(func(w wording) string {
 			return w.aSource + "'s URL cannot have a user, a password or a query: " +
@@ -31,7 +31,9 @@ func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	}
 
 	lower, scheme := strings.ToLower(all), "http"
-	switch plain, secure := strings.Contains(lower, "http://"), strings.Contains(lower, "https://"); {
+	plain := strings.Contains(lower, "http://")
+	secure := strings.Contains(lower, "https://")
+	switch {
 	case plain && secure:
 		return nil, refuseInput(func(w wording) string {
 			return w.theSource + "'s URLs mix http and https: use one scheme for all members"
@@ -42,7 +44,7 @@ func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 
 	var endpoints []string
 	for word := range strings.FieldsFuncSeq(all, separatesURLs) {
-		if word == "[" || word == "]" { // of a list in JSON or YAML
+		if word == "[" || word == "]" { // the brackets of a list in JSON or YAML
 			continue
 		}
 		endpoint, err := parseEndpoint(word, scheme)

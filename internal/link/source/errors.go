@@ -20,12 +20,15 @@ type Kind string
 const (
 	Unreachable Kind = "unreachable" // no connection, or no answer in time
 	NoLeader    Kind = "no_leader"   // the member answers, but has no quorum
-	// the files, either side's certificate, the password or the user's permissions
+	// Credentials means that the files, either side's certificate, the password or the user's
+	// permissions do not work.
 	Credentials Kind = "credentials"
-	// the operator of a flotilla cluster keeps all clients out of the keyspace
+	// Suspended means that the operator of a flotilla cluster keeps all clients out of the
+	// keyspace.
 	Suspended Kind = "suspended"
 	Replaced  Kind = "replaced" // another cluster answers, or the keyspace is gone
-	// kine, a gRPC proxy, an etcd before 3.4, or no etcd at all
+	// Unsupported means that the server is kine, a gRPC proxy, an etcd before 3.4, or no etcd
+	// at all.
 	Unsupported    Kind = "unsupported"
 	Compacted      Kind = "compacted"       // the revision is no longer there
 	FutureRevision Kind = "future_revision" // the revision is not there yet
@@ -82,6 +85,7 @@ func KindOf(err error) Kind {
 	return ""
 }
 
+// severity ranks an error by its place in memberFaults. It is -1 for any other error, and for nil.
 func severity(err error) int { return slices.Index(memberFaults, KindOf(err)) }
 
 func isMemberFault(err error) bool { return severity(err) >= 0 }

@@ -76,14 +76,16 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 // failure on the way.
 func (c *Client) isRejection(err error, size int) bool {
 	s := statusIn(err)
-	// gRPC has one text for a request that the server refuses and a response that we refuse
+	// gRPC has the same text for a request that the server refuses and a response that this client
+	// refuses. The size in the text tells them apart.
 	if KindOf(err) == TooLarge {
 		return size <= c.cluster.maxMessage() &&
 			strings.HasPrefix(s.Message(), fmt.Sprintf("%s (%d vs.", tooLargePrefix, size))
 	}
 	switch s.Code() {
 	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.FailedPrecondition, codes.ResourceExhausted:
-		// gRPC makes up some of these codes when a stream is reset.
+		// Require the prefix of a real server's errors, because gRPC makes up some of these codes
+		// when a stream is reset.
 		return !isMemberFault(err) &&
 			(strings.HasPrefix(s.Message(), etcdPrefix) || strings.HasPrefix(s.Message(), flotillaPrefix))
 	}
@@ -111,12 +113,14 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 	defer st.close()
 
 	s.sent = true
-	// this request must wait, but later ones need not
+	// If the member is slow, let later requests begin at another one. This request must keep
+	// waiting.
 	slow := time.AfterFunc(failoverTimeout, s.markSuspect)
 	defer slow.Stop()
 	if err := st.grpc.RecvMsg(&encoded); err != nil {
 		err = s.wrapError(st.ctx, err)
-		// The leader is checked before a request is proposed, and the caller before it is applied.
+		// These two refusals prove that the request had no effect: the source checks for a leader
+		// before it proposes a request, and checks the caller before it applies one.
 		s.sent = KindOf(err) != NoLeader && KindOf(err) != Credentials
 		return nil, 0, err
 	}

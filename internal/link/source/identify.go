@@ -59,6 +59,8 @@ func (c *Client) Identify(ctx context.Context) (Info, error) {
 	})
 }
 
+// describe returns the member's Info. It fails if the version is too old, or the credentials lack
+// the role root.
 func (s *session) describe(ctx context.Context) (Info, error) {
 	status, err := s.status(ctx)
 	if err != nil {
@@ -99,8 +101,9 @@ func (s *session) status(ctx context.Context) (*pb.StatusResponse, error) {
 	return &status, s.call(ctx, pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}, &status)
 }
 
-// identifyServer tells the kinds of server apart by their member lists, since all report a version
-// of etcd. The caller holds connection.handshakeMu.
+// identifyServer finds out whether the server is etcd or flotilla, and refuses kine and gRPC
+// proxies. It tells them apart by their member lists, since all report a version of etcd. The
+// caller holds connection.handshakeMu.
 func (s *session) identifyServer(ctx context.Context) error {
 	var list pb.MemberListResponse
 	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {
@@ -114,7 +117,8 @@ func (s *session) identifyServer(ctx context.Context) error {
 	case list.Header == nil:
 		return s.member.errorf(Unsupported, "it is a gRPC proxy, which merges watches and caches reads: name the members of etcd themselves")
 	default:
-		// flotilla hides its cluster id from a caller who has yet to log in
+		// flotilla hides its cluster id from a caller who has not logged in. A read then returns
+		// the real error.
 		if _, err := s.revision(ctx); err != nil {
 			return err
 		}

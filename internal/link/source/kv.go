@@ -39,9 +39,10 @@ func (c *Client) CompactRevision(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, (*session).compactRevision)
 }
 
-// compactRevision learns the revision from a watch that is refused. A read goes first, because a
-// watch that is accepted would make the member load its whole history. Even one that is refused
-// takes etcd's write lock, so it is opened only after a new compaction.
+// compactRevision learns the compact revision from the refusal of a watch at revision 1, since no
+// call returns it. It first reads at the last known compact revision, and opens the watch only if
+// that read shows a new compaction. A watch that is accepted would make the member load its whole
+// history, and even one that is refused takes etcd's write lock.
 func (s *session) compactRevision(ctx context.Context) (int64, error) {
 	known := s.conn.compacted.Load()
 	if _, err := s.readAt(ctx, max(known, 1)); KindOf(err) != Compacted {
@@ -57,7 +58,8 @@ func (s *session) compactRevision(ctx context.Context) (int64, error) {
 		err = st.expectWatching()
 	}
 	if e, ok := errors.AsType[*Error](err); ok && e.Compacted > 0 {
-		// there a restore can put another history behind the same connection
+		// Cache the result only for etcd. At flotilla, a restore can put another history behind the
+		// same connection.
 		if !s.conn.isFlotilla {
 			s.conn.compacted.Store(e.Compacted)
 		}
@@ -104,7 +106,7 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 		err = s.within(scanTimeout).call(
 			ctx, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: revision}, &r,
 		)
-		s.sent = KindOf(err) != Credentials
+		s.sent = KindOf(err) != Credentials // keeps Client.do from trying another member
 		return Hash{
 			Hash:      r.Hash,
 			Compacted: max(r.CompactRevision, 0),
@@ -114,8 +116,8 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 	})
 }
 
-// idlestFollower returns a follower, if possible not the one that takes the forwarded writes.
-// Without one it returns c.
+// idlestFollower returns the view of a follower, if possible not the preferred member, which takes
+// the forwarded writes. If no follower answers, it returns c.
 func (c *Client) idlestFollower(ctx context.Context) *Client {
 	views := c.Members()
 	next := (int(c.cluster.preferred.Load()) + 1) % len(views)

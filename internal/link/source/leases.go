@@ -43,7 +43,7 @@ func (c *Client) TimeToLive(ctx context.Context, ids ...int64) ([]Lease, error) 
 		err := c.do(ctx, func(s *session) error {
 			return s.call(ctx, pb.Lease_LeaseTimeToLive_FullMethodName, &pb.LeaseTimeToLiveRequest{ID: ids[i]}, &r)
 		})
-		leases[i] = (Lease{ID: ids[i], Granted: r.GrantedTTL, Remaining: r.TTL})
+		leases[i] = Lease{ID: ids[i], Granted: r.GrantedTTL, Remaining: r.TTL}
 		if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 			return nil
 		}
@@ -95,7 +95,8 @@ func (s *session) renew(ctx context.Context, ids, ttls []int64) error {
 		}
 		ttls[i] = max(r.TTL, 0)
 	}
-	// the end of the stream: etcd's metrics count one that is cancelled as a failed request
+	// Read the end of the stream, because etcd's metrics count a cancelled stream as a failed
+	// request.
 	_ = st.receive(&r, s.timeout)
 	return nil
 }

@@ -11,15 +11,17 @@ import (
 )
 
 // login is the outcome of one Authenticate. It belongs to a connection, because each member of etcd
-// expires simple tokens by itself, and forgets them when it restarts.
+// expires simple tokens on its own, and forgets them when it restarts.
 type login struct {
 	token string // empty while Auth is off
 	err   error  // the refusal of the password
 	at    time.Time
 }
 
-// logIn gives s the connection's login. If s has that one already, it was refused, and is replaced.
-// So calls that are refused together log in only once. The caller holds connection.handshakeMu.
+// logIn gives s the connection's login. It logs in first if the connection has none, if s already
+// has that login (so its token was just refused), or if the password was refused at least
+// loginBackoff ago. So calls that are refused together log in only once. The caller holds
+// connection.handshakeMu.
 func (s *session) logIn(ctx context.Context) error {
 	c := s.conn
 	if c.secrets.user == "" {
@@ -29,7 +31,8 @@ func (s *session) logIn(ctx context.Context) error {
 		var response pb.AuthenticateResponse
 		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
 		err := s.anonymous().within(lastTimeout).call(ctx, pb.Auth_Authenticate_FullMethodName, request, &response)
-		// kine has no Auth, and is named later
+		// Go on without a token if Auth is off. That includes kine, which identifyServer refuses
+		// with a better message.
 		if errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) || KindOf(err) == Unsupported {
 			err = nil
 		}
@@ -42,8 +45,8 @@ func (s *session) logIn(ctx context.Context) error {
 	return s.login.err
 }
 
-// needsNewLogin reports whether another token may help against err. A denial counts too, because
-// when Auth is switched on, a call without a token is taken for one of the certificate's
+// needsNewLogin reports whether a new token may cure err. That includes a denied permission: once
+// Auth is switched on, etcd runs a call without a token as the user in the certificate's
 // common name.
 func (s *session) needsNewLogin(err error) bool {
 	if s.login == nil || s.login.err != nil {

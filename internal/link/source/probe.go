@@ -25,8 +25,9 @@ type Question struct {
 	// ConnectedWithin is how old the outcome of a connection to the same address may be, whichever
 	// link has made it.
 	ConnectedWithin time.Duration
-	// While a member takes connections and the credentials stay the same, a read that was served
-	// counts for ServedWithin. One that failed counts for as long as it has been failing, up to
+	// ServedWithin and FailedWithin say how long the outcome of an earlier read may be reused,
+	// provided that the member takes connections and the credentials are the same. A served read is
+	// reused for ServedWithin. A failed one is reused for as long as reads had been failing, up to
 	// FailedWithin.
 	ServedWithin, FailedWithin time.Duration
 	// UntilServed ends the probe as soon as one member serves the read. The answers of the others
@@ -39,7 +40,7 @@ type Question struct {
 
 // View is what one node sees of a source.
 type View struct {
-	// Credentials says why the node cannot read them, or is empty.
+	// Credentials says why the node cannot read the credentials, or is empty.
 	Credentials string
 	// Answers has one for each endpoint, or none if the node has asked no member.
 	Answers []Answer
@@ -63,12 +64,16 @@ type Member struct {
 	URL string
 }
 
-// Prober finds out what one node sees of sources. A thousand links may have their sources at the
-// same addresses, so they share the attempts to connect: an address that is down is dialled once
-// for all. The zero value is usable, and safe for concurrent use.
+// Prober finds out what one node sees of sources, by trying a linearizable read at each member. A
+// thousand links may have their sources at the same addresses, so it remembers two things:
+//   - For each address, the outcome of the last connection. All links share it, so an address that
+//     is down is dialled once for all.
+//   - For each source, the outcome of the last read at each endpoint.
+//
+// The zero value is usable, and safe for concurrent use.
 type Prober struct {
-	// reading has one read of each directory at most, so that a hung disk does not pile up
-	// goroutines.
+	// reading allows only one read of each directory of credentials at a time, so that a hung disk
+	// does not pile up goroutines.
 	reading singleflight.Group
 
 	mu        sync.Mutex
@@ -90,8 +95,8 @@ type probedSource struct {
 	members []Member
 }
 
-// probedRead is the last read at an endpoint, made at a time with some secrets. Reads have had this
-// Kind since a time.
+// probedRead is the last read at an endpoint. at is when it was made, and since is when reads began
+// to have this Kind. secrets are those that it used, or nil if it must not be reused.
 type probedRead struct {
 	Answer
 	secrets   *secrets
@@ -110,12 +115,12 @@ type probedAddress struct {
 	at   time.Time
 	// failure is nil if a server has answered, even with a refusal of the certificate.
 	failure error
-	// onlyFor is set while a connection was closed for one source alone. That may be due to a limit
-	// of its tenant, so it says nothing about others.
+	// onlyFor is set if failure is a connection that was closed for this one source. That may be
+	// due to a limit of its tenant, so other sources must dial for themselves.
 	onlyFor *probedSource
 }
 
-// Probe asks all members of a source at once. It keeps no connection.
+// Probe asks all members of a source in parallel. It keeps no connection.
 func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, _ error) {
 	c, err := New(cfg)
 	if err != nil {
@@ -129,8 +134,10 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 		view.Credentials, s = err.Error(), &secrets{}
 	}
 	if err == nil || q.Insist {
-		// so that it reads no files itself
-		c.cluster.credentials.valid, c.cluster.credentials.checked = s, time.Now().Add(q.Timeout)
+		// Give the client the secrets, with a time of checking in the future, so that it reads no
+		// files itself.
+		c.cluster.credentials.valid = s
+		c.cluster.credentials.checked = time.Now().Add(q.Timeout)
 		ctx, cancel := context.WithTimeout(ctx, q.Timeout)
 		defer cancel()
 		one := probe{Prober: p, Question: q, known: known, secrets: s, anonymous: err != nil}
@@ -156,13 +163,15 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 	return view, nil
 }
 
-// source returns the memory of a source, and now and then drops what is no longer used.
+// source returns what p remembers of a source. Now and then it also drops the entries that are no
+// longer used.
 func (p *Prober) source(cfg Config, endpoints int) *probedSource {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	if p.sources == nil {
-		p.sources, p.addresses = map[sourceKey]*probedSource{}, map[addressKey]*probedAddress{}
+		p.sources = map[sourceKey]*probedSource{}
+		p.addresses = map[addressKey]*probedAddress{}
 	}
 	if now.Sub(p.swept) > forgetAfter {
 		p.swept = now
@@ -198,14 +207,15 @@ func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSourc
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	select {
-	case read := <-p.reading.DoChan(dir, func() (s any, err error) {
+	result := p.reading.DoChan(dir, func() (s any, err error) {
 		err = guard.Catch(func() (err error) {
 			s, err = readSecrets(dir, old)
 			return err
 		})
 		return s, err
-	}):
+	})
+	select {
+	case read := <-result:
 		if read.Err != nil {
 			return nil, read.Err
 		}
@@ -227,7 +237,8 @@ type probe struct {
 	anonymous bool
 }
 
-// askUntilSure returns the last answer that the end of ctx has not cut short, if there is one.
+// askUntilSure asks a member. With Insist, it asks again until the answer is conclusive or ctx
+// ends. An answer that the end of ctx has cut short does not replace an earlier one.
 func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 	last := p.ask(ctx, m)
 	for p.Insist &&
@@ -240,22 +251,26 @@ func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 	return last
 }
 
+// ask returns one member's answer to a read, from memory if the question allows that.
 func (p probe) ask(ctx context.Context, m *member) Answer {
 	read := &p.known.reads[m.index]
 	if err := p.connect(ctx, m); err != nil {
-		if !errors.Is(ctx.Err(), context.Canceled) { // the member may come back as another
+		// Forget the last read, because another server may come back at this address.
+		if !errors.Is(ctx.Err(), context.Canceled) {
 			guard.Locked(&p.mu, func() { read.secrets = nil })
 		}
 		return answerOf(err)
 	}
 
+	// Reuse the last read if it is recent enough.
 	var last probedRead
 	guard.Locked(&p.mu, func() { last = *read })
 	valid := p.ServedWithin
 	if last.Kind != "" {
 		valid = min(p.FailedWithin, last.at.Sub(last.since))
 	}
-	if last.secrets != nil && last.secrets.digest == p.secrets.digest && !p.anonymous && time.Since(last.at) < valid {
+	sameSecrets := last.secrets != nil && last.secrets.digest == p.secrets.digest
+	if sameSecrets && !p.anonymous && time.Since(last.at) < valid {
 		return last.Answer
 	}
 
@@ -271,12 +286,13 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	answer := answerOf(err)
 	switch {
 	case p.anonymous && answer.Kind != "" && answer.Kind != Unreachable:
-		// only the credentials would tell what this server is
+		// Without credentials, this node cannot tell what the server is.
 		return answerOf(m.errorf(Credentials, "a server answers there, and this node has no credentials for it"))
 	case p.anonymous, errors.Is(ctx.Err(), context.Canceled) && err != nil:
 		return answer
 	}
 
+	// Remember the answer.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	read.at = time.Now()
@@ -293,17 +309,20 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	return answer
 }
 
-// connect returns an error if no server answers at m's address. It dials only if no link has
-// lately, and never beside another.
+// connect returns an error if no server answers at m's address. It reuses the outcome of a recent
+// connection by any link, and only one link dials an address at a time.
 func (p probe) connect(ctx context.Context, m *member) error {
-	a := p.address(addressKey{m.url.Scheme, m.url.Host, p.secrets.serverName})
+	address := p.address(addressKey{m.url.Scheme, m.url.Host, p.secrets.serverName})
 	oldest := time.Now().Add(-p.ConnectedWithin)
-	if err := a.turn.lock(ctx); err != nil {
+	if err := address.turn.lock(ctx); err != nil {
 		return m.errorf(Unreachable, "no connection in time: %w", err)
 	}
-	defer a.turn.unlock()
-	if !a.at.After(oldest) || a.onlyFor != nil && a.onlyFor != p.known {
-		// the outcome would not count, so every link whose probe ends now would dial
+	defer address.turn.unlock()
+	outdated := !address.at.After(oldest)
+	forAnotherSource := address.onlyFor != nil && address.onlyFor != p.known
+	if outdated || forAnotherSource {
+		// Do not dial without time left. The outcome would not be stored, so every waiting link
+		// would dial too.
 		if ended(ctx) {
 			return m.errorf(Unreachable, "no connection in time: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
 		}
@@ -316,22 +335,24 @@ func (p probe) connect(ctx context.Context, m *member) error {
 			m.release(conn)
 		}
 
-		failedBefore := a.failure != nil
+		failedBefore := address.failure != nil
 		switch {
 		case KindOf(err) != Unreachable:
-			a.failure, a.onlyFor = nil, nil
-		case ended(dialing) && time.Since(began) < failoverTimeout: // others may have more time
+			address.failure, address.onlyFor = nil, nil
+		case ended(dialing) && time.Since(began) < failoverTimeout:
+			// This try had too little time for its failure to count for other links.
 			return err
-		case ended(dialing), failedBefore && a.onlyFor != p.known:
-			a.failure, a.onlyFor = errors.Unwrap(err), nil
+		case ended(dialing), failedBefore && address.onlyFor != p.known:
+			// A timeout, or a failure that is not this source's alone, counts for all sources.
+			address.failure, address.onlyFor = errors.Unwrap(err), nil
 		default:
-			a.failure, a.onlyFor = errors.Unwrap(err), p.known
+			address.failure, address.onlyFor = errors.Unwrap(err), p.known
 		}
-		a.at = time.Now()
+		address.at = time.Now()
 	}
 
-	if a.failure != nil {
-		return m.errorf(Unreachable, "%w", a.failure)
+	if address.failure != nil {
+		return m.errorf(Unreachable, "%w", address.failure)
 	}
 	return nil
 }
@@ -347,7 +368,8 @@ func answerOf(err error) Answer {
 	}
 }
 
-// VotingMembers lists them as one member knows them. It makes no entry in the source's log.
+// VotingMembers lists the source's voting members, as one member knows them. It makes no entry in
+// the source's log.
 func (c *Client) VotingMembers(ctx context.Context) ([]Member, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) ([]Member, error) {
 		_, members, err := s.listMembers(ctx)

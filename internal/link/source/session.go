@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// LinkHeader marks each request as that of a link. A keyspace that forwards refuses such reads, and
-// so cannot become a source: a fence there would leave its own source taking writes.
+// LinkHeader marks each request as coming from a link. A keyspace that forwards refuses reads with
+// this header, and so cannot become a source: fencing it would leave its own source taking writes.
 const LinkHeader = "flotilla-link"
 
 // session is one attempt of a call, at one member and on one connection. The errors of its methods
@@ -81,16 +81,18 @@ func (s *session) markSuspect() {
 	}
 }
 
+// within returns a copy of s with another timeout.
 func (s *session) within(timeout time.Duration) *session {
 	return &session{member: s.member, conn: s.conn, login: s.login, timeout: timeout}
 }
 
+// anonymous returns a copy of s that sends no token.
 func (s *session) anonymous() *session {
 	return &session{member: s.member, conn: s.conn, timeout: s.timeout}
 }
 
-// outgoing adds the token, and asks a member without a leader to refuse at once. It replaces any
-// metadata of the caller.
+// outgoing returns ctx with the request's metadata, in place of any of the caller's. The metadata
+// has the token, and asks a member without a leader to refuse immediately.
 func (s *session) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, LinkHeader, "true")
 	if s.login != nil && s.login.token != "" {

@@ -23,9 +23,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// No call of etcd's API returns its flags. This file finds out those that decide what a client may
-// do. Its requests are malformed on purpose, so a member refuses them before it reads any key, and
-// none enters the log.
+// No call of etcd's API returns its flags. This file finds out the flags that limit what a client
+// may do, mostly by sending requests that exceed them. Those requests are also malformed on
+// purpose, so a member refuses them before it reads any key, and none enters the log.
 
 const (
 	// MaxRequestBytes and MaxTxnOps are the highest limits that RequestBytes and TxnOps report. No
@@ -61,7 +61,8 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 		ctx, cancel := context.WithTimeout(s.outgoing(ctx), lastTimeout)
 		defer cancel()
 		conn := s.conn
-		// etcd may read all of it, and the link's other requests must not wait behind that
+		// Use a separate connection for etcd. It may read the whole request, and the link's other
+		// requests must not wait behind that.
 		if !conn.isFlotilla {
 			own, err := s.member.dial(ctx, conn.secrets)
 			if err != nil {
@@ -96,7 +97,8 @@ func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 		allowed := min(floor, MaxTxnOps)
 		refused := int64(MaxTxnOps + 2)
 		for n := allowed + 1; n > allowed; n = min(2*allowed, (allowed+refused)/2) {
-			// The comparisons are counted before their keys are checked.
+			// Search for the limit with transactions of n empty comparisons. The member counts them
+			// before it refuses their empty keys.
 			request := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{}}, int(n))}
 			switch err := s.call(ctx, pb.KV_Txn_FullMethodName, request, new(pb.TxnResponse)); {
 			case errors.Is(err, rpctypes.ErrGRPCTooManyOps):
@@ -206,7 +208,7 @@ func (s *session) fetch(ctx context.Context, path string) (code int, page []byte
 	limited := &io.LimitedReader{R: conn, N: maxPageBytes}
 	response, err := http.ReadResponse(bufio.NewReader(limited), nil)
 	if err != nil {
-		// the error would quote the server
+		// Drop the error, which would quote the server's bytes.
 		return 0, nil, errors.New("the response is not HTTP/1.1")
 	}
 	defer response.Body.Close()

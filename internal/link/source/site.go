@@ -68,9 +68,9 @@ func (m *member) prefixStream(
 	return open(ctx, d, c, m.url.Path+method, o...)
 }
 
-// Site reads the description of a flotilla cluster at the first member that gives it. The client's
-// URLs must name no keyspace. If the description still has the digest known, the result has
-// nothing else.
+// Site reads the description of a whole flotilla cluster, from the first member that gives it. The
+// client's URLs must name no keyspace. known is the digest of an earlier description. If that is
+// still current, the result has only the digest.
 func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst error) {
 	first := int(c.cluster.preferred.Load())
 	for i := range c.members {
@@ -90,7 +90,8 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 	return nil, worst
 }
 
-// site makes no handshake, which would need a keyspace.
+// site reads the description at one member. Unlike run, it makes no handshake, which would need a
+// keyspace.
 func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err error) {
 	dialing, cancel := context.WithTimeout(ctx, s.timeout)
 	s.conn, err = s.member.connect(dialing)

@@ -19,8 +19,8 @@ type Standing struct {
 	Fences []uint64
 }
 
-// Standing asks one member, which answers without its log. So the alarms may be out of date if that
-// member is.
+// Standing asks one member, which answers from its own state. So the alarms may be out of date if
+// that member is behind.
 func (c *Client) Standing(ctx context.Context) (Standing, error) {
 	return doValue(ctx, c, (*session).standing)
 }
@@ -42,7 +42,7 @@ func identityIn(status *pb.StatusResponse) linkwire.Identity {
 func fencesIn(status *pb.StatusResponse) (members []uint64) {
 	for _, text := range status.Errors {
 		if words := strings.Fields(text); slices.Contains(words, "alarm:CORRUPT") {
-			// the text leaves out a member 0
+			// The text leaves out a member id of 0, which is also what a failed parse returns.
 			member, _ := strconv.ParseUint(strings.TrimPrefix(words[0], "memberID:"), 10, 64)
 			members = append(members, member)
 		}

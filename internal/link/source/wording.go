@@ -5,7 +5,9 @@ import (
 	"fmt"
 )
 
-// wording has the phrases of an inputError that depend on who connects to the etcd.
+// The errors about URLs and credentials are shown in two situations: for a link, where the nodes
+// connect to a source, and for a command that connects to an etcd itself. wording has the phrases
+// that differ between the two.
 type wording struct {
 	aSource, theSource string
 	// weReach says who connects.

@@ -14,8 +14,9 @@ import (
 	"flotilla/server/survey"
 )
 
-// warnings says what the source's clients would notice at this cluster. It compares the ports of
-// one node of each.
+// warnings describes what the source's clients would notice after a failover to this cluster:
+// differences in TLS, certificates, compaction and request limits. It compares the etcd port of one
+// node of each cluster.
 func (c *comparison) warnings() (list []string) {
 	here, there := c.here.Port, c.there.Port
 	switch {
@@ -57,16 +58,18 @@ func (c *comparison) requestLimits() (list []string) {
 	return list
 }
 
+// clientCertificates says which of the source's client certificates work at this cluster.
 func (c *comparison) clientCertificates() string {
-	if !slices.ContainsFunc(c.there.Issuers, func(i catalog.Issuer) bool {
-		return !slices.Contains(c.here.Issuers, i)
-	}) {
+	unknownHere := func(i catalog.Issuer) bool { return !slices.Contains(c.here.Issuers, i) }
+	if !slices.ContainsFunc(c.there.Issuers, unknownHere) {
 		return "both clusters have the same name and CA, so every certificate of one works at the other, those of administrators too"
 	}
 	return "a certificate that the source has issued for one keyspace opens its copy here, with the same role; " +
 		"those for the whole cluster, such as an administrator's, do not work here"
 }
 
+// serverCertificates lists the reasons why the source's clients could refuse this cluster's server
+// certificates.
 func (c *comparison) serverCertificates() (list []string) {
 	here, there := c.here.Port, c.there.Port
 	if !c.verifiedAlike() {
@@ -110,7 +113,8 @@ func (c *comparison) verifiedAlike() bool {
 	if c.signedBySource(theirs) {
 		return c.signedBySource(ours)
 	}
-	// The source shows an --etcd-cert, whose root it need not know.
+	// The source shows an --etcd-cert, and may not know its root. So compare the issuers at the top
+	// of both chains.
 	a, b := ours[len(ours)-1], theirs[len(theirs)-1]
 	return bytes.Equal(a.RawIssuer, b.RawIssuer) && bytes.Equal(a.AuthorityKeyId, b.AuthorityKeyId)
 }
@@ -129,7 +133,8 @@ func (c *comparison) signedBySource(chain []*x509.Certificate) bool {
 	return err == nil
 }
 
-// chainOf returns nil for a chain that this version cannot read.
+// chainOf parses the server certificates of a port. It returns nil for a chain that this version
+// cannot read.
 func chainOf(p ops.Port) []*x509.Certificate {
 	chain, _ := x509.ParseCertificates(bytes.Join(p.Chain, nil))
 	return chain

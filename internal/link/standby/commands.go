@@ -47,12 +47,14 @@ func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (
 	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil
 }
 
-// noLastPlan is what a failover is told if group 0 has got another leader since the loss.
+// noLastPlan is the problem that a failover is shown if group 0 has changed its leader since the
+// source was lost. The new leader has never read the source.
 const noLastPlan = "the leader of group 0 has no list of the source's keyspaces, so one that had no copy yet is not named; " +
 	"compare `flotilla keyspace list` with your tenants"
 
-// lastPlan returns only the declaration, the stored orphans and noLastPlan if the leader has no
-// plan for it, or does not answer.
+// lastPlan returns the last plan of the leader of group 0, without reading the source. If the
+// leader has no plan for the current declaration, or does not answer, the result has only the
+// declaration, the stored orphans and noLastPlan.
 func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	asking, cancel := context.WithTimeout(ctx, lastPlanTimeout)
 	defer cancel()
@@ -97,8 +99,8 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 	if err == nil {
 		d.Of, err = source.ParseEndpoints(d.Of, withTLS)
 	}
-	if err == nil &&
-		slices.ContainsFunc(d.Of, func(url string) bool { return strings.Contains(url, source.KeyspacePath) }) {
+	namesKeyspace := func(url string) bool { return strings.Contains(url, source.KeyspacePath) }
+	if err == nil && slices.ContainsFunc(d.Of, namesKeyspace) {
 		err = errors.New("a URL names one keyspace: give only https://HOST:PORT, and choose with `keyspaces`")
 	}
 	if err == nil {
@@ -111,8 +113,8 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 	return d, nil
 }
 
-// optionsOf returns those of a keyspace's link. It needs no advice, because the quota is copied,
-// and warnings compares the limits for all.
+// optionsOf returns the options for the link of one keyspace. The link needs no advice, because the
+// standby copies the quota, and comparison.warnings compares the limits for all keyspaces.
 func optionsOf(d catalog.Standby, name string) link.Options {
 	return link.Options{
 		Endpoints:   source.OfKeyspace(d.Of, name),
@@ -121,11 +123,11 @@ func optionsOf(d catalog.Standby, name string) link.Options {
 	}
 }
 
-// adviceOn names the likely mistakes in a new declaration whose source cannot be reached. The
-// stored one has worked before.
+// adviceOn names the likely mistakes in a new declaration whose source cannot be reached. It gives
+// no advice for the stored addresses and credentials, which have worked before.
 func adviceOn(err error, d, stored catalog.Standby) (advice string) {
-	if source.KindOf(err) != source.Unreachable ||
-		slices.Equal(d.Of, stored.Of) && d.Credentials == stored.Credentials {
+	unchanged := slices.Equal(d.Of, stored.Of) && d.Credentials == stored.Credentials
+	if source.KindOf(err) != source.Unreachable || unchanged {
 		return ""
 	}
 	if d.Credentials == "" {
@@ -135,7 +137,8 @@ func adviceOn(err error, d, stored catalog.Standby) (advice string) {
 		"; `of` takes the TCP ports of the source's --etcd-listen, and not the UDP ports that flotilla's commands use"
 }
 
-// plan is a pass that changes nothing. It also looks at the keyspaces that have no copy yet.
+// plan compares both clusters as a pass of the loop does, but changes nothing. Unlike the loop, it
+// also plans the policy of the keyspaces that have no copy yet.
 func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
 	p := ops.StandbyPlan{Declared: d}
 	if d.IsZero() {
@@ -163,8 +166,8 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		}
 	}
 
-	c.mirror(pairs) // for its problems
-	terms, err := c.planTerms(ctx, k.local, pairs)
+	c.mirror(pairs) // called only for the problems that it adds
+	policy, err := c.planTerms(ctx, k.local, pairs)
 	if err != nil {
 		return p, err
 	}
@@ -172,19 +175,19 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		c.problems.add(heldBack, held...)
 	}
 
-	changed := terms.changed()
-	// a revocation that is not here yet may concern any copy
+	changed := policy.changed()
+	// A revocation that has not been copied yet may concern any keyspace, so all count as changed.
 	if len(c.mirror(nil).Changes(k.host.View())) > 0 {
 		changed = slices.Sorted(maps.Keys(c.local))
 	}
 
 	p = c.plan(changed)
-	p.Warnings = append(p.Warnings, terms.plan.Unmet...)
-	if terms.refusal != nil {
+	p.Warnings = append(p.Warnings, policy.plan.Unmet...)
+	if policy.refusal != nil {
 		p.Warnings = append(
 			p.Warnings,
-			survey.Names("keyspace", terms.untrusted)+": the clients of a CA would be refused here: "+
-				terms.refusal.Error(),
+			survey.Names("keyspace", policy.untrusted)+": the clients of a CA would be refused here: "+
+				policy.refusal.Error(),
 		)
 	}
 	return p, nil

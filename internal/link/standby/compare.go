@@ -36,9 +36,10 @@ func sidesOf(s *ops.Site) map[string]*side {
 	return sides
 }
 
-// deletedNames includes those whose certificates the cluster has revoked, because a revocation
-// takes a name off the list of deleted ones. A revocation that it has only copied proves nothing: a
-// rebuilt cluster gets those from its own standby.
+// deletedNames returns the names of the keyspaces that a cluster remembers having deleted. It
+// includes those whose certificates the cluster has revoked, because a revocation takes a name off
+// the list of deleted ones. A revocation that the cluster has only copied proves nothing: a rebuilt
+// cluster gets those from its own standby.
 func deletedNames(s *ops.Site) map[string]bool {
 	deleted := map[string]bool{}
 	for _, name := range s.Former {
@@ -61,7 +62,9 @@ type pair struct {
 	here, there *side
 }
 
-// comparison says what the keyspaces that a declaration covers need. Its lists are sorted by name.
+// comparison says what each keyspace that a declaration covers needs. Throughout this package,
+// "here" is this cluster, the standby, and "there" is its source. A keyspace there is an original,
+// and its follower here is a copy. The lists are sorted by name.
 type comparison struct {
 	declared    catalog.Standby
 	here, there *ops.Site
@@ -70,20 +73,23 @@ type comparison struct {
 	// deleted has the names of the keyspaces that the source remembers to have deleted.
 	deleted map[string]bool
 
-	// follow has those that need a link, or other addresses in it. incomplete has those that have
-	// no complete copy, and can get one.
+	// follow has the keyspaces that need a link, or other addresses in their link. incomplete has
+	// the keyspaces that have no complete copy yet, and can get one.
 	follow, incomplete []string
-	// copies follow their original, and get its terms. outdated follow this source too, but not the
-	// keyspace that has their name there.
+	// copies follow their original, and get its policy. outdated follow this source too, but
+	// another keyspace has taken their original's name there.
 	copies, outdated []pair
-	// primary has those that take their writes here.
+	// primary has the keyspaces that take their writes here.
 	primary  []string
 	problems problems
 }
 
-// compare is a pure function. there must have been read before here: a switch changes the standby
-// first, and the other order could show an old source that follows already beside a standby that
-// has not switched yet. hadName reports whether a keyspace here ever had a name.
+// compare compares the descriptions of both clusters. It is a pure function. hadName reports
+// whether a keyspace here ever had a name.
+//
+// The description there must have been read before the one here. A switch changes the standby
+// first, so the other order could show an old source that already follows, beside a standby that
+// has not switched yet.
 func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool) *comparison {
 	c := &comparison{
 		declared: d,
@@ -119,7 +125,7 @@ func (c *comparison) needsCopy(name string) {
 }
 
 // compareUnanswered reports a keyspace that has no answering replica at one of the two clusters. If
-// it is known to be a copy, it still gets the terms of its original. Access is stored in the
+// it is known to be a copy, it still gets the policy of its original. Access is stored in the
 // catalog, so a suspension or a distrust can be copied without those replicas.
 func (c *comparison) compareUnanswered(p pair) {
 	c.problems.add(unanswered, p.name)
@@ -128,10 +134,12 @@ func (c *comparison) compareUnanswered(p pair) {
 	}
 }
 
+// compareAbsent handles a keyspace that exists only at the source.
 func (c *comparison) compareAbsent(p pair, hadName bool) {
 	switch {
 	case p.there.link.Follows() && hadName:
-		// it is the copy of a keyspace that was deleted here, and the other cluster reports it
+		// The source has the copy of a keyspace that was deleted here. The other cluster
+		// reports that.
 	case p.there.link.Follows():
 		c.problems.add(sourceFollows, p.name)
 	case p.there.Fenced:
@@ -141,12 +149,13 @@ func (c *comparison) compareAbsent(p pair, hadName bool) {
 	}
 }
 
+// compareFollower handles a keyspace here that follows some source.
 func (c *comparison) compareFollower(p pair) {
 	l := p.here.link
 	switch {
 	case p.here.isLinkedTo(p.there):
 		c.copies = append(c.copies, p)
-		// to follow again would discard the copy, which is the operator's decision
+		// Following again would discard a diverged copy, which is the operator's decision.
 		if l.State == linkwire.Diverged {
 			c.problems.add(diverged, p.name)
 			return
@@ -154,8 +163,8 @@ func (c *comparison) compareFollower(p pair) {
 		if l.State == linkwire.Copying {
 			c.incomplete = append(c.incomplete, p.name)
 		}
-		// A link that forwards has credentials that can write, which those of the declaration
-		// need not.
+		// Leave a link that forwards as it is. Its credentials can write, and those of the
+		// declaration may not.
 		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
 			l.Credentials == c.declared.Credentials
 		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
@@ -166,7 +175,7 @@ func (c *comparison) compareFollower(p pair) {
 			c.problems.add(followsAnother, p.name)
 		}
 	case p.there == nil && (c.deleted[p.name] || link.SourceDeleted(l)):
-		// a rebuilt source has forgotten its deletions
+		// The link's own record counts too, because a rebuilt source has forgotten its deletions.
 		c.problems.add(deletedThere, p.name)
 	case p.there == nil:
 		c.problems.add(missingThere, p.name)
@@ -188,10 +197,12 @@ func (c *comparison) namesSource(p pair) bool {
 		})
 }
 
+// compareFenced handles a keyspace here from which another has taken over. It becomes a copy of the
+// one at the source.
 func (c *comparison) compareFenced(p pair) {
 	switch {
 	case p.there == nil, p.there.link.Follows():
-		// the tenant was deleted after it had left, or the other cluster is switching
+		// The tenant was deleted after it had moved away, or the other cluster is still switching.
 	case p.there.Fenced:
 		c.problems.add(bothFenced, p.name)
 	default:
@@ -199,12 +210,14 @@ func (c *comparison) compareFenced(p pair) {
 	}
 }
 
+// compareWritable handles a keyspace that takes writes here. That is a problem if the source's
+// keyspace of that name takes writes too.
 func (c *comparison) compareWritable(p pair) {
 	c.primary = append(c.primary, p.name)
 	switch {
 	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
 	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.namesSource(p)):
-		// the link fences it, or says why not
+		// The link fences the source's keyspace, or reports why it cannot.
 	case p.there.isLinkedTo(p.here):
 		c.problems.add(notFencedYet, p.name)
 	case p.there.Empty: // there is nothing to protect
@@ -225,7 +238,7 @@ func (c *comparison) isCopy(name string) bool {
 	return k.isLinkedTo(there) || c.namesSource(pair{name, k, there})
 }
 
-// plan returns c as the reply of a command. changed has the keyspaces whose terms differ, sorted.
+// plan returns c as the reply of a command. changed has the keyspaces whose policy differs, sorted.
 func (c *comparison) plan(changed []string) ops.StandbyPlan {
 	p := ops.StandbyPlan{
 		Declared: c.declared,

@@ -23,7 +23,7 @@ type copyQueue struct {
 	failures map[string]failure
 }
 
-// failure is the last one of a keyspace.
+// failure is the last failure to make a keyspace's link, and its backoff.
 type failure struct {
 	err     error
 	backoff time.Duration
@@ -34,8 +34,9 @@ func newCopyQueue(follow func(context.Context, string) error) *copyQueue {
 	return &copyQueue{follow: follow, running: map[string]bool{}, failures: map[string]failure{}}
 }
 
-// want replaces the keyspaces that wait for a link. Those under way go on until ctx ends. names
-// must be sorted.
+// want sets the keyspaces that need a link, and starts workers for them. It leaves out those that
+// are in their backoff. Links that are already being made go on until ctx ends. names must
+// be sorted.
 func (q *copyQueue) want(ctx context.Context, names []string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

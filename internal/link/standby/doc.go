@@ -21,7 +21,7 @@
 //	problems.go    the reasons why the declaration is not true, and their findings
 //	copies.go      the queue of links to make
 //	orphans.go     storing with a copy that its original was deleted
-//	terms.go       quota, settings and access, by way of package declared
+//	policy.go      quota, settings and access, by way of package declared
 //	mirror.go      the revocations and bindings that go with them
 //	clients.go     what clients would notice after a failover
 //	commands.go    the handlers of the commands behind `flotilla apply`

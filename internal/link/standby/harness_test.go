@@ -145,7 +145,7 @@ func (s *site) show(q ops.StandbyRequest) ops.StandbyPlan {
 	return p
 }
 
-// awaitCopies waits until exactly these keyspaces are copies with the terms of their originals.
+// awaitCopies waits until exactly these keyspaces are copies with the policy of their originals.
 func (s *site) awaitCopies(names ...string) {
 	s.t.Helper()
 	s.within(time.Minute, fmt.Sprint("the copies ", names), func() bool {
@@ -260,7 +260,7 @@ func (s *site) wantRefusal(cert tls.Certificate, keyspace, reason string) {
 	}
 }
 
-func (s *site) terms(name string) declared.Actual {
+func (s *site) policy(name string) declared.Actual {
 	s.t.Helper()
 	state, err := declared.Read(s.ctx(), s.admin, name)
 	s.ok(state, err)

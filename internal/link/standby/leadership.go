@@ -1,7 +1,6 @@
 package standby
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -39,7 +38,8 @@ func (k *Keeper) serveReadable(ctx context.Context, _ flotilla.NodeID, q readabl
 	return none, err
 }
 
-// watchVoters asks all voters now and then whether they can read the source.
+// watchVoters periodically asks all voters of group 0 whether they can read the source. It limits
+// the leadership to those that can, and hands it over if this node has failed twice in a row.
 func (k *Keeper) watchVoters(ctx context.Context) {
 	group := k.host.Group(wire.MetadataGroup)
 	self := k.host.NodeID()
@@ -57,10 +57,10 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 		case slices.Contains(able, self):
 			failures = 0
 			group.LimitLeaders(able)
-		case failures == 0: // the source may have come back between two answers
+		case failures == 0: // ask again first: the source may have come back between two answers
 			failures, interval = 1, pollInterval
 		default:
-			to := able[failures%len(able)] // the next try takes another
+			to := able[failures%len(able)] // each try picks another voter
 			k.cfg.Logger.Warn("the leader of group 0 cannot read the standby's source, and hands over to a voter that can",
 				"to", to)
 			if err := group.HandOver(ctx, to); err != nil && !errors.Is(err, context.Canceled) {
@@ -80,9 +80,11 @@ func (k *Keeper) askVoters(ctx context.Context, voters []flotilla.NodeID) (able,
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	for answer := range readableService.Each(ctx, k.host, voters, readableRequest{
-		*cmp.Or(k.digest.Load(), new([]byte)),
-	}) {
+	var request readableRequest
+	if digest := k.digest.Load(); digest != nil {
+		request.Known = *digest
+	}
+	for answer := range readableService.Each(ctx, k.host, voters, request) {
 		if answer.Err == nil {
 			able = append(able, answer.Node)
 		} else {

@@ -3,8 +3,8 @@ package standby
 import "time"
 
 const (
-	// pollInterval is how old a copy's access rules can be. busyInterval takes its place while
-	// keyspaces are being copied.
+	// pollInterval is the time between two passes, and so bounds how old a copy's access rules can
+	// be. busyInterval takes its place while keyspaces are being copied.
 	pollInterval = 3 * time.Second
 	busyInterval = time.Second
 	// recheckInterval is how often the clusters are compared although neither has changed. It
@@ -13,8 +13,8 @@ const (
 	// readTimeout bounds the reading of a description. It allows for skipping a few nodes that
 	// are down.
 	readTimeout = 20 * time.Second
-	// termsTimeout bounds the changes of one pass, so that a revocation does not wait long behind
-	// them. The next pass does the rest.
+	// termsTimeout bounds the changes of policy in one pass, so that a revocation does not wait
+	// long behind them. The next pass does the rest.
 	termsTimeout = 30 * time.Second
 	// changeTimeout bounds one of those changes.
 	changeTimeout = 10 * time.Second
@@ -26,8 +26,8 @@ const (
 	// election there.
 	unreadableAfter = 7 * time.Second
 
-	// maxCopies bounds the links that are being made at a time. Each node fetches fewer snapshots,
-	// so the others overlap their commits.
+	// maxCopies bounds the links that are being made at a time. It exceeds the snapshots that a
+	// node fetches in parallel, so that the other links can do their commits meanwhile.
 	maxCopies = 16
 	// The backoff after a link could not be made doubles from minRetry to maxRetry, because a try
 	// can cost the source a snapshot.

@@ -8,10 +8,10 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// authorities parses the CAs of the source's keyspaces, each only once.
+// authorities caches the parsed CAs of the source's keyspaces, by their DER bytes.
 type authorities map[string]*x509.Certificate
 
-// of returns those that this version can read.
+// of returns the CAs that a keyspace trusts, without those that this version cannot parse.
 func (a authorities) of(k *side) (cas []*x509.Certificate) {
 	for _, trusted := range k.Trust {
 		ca, parsed := a[string(trusted.DER)]
@@ -26,8 +26,14 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 	return cas
 }
 
-// mirror returns the revocations of the source, and what makes the clients of some pairs' CAs land
-// here where they land there. It adds a problem where this cluster's own keyspaces prevent that.
+// mirror returns the cluster-wide rules for certificates that this cluster must copy from
+// the source:
+//   - all its revocations;
+//   - the bindings and reserved names that decide in which keyspace a client lands, for the CAs
+//     that the originals in pairs trust. After a failover, each client then lands in the same
+//     keyspace as before.
+//
+// It adds a problem where one of this cluster's own keyspaces prevents that.
 func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	m := certauth.Mirror{
 		Source:      c.there.Life,
@@ -38,12 +44,15 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 		return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name)
 	}
 
+	// trusted has the CAs that the pairs trust, and relevant those whose bindings must be copied.
 	parsed := authorities{}
 	trusted := map[certauth.ID]bool{}
 	relevant := map[certauth.ID]bool{}
 	for _, p := range pairs {
 		for _, ca := range parsed.of(p.there) {
-			trusted[certauth.IDOf(ca)], relevant[certauth.IDOf(ca)], relevant[certauth.IssuerOf(ca)] = true, true, true
+			trusted[certauth.IDOf(ca)] = true
+			relevant[certauth.IDOf(ca)] = true
+			relevant[certauth.IssuerOf(ca)] = true
 		}
 	}
 	if len(trusted) == 0 {
@@ -52,7 +61,7 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 
 	for _, name := range slices.Sorted(maps.Keys(c.remote)) {
 		for _, ca := range parsed.of(c.remote[name]) {
-			// a copy accepts the clients of this keyspace too
+			// A copy accepts the clients of this CA too, because it trusts the CA or its issuer.
 			if trusted[certauth.IDOf(ca)] || trusted[certauth.IssuerOf(ca)] {
 				relevant[certauth.IDOf(ca)] = true
 				if !c.declared.Covers(name) && !slices.Contains(m.Reserved, name) {
@@ -62,7 +71,7 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 		}
 	}
 
-	// their clients are refused there
+	// Reserve the deleted names too, because the source refuses their clients.
 	m.Reserved = append(m.Reserved, slices.Sorted(maps.Keys(c.deleted))...)
 	for _, b := range c.there.Bindings {
 		if relevant[b.CA] && !c.isBoundToOwn(b, pairs) {
@@ -72,8 +81,9 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	return m
 }
 
-// isBoundToOwn reports whether a CA is bound here to a keyspace that is no copy. Its clients must
-// stay there. That is a problem if the source has bound the CA to one of pairs.
+// isBoundToOwn reports whether the CA of one of the source's bindings is bound here to a keyspace
+// that is not a copy. That CA's clients must stay with that keyspace. It adds a problem if the
+// source has bound the CA to one of pairs.
 func (c *comparison) isBoundToOwn(theirs certauth.Bound, pairs []pair) bool {
 	i, found := slices.BinarySearchFunc(c.here.Bindings, theirs, certauth.Bound.Compare)
 	if !found || c.here.Bindings[i] == theirs {

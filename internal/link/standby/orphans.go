@@ -10,21 +10,23 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// A failover must leave out the copy of a tenant that was deleted at the source. By then the source
-// is lost, and group 0 may have another leader. So the deletion is stored in the copy's link.
+// An orphan is the copy of a keyspace that was deleted at the source. A failover must leave it out.
+// By then the source is lost, and group 0 may have another leader, so the deletion is stored in the
+// copy's link.
 
-// storeOrphans records the deletions that c has found, and takes one back once the source has a
+// storeOrphans records the deletions that c has found. It clears the record once the source has a
 // keyspace of that name again.
 func (k *Keeper) storeOrphans(ctx context.Context, c *comparison) error {
-	// a copy without a quorum must not delay the next pass for long
+	// A copy without a quorum must not delay the next pass for long.
 	ctx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
 	var storing errgroup.Group
 	storing.SetLimit(maxCopies)
 	for name, here := range c.local {
 		stored := link.SourceDeleted(here.link)
-		if stored && c.remote[name] != nil && c.isCopy(name) ||
-			!stored && slices.Contains(c.problems.names[deletedThere], name) {
+		recreated := stored && c.remote[name] != nil && c.isCopy(name)
+		newlyDeleted := !stored && slices.Contains(c.problems.names[deletedThere], name)
+		if recreated || newlyDeleted {
 			storing.Go(func() error {
 				return guard.Catch(func() error {
 					return k.cfg.Links.SetSourceDeleted(ctx, here.Group, !stored)

@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reader has the latest descriptions of both clusters.
+// reader reads the descriptions of both clusters, and keeps the latest: here is this cluster's, and
+// there is the source's.
 type reader struct {
 	*Keeper
 	source      *source.Client
@@ -48,7 +49,8 @@ func (r *reader) readLocal(ctx context.Context) (changed bool, _ error) {
 	})
 }
 
-// refresh replaces a description, which may be nil, unless read finds it unchanged or fails.
+// refresh replaces the description in site, which may be nil, by the one that read returns. read
+// gets the digest of the old one, so that it can skip a description that has not changed.
 func refresh(
 	ctx context.Context,
 	site **ops.Site,

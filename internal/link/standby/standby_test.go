@@ -58,7 +58,7 @@ func TestThereAndBack(t *testing.T) {
 
 		a.restart()
 		a.awaitCopies("paused", "prod", "young")
-		if got := b.terms("prod").Quota; got != 3<<30 {
+		if got := b.policy("prod").Quota; got != 3<<30 {
 			t.Errorf("the declaration has changed the quota of a keyspace that has switched to %d", got)
 		}
 
@@ -67,7 +67,7 @@ func TestThereAndBack(t *testing.T) {
 		a.wantValue(ofA, "prod", "at b")
 		a.ok(nil, a.put(ofB, "young", "at a"))
 		a.wantRefusal(a.certificate(ofKeyspace("paused")), "paused", "suspended")
-		if got := a.terms("prod"); got.Quota != 3<<30 || got.Settings["read-replicas"] != "1" {
+		if got := a.policy("prod"); got.Quota != 3<<30 || got.Settings["read-replicas"] != "1" {
 			t.Errorf("back at the larger site: %+v", got)
 		}
 
@@ -213,7 +213,7 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 	})
 }
 
-func TestTermsFollowTheSource(t *testing.T) {
+func TestPolicyFollowsTheSource(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 		shared := etcdtest.NewAuthority(t, "shared")
 		next := etcdtest.NewAuthority(t, "next")
@@ -241,7 +241,7 @@ func TestTermsFollowTheSource(t *testing.T) {
 		a.ok(nil, a.admin.Unrevoke(a.ctx(), certauth.RevocationOf(leaked.Leaf)))
 		a.fill("prod-new")
 		b.awaitCopies("prod-a", "prod-new", "prod-z")
-		if got := b.terms("prod-a"); got.Quota != 1<<30 || !got.Open || got.Settings["compaction"] != "1h" {
+		if got := b.policy("prod-a"); got.Quota != 1<<30 || !got.Open || got.Settings["compaction"] != "1h" {
 			t.Errorf("the copy has %+v", got)
 		}
 
@@ -351,7 +351,7 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 		settle()
 		b.wantValue(admin, "prod", "prod")
 		b.wantRefusal(leaked, "prod", "revoked")
-		got, p := b.terms("paused"), b.show(ops.StandbyRequest{})
+		got, p := b.policy("paused"), b.show(ops.StandbyRequest{})
 		if !got.Suspended || got.Open || len(p.Orphans) > 0 {
 			t.Errorf("the copy has %+v, and the plan is %+v", got, p)
 		}
@@ -378,7 +378,7 @@ func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 		a.apply("keyspaces: [{name: default, suspended: false}]")
 		b.ok(ops.SetStandby.Call(b.ctx(), b.admin, earlier))
 		b.awaitFinding("standby_incomplete", "keyspace default: the source was rebuilt or restored")
-		if !b.terms("default").Suspended {
+		if !b.policy("default").Suspended {
 			t.Error("the suspension has ended")
 		}
 		if p := b.apply("%s", file); len(p.Changes) != 1 || len(p.Rights) != 1 {

@@ -23,9 +23,9 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// The terms of a keyspace are its quota, its settings and its access. Those of the source are
-// written as a file for package declared, which plans and makes the changes as it does for
-// `flotilla apply`.
+// The policy of a keyspace is its quota, its settings and its access. This file gives each copy the
+// policy of its original at the source. It expresses the source's policies as a declared.File, so
+// that package declared plans and makes the changes as it does for `flotilla apply`.
 
 // localCluster lets package declared work on this node's cluster, without a connection.
 type localCluster struct {
@@ -33,7 +33,7 @@ type localCluster struct {
 	node *keyspaces.Node
 }
 
-// Command implements ops.Sender for the one command that these files need.
+// Command implements ops.Sender for Describe, the only command that package declared needs here.
 func (c localCluster) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
 	if name != ops.Describe.Name {
 		return nil, fmt.Errorf("%s: %w", name, errors.ErrUnsupported)
@@ -49,10 +49,10 @@ func (c localCluster) Command(ctx context.Context, name string, request []byte) 
 	return ops.Describe.EncodeReply(d)
 }
 
-// termsPlan has the changes that give keyspaces here the terms of the source.
-type termsPlan struct {
+// policyPlan has the changes that give the copies here the policies of their originals.
+type policyPlan struct {
 	plan *declared.Plan
-	// issuers has the new lists of the keyspaces in which they differ.
+	// issuers has the new list of issuers for each keyspace whose list must change.
 	issuers map[string][]catalog.Issuer
 	// untrusted has the keyspaces with a CA that this cluster refuses, and refusal the reason for
 	// one of them.
@@ -60,16 +60,16 @@ type termsPlan struct {
 	refusal   error
 }
 
-// planTerms compares the terms of some pairs, which all have a side at the source.
-func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []pair) (*termsPlan, error) {
-	t := &termsPlan{issuers: map[string][]catalog.Issuer{}}
+// planTerms plans the changes of policy for some pairs, each of which must have a keyspace at
+// the source.
+func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []pair) (*policyPlan, error) {
+	policy := &policyPlan{issuers: map[string][]catalog.Issuer{}}
 	differing := ops.Description{}
 	for _, p := range pairs {
 		if want := c.issuersOf(p.there); p.here != nil && !slices.Equal(want, p.here.Issuers) {
-			t.issuers[p.name] = want
+			policy.issuers[p.name] = want
 		}
-		if p.here == nil || !sameTrust(p) || p.here.Open != p.there.Open || p.here.Suspended != p.there.Suspended ||
-			p.here.Quota != p.there.Quota || !slices.Equal(p.here.Settings, p.there.Settings) {
+		if p.here == nil || !samePolicy(p) {
 			differing.Keyspaces = append(differing.Keyspaces, *p.there.DescribedKeyspace)
 		}
 	}
@@ -84,7 +84,7 @@ func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []
 		p := pair{name, c.local[name], c.remote[name]}
 		original := state.Keyspaces[name]
 		original.Trust = slices.DeleteFunc(original.Trust, func(ca *x509.Certificate) bool {
-			return !t.canTrust(local, p, ca)
+			return !policy.canTrust(local, p, ca)
 		})
 		k := original.Declare(name)
 		k.Suspended = &original.Suspended
@@ -96,8 +96,17 @@ func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []
 		}
 		file.Keyspaces = append(file.Keyspaces, k)
 	}
-	t.plan, err = declared.PrepareWhatFits(ctx, local, file)
-	return t, err
+	policy.plan, err = declared.PrepareWhatFits(ctx, local, file)
+	return policy, err
+}
+
+// samePolicy compares everything but the issuers.
+func samePolicy(p pair) bool {
+	return sameAccess(p) && p.here.Quota == p.there.Quota && slices.Equal(p.here.Settings, p.there.Settings)
+}
+
+func sameAccess(p pair) bool {
+	return sameTrust(p) && p.here.Open == p.there.Open && p.here.Suspended == p.there.Suspended
 }
 
 func sameTrust(p pair) bool {
@@ -106,17 +115,17 @@ func sameTrust(p pair) bool {
 	})
 }
 
-// canTrust reports whether the copy can have a CA of its original. One that has expired has no
-// clients, and is not reported.
-func (t *termsPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) bool {
-	if p.here != nil &&
-		slices.ContainsFunc(p.here.Trust, func(has ops.TrustedCA) bool { return bytes.Equal(has.DER, ca.Raw) }) {
+// canTrust reports whether this cluster lets the copy trust a CA of its original, and records a
+// refusal in the plan. It does not record that of an expired CA, which has no clients.
+func (pp *policyPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) bool {
+	isThisCA := func(has ops.TrustedCA) bool { return bytes.Equal(has.DER, ca.Raw) }
+	if p.here != nil && slices.ContainsFunc(p.here.Trust, isThisCA) {
 		return true
 	}
 	err := local.TryAuthority(ca)
 	if err != nil && pki.CheckAuthority(ca) == nil {
-		t.untrusted = append(t.untrusted, p.name)
-		t.refusal = err
+		pp.untrusted = append(pp.untrusted, p.name)
+		pp.refusal = err
 	}
 	return err == nil
 }
@@ -128,13 +137,14 @@ func takesQuota(p pair) bool {
 		p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
 }
 
-// keepPlacement takes those settings out of wanted whose values here the source could not have. It
-// then lacks them only because they did not fit it, so a tenant that fails over to a smaller site
-// and comes back still has its five replicas and its zones.
+// keepPlacement keeps the copy's own placement settings where the source is too small to have them,
+// by deleting those settings from wanted. The source lacks them only because they did not fit
+// there. So a tenant that fails over to a smaller site and comes back still has its five replicas
+// and its zones.
 func (c *comparison) keepPlacement(wanted map[string]string, current []ops.Setting) {
 	var replicas uint64
 	for _, s := range current {
-		n, _ := strconv.ParseUint(s.Value, 10, 64) // the word default counts as none
+		n, _ := strconv.ParseUint(s.Value, 10, 64) // the value "default" counts as 0
 		switch s.Name {
 		case "replication", "read-replicas":
 			replicas += n
@@ -167,8 +177,8 @@ func settingOf(settings []ops.Setting, name string) string {
 	return ""
 }
 
-// issuersOf returns the issuers that a copy needs, so that every certificate for its name works
-// that works at its original.
+// issuersOf returns the issuers that a copy needs, so that every certificate that works at its
+// original works at the copy too.
 func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	for _, issuer := range slices.Concat(c.there.Issuers, original.Issuers) {
 		if !slices.Contains(c.here.Issuers, issuer) &&
@@ -180,9 +190,11 @@ func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	return list
 }
 
-// heldBack returns the copies that keep a source with another life from being accepted without an
-// operator. A source that was restored has the access rules of its backup, and lacks a distrust or
-// a suspension that came later. The copy may be the only one to know of it.
+// heldBack returns the copies whose access would change if the source's new life were accepted. If
+// there are any, an operator must decide.
+//
+// A source has a new life after a restore. It then has the access rules of its backup, and lacks
+// any distrust or suspension that came later. The copy may be the only place that still has those.
 func (c *comparison) heldBack() (names []string) {
 	if c.there.Life == c.declared.Life {
 		return nil
@@ -191,9 +203,7 @@ func (c *comparison) heldBack() (names []string) {
 		sameSetting := func(name string) bool {
 			return settingOf(p.here.Settings, name) == settingOf(p.there.Settings, name)
 		}
-		if !sameTrust(p) ||
-			p.here.Open != p.there.Open ||
-			p.here.Suspended != p.there.Suspended ||
+		if !sameAccess(p) ||
 			!slices.Equal(p.here.Issuers, c.issuersOf(p.there)) ||
 			!sameSetting("audit-writes") ||
 			!sameSetting("compaction") {
@@ -214,9 +224,9 @@ func (c *comparison) seesAllOriginals() bool {
 }
 
 // changed returns the keyspaces that the plan changes, sorted.
-func (t *termsPlan) changed() []string {
-	names := slices.Collect(maps.Keys(t.issuers))
-	for _, change := range t.plan.Changes {
+func (pp *policyPlan) changed() []string {
+	names := slices.Collect(maps.Keys(pp.issuers))
+	for _, change := range pp.plan.Changes {
 		names = append(names, change.Keyspace)
 	}
 	slices.Sort(names)
@@ -225,16 +235,17 @@ func (t *termsPlan) changed() []string {
 
 var errSwitched = errors.New("the keyspace no longer follows the source")
 
-// apply makes the changes. Each keyspace is asked just before whether it still follows, since one
-// that has switched keeps its terms. The issuers come last, so that a copy is suspended before it
-// accepts the certificates of a suspended tenant.
-func (t *termsPlan) apply(ctx context.Context, local localCluster) error {
+// apply makes the changes. It checks just before each change that the keyspace still follows, since
+// one that has switched keeps its own policy. The issuers come last, so that a copy is suspended
+// before it accepts the certificates of a suspended tenant.
+func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 	stillFollows := func(ctx context.Context, name string) error {
 		id, _ := local.node.Host().View().Keyspace(name)
 		if l, here := local.node.LocalLink(id); id == 0 || here && !l.Follows() && l.State != linkwire.None {
 			return errSwitched
 		} else if here && l.Follows() {
-			// a replica here needs no quorum, so a copy without one can still be suspended
+			// Reading the local replica needs no quorum, so a copy without one can still be
+			// suspended.
 			return nil
 		}
 		l, _, err := local.node.ReadLink(ctx, id)
@@ -243,16 +254,16 @@ func (t *termsPlan) apply(ctx context.Context, local localCluster) error {
 		}
 		return err
 	}
-	failure := t.plan.Apply(ctx, local, declared.Options{Timeout: changeTimeout, Before: stillFollows})
+	failure := pp.plan.Apply(ctx, local, declared.Options{Timeout: changeTimeout, Before: stillFollows})
 	var setting errgroup.Group
 	setting.SetLimit(maxCopies)
-	for name, issuers := range t.issuers {
+	for name, issuers := range pp.issuers {
 		setting.Go(func() error {
 			return guard.Catch(func() error {
 				ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 				defer cancel()
 				err := stillFollows(ctx, name)
-				if err != nil || failure != nil && t.awaitsSuspension(local, name) {
+				if err != nil || failure != nil && pp.awaitsSuspension(local, name) {
 					return err
 				}
 				return local.SetIssuers(ctx, name, issuers)
@@ -263,11 +274,11 @@ func (t *termsPlan) apply(ctx context.Context, local localCluster) error {
 }
 
 // awaitsSuspension reports whether the plan suspends a keyspace, and that has not happened.
-func (t *termsPlan) awaitsSuspension(local localCluster, name string) bool {
+func (pp *policyPlan) awaitsSuspension(local localCluster, name string) bool {
 	view := local.node.Host().View()
 	id, _ := view.Keyspace(name)
 	return !view.IsSuspended(id) &&
-		slices.Contains(t.plan.Changes, declared.Change{
+		slices.Contains(pp.plan.Changes, declared.Change{
 			Keyspace: name,
 			Field:    "suspended",
 			From:     "false",

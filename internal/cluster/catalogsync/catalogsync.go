@@ -24,9 +24,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// These times are in election timeouts. Nodes call each other once in each.
+// These times are in election timeouts. Nodes call each other once per election timeout.
 const (
-	// freshElections is for how long a peer's report counts, and how long a call may take.
+	// freshElections is how long a peer's report counts, and how long a call may take.
 	freshElections = 3
 	// awaitSnapshotElections is for how long a node awaits the snapshot of one peer before it asks
 	// another.
@@ -80,7 +80,8 @@ type lastReport struct {
 	at time.Time
 }
 
-// Syncer is one node's part. Its methods are safe for concurrent use.
+// Syncer keeps one node's catalog in sync with those of its peers. Its methods are safe for
+// concurrent use.
 type Syncer struct {
 	cfg Config
 
@@ -93,23 +94,23 @@ type Syncer struct {
 
 // New returns a Syncer that answers its peers at server.
 func New(cfg Config, server peerrpc.Server) *Syncer {
-	r := &Syncer{
+	s := &Syncer{
 		cfg:        cfg,
 		lastReport: map[wire.NodeID]lastReport{},
 		sending:    map[wire.NodeID]bool{},
 	}
-	reportService.Serve(server, r.handleReport)
-	appliedService.Serve(server, r.awaitApplied)
-	return r
+	reportService.Serve(server, s.handleReport)
+	appliedService.Serve(server, s.awaitApplied)
+	return s
 }
 
 // Run calls the peers and sends them snapshots until ctx ends.
-func (r *Syncer) Run(ctx context.Context) {
+func (s *Syncer) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for ticks.Sleep(ctx, r.cfg.ElectionTimeout) == nil {
-		for _, peer := range r.due() {
-			running.Go(func() { r.call(ctx, peer) })
+	for ticks.Sleep(ctx, s.cfg.ElectionTimeout) == nil {
+		for _, peer := range s.due() {
+			running.Go(func() { s.call(ctx, peer) })
 		}
 	}
 }
@@ -119,21 +120,22 @@ func (r *Syncer) replica() multiraft.GroupStatus {
 	return s
 }
 
-func (r *Syncer) within(elections time.Duration, of time.Time) bool {
-	return time.Since(of) < elections*r.cfg.ElectionTimeout
+// within reports whether t is less than that many election timeouts ago.
+func (s *Syncer) within(elections time.Duration, t time.Time) bool {
+	return time.Since(t) < elections*s.cfg.ElectionTimeout
 }
 
 // due returns the peers to call now, and forgets those that are not connected.
-func (r *Syncer) due() (due []wire.NodeID) {
-	peers, own := r.cfg.Peers(), r.replica()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	maps.DeleteFunc(r.lastReport, func(id wire.NodeID, _ lastReport) bool {
+func (s *Syncer) due() (due []wire.NodeID) {
+	peers, own := s.cfg.Peers(), s.replica()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.lastReport, func(id wire.NodeID, _ lastReport) bool {
 		_, connected := peers[id]
 		return !connected
 	})
 	for id := range peers {
-		if own.Leader == wire.NoNode || r.lastReport[id].Applied < own.Applied {
+		if own.Leader == wire.NoNode || s.lastReport[id].Applied < own.Applied {
 			due = append(due, id)
 		}
 	}
@@ -142,81 +144,85 @@ func (r *Syncer) due() (due []wire.NodeID) {
 
 // canStoreSnapshot reports whether the replica of group 0 can store a snapshot, its own or
 // a peer's.
-func (r *Syncer) canStoreSnapshot() bool {
-	return r.replica().Err == nil && r.cfg.Engine.DiskErr() == nil
+func (s *Syncer) canStoreSnapshot() bool {
+	return s.replica().Err == nil && s.cfg.Engine.DiskErr() == nil
 }
 
-func (r *Syncer) report() report {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (s *Syncer) report() report {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return report{
-		Applied: r.replica().Applied,
-		CanSend: r.canStoreSnapshot() && !r.within(sendElections, r.failed),
-		Leads:   r.cfg.Engine.Totals().Led > 0,
+		Applied: s.replica().Applied,
+		CanSend: s.canStoreSnapshot() && !s.within(sendElections, s.failed),
+		Leads:   s.cfg.Engine.Totals().Led > 0,
 	}
 }
 
-func (r *Syncer) handleReport(_ context.Context, from wire.NodeID, theirs report) (report, error) {
-	own := r.report()
-	lacks := theirs.CanSend && theirs.Applied > own.Applied && r.replica().Leader == wire.NoNode && r.canStoreSnapshot()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.lastReport[from] = lastReport{theirs, time.Now()}
-	if lacks && !r.within(awaitSnapshotElections, r.asked) {
-		own.Wants, r.asked = true, time.Now()
+// handleReport answers a peer's report with this node's own. It asks for a snapshot if the peer is
+// ahead and this node knows no leader, but not while it awaits one from an earlier request.
+func (s *Syncer) handleReport(_ context.Context, from wire.NodeID, theirs report) (report, error) {
+	own := s.report()
+	peerAhead := theirs.CanSend && theirs.Applied > own.Applied
+	needsSnapshot := peerAhead && s.replica().Leader == wire.NoNode && s.canStoreSnapshot()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastReport[from] = lastReport{theirs, time.Now()}
+	if needsSnapshot && !s.within(awaitSnapshotElections, s.asked) {
+		own.Wants = true
+		s.asked = time.Now()
 	}
 	return own, nil
 }
 
 // call exchanges reports with peer, and sends it a snapshot if it asks for one.
-func (r *Syncer) call(ctx context.Context, peer wire.NodeID) {
-	callCtx, cancel := context.WithTimeout(ctx, freshElections*r.cfg.ElectionTimeout)
+func (s *Syncer) call(ctx context.Context, peer wire.NodeID) {
+	callCtx, cancel := context.WithTimeout(ctx, freshElections*s.cfg.ElectionTimeout)
 	defer cancel()
-	theirs, err := reportService.Call(callCtx, r.cfg.Calls, peer, r.report())
-	if err != nil || !r.recordReply(peer, theirs) {
+	theirs, err := reportService.Call(callCtx, s.cfg.Calls, peer, s.report())
+	if err != nil || !s.recordReply(peer, theirs) {
 		return
 	}
-	// CodeNotApplied says that the peer has found all that it lacked in its own log.
-	if err := r.send(ctx, peer); err != nil && ctx.Err() == nil && wire.CodeOf(err) != wire.CodeNotApplied {
-		r.cfg.Log.Warn("the catalog could not be sent to a peer that knows no leader of group 0",
+	// CodeNotApplied is no failure: the peer has found the missing entries in its own log.
+	if err := s.send(ctx, peer); err != nil && ctx.Err() == nil && wire.CodeOf(err) != wire.CodeNotApplied {
+		s.cfg.Log.Warn("the catalog could not be sent to a peer that knows no leader of group 0",
 			"peer", peer, "error", err)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.sending, peer)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.sending, peer)
 }
 
 // recordReply records a reply, and reports whether the caller is to send a snapshot.
-func (r *Syncer) recordReply(peer wire.NodeID, theirs report) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.lastReport[peer] = lastReport{theirs, time.Now()}
-	if !theirs.Wants || r.sending[peer] {
+func (s *Syncer) recordReply(peer wire.NodeID, theirs report) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastReport[peer] = lastReport{theirs, time.Now()}
+	if !theirs.Wants || s.sending[peer] {
 		return false
 	}
-	r.sending[peer] = true
+	s.sending[peer] = true
 	return true
 }
 
-func (r *Syncer) send(ctx context.Context, to wire.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, sendElections*r.cfg.ElectionTimeout)
+func (s *Syncer) send(ctx context.Context, to wire.NodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, sendElections*s.cfg.ElectionTimeout)
 	defer cancel()
-	s, err := r.cfg.Engine.MakeSnapshot(ctx, wire.MetadataGroup)
+	snapshot, err := s.cfg.Engine.MakeSnapshot(ctx, wire.MetadataGroup)
 	if err != nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.failed = time.Now()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.failed = time.Now()
 		return err
 	}
 
 	// The term is read after the snapshot was made, so it is no lower than the one in which the
 	// last entry was committed.
 	m := wire.Message{
-		Type: wire.MsgSnapshot, Group: wire.MetadataGroup, From: r.cfg.Self, To: to,
-		Term: max(r.replica().Term, s.Term), Index: s.Index, LogTerm: s.Term,
+		Type: wire.MsgSnapshot, Group: wire.MetadataGroup, From: s.cfg.Self, To: to,
+		Term: max(s.replica().Term, snapshot.Term), Index: snapshot.Index, LogTerm: snapshot.Term,
 	}
 	m.SetRelayed()
 	done := make(chan error, 1)
-	r.cfg.Courier.Send(ctx, m, s.Index, func() {}, func(err error) { done <- err })
+	s.cfg.Courier.Send(ctx, m, snapshot.Index, func() {}, func(err error) { done <- err })
 	return <-done
 }

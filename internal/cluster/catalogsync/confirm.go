@@ -10,14 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// appliedService takes an index of group 0, and answers once the node has applied it. Version 0.3
-// has it under this name for restores.
+// appliedService takes an index of group 0, and answers once the node has applied it. Its name is
+// that under which version 0.3 serves it, for restores.
 var appliedService = peerrpc.NewService(
 	"keyspace.swapped", peerrpc.Record[wire.Index](new(record.Codec)), peerrpc.Empty,
 )
 
-func (r *Syncer) awaitApplied(ctx context.Context, _ wire.NodeID, index wire.Index) (peerrpc.None, error) {
-	w, err := r.cfg.Engine.Watch(wire.MetadataGroup)
+func (s *Syncer) awaitApplied(ctx context.Context, _ wire.NodeID, index wire.Index) (peerrpc.None, error) {
+	w, err := s.cfg.Engine.Watch(wire.MetadataGroup)
 	if err != nil {
 		return peerrpc.None{}, err
 	}

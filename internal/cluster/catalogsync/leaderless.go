@@ -7,51 +7,58 @@ import (
 	"flotilla/raft/wire"
 )
 
-// timeoutElections is for how many election timeouts a starting node waits for a leader of group 0
-// while other groups have theirs. That is enough for an election, and for the reports of all
+// timeoutElections is how many election timeouts a starting node waits for a leader of group 0
+// while other groups have leaders. That is enough for an election, and for the reports of all
 // connected peers.
 const timeoutElections = 3
 
-// peerSummary sums up the fresh reports of the peers.
+// peerSummary sums up the recent reports in which peers have said how far their catalog is.
 type peerSummary struct {
-	hasPeers  bool       // there is such a report
+	hasPeers  bool       // at least one peer has reported
 	peerLeads bool       // a peer leads a group
-	furthest  wire.Index // of the peers that can send their catalog
+	furthest  wire.Index // the highest applied index of a peer that can send its catalog
 }
 
-func (r *Syncer) peerSummary() (s peerSummary) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, h := range r.lastReport {
-		if r.within(freshElections, h.at) {
-			s.hasPeers, s.peerLeads = true, s.peerLeads || h.Leads
-			if h.CanSend { // otherwise one full disk could cut all other nodes off
-				s.furthest = max(s.furthest, h.Applied)
+func (s *Syncer) peerSummary() (summary peerSummary) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, last := range s.lastReport {
+		if s.within(freshElections, last.at) {
+			summary.hasPeers = true
+			summary.peerLeads = summary.peerLeads || last.Leads
+			// Wait only for peers that can send, or one full disk could block all other nodes.
+			if last.CanSend {
+				summary.furthest = max(summary.furthest, last.Applied)
 			}
 		}
 	}
-	return s
+	return summary
 }
 
 // ReachesLeader reports whether any group has a leader that this node can reach, with or without a
 // replica of that group.
-func (r *Syncer) ReachesLeader() bool {
-	t := r.cfg.Engine.Totals()
-	return t.Groups > t.Quarantined+t.Leaderless || r.peerSummary().peerLeads
+func (s *Syncer) ReachesLeader() bool {
+	t := s.cfg.Engine.Totals()
+	return t.Groups > t.Quarantined+t.Leaderless || s.peerSummary().peerLeads
 }
 
-// AwaitLeaderless returns nil once a starting node should do without group 0: it has known no
-// leader of that group for a while, and no peer offers a newer catalog. Unless alone is set, it
-// must also have reached the leader of another group all that time. It fails only if ctx ends.
-func (r *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
+// AwaitLeaderless returns nil once a starting node should go on without a leader of group 0: the
+// node has known no such leader for a while, and no peer offers a newer catalog. Unless alone is
+// set, the node must also have reached the leader of another group all that time. AwaitLeaderless
+// fails only if ctx ends.
+func (s *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 	const pollsPerElection = 4
-	for polls := 0; polls <= timeoutElections*pollsPerElection ||
-		r.replica().Applied < r.peerSummary().furthest; polls++ {
-		if err := syncutil.Sleep(ctx, r.cfg.ElectionTimeout/pollsPerElection); err != nil {
+	const enoughPolls = timeoutElections * pollsPerElection
+	behind := func() bool { return s.replica().Applied < s.peerSummary().furthest }
+
+	for polls := 0; polls <= enoughPolls || behind(); polls++ {
+		if err := syncutil.Sleep(ctx, s.cfg.ElectionTimeout/pollsPerElection); err != nil {
 			return err
 		}
-		if own := r.replica(); own.Err != nil || own.Leader != wire.NoNode || !alone && !r.ReachesLeader() {
-			polls = 0
+		own := s.replica()
+		leaderless := own.Err == nil && own.Leader == wire.NoNode
+		if !leaderless || (!alone && !s.ReachesLeader()) {
+			polls = 0 // the wait begins again
 		}
 	}
 	return nil
@@ -59,9 +66,10 @@ func (r *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 
 type bestEffortKey struct{}
 
-// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader,
-// such work relies on the newest reachable catalog, and does not fail. That catalog may lack a
-// change that was made beyond a partition, so no change may be decided by it.
+// BestEffort marks the context of work that uses the cluster but does not change its catalog. While
+// group 0 has no leader, such work relies on the newest reachable catalog, and does not fail. That
+// catalog may lack a change that was made beyond a partition, so it must not be used to decide
+// a change.
 func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, true)
 }
@@ -74,21 +82,25 @@ func Strict(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, nil)
 }
 
-// TolerateNoLeader takes the result of a linearizable read of group 0. It returns nil in place of
-// CodeNoLeader if ctx comes from BestEffort, this node has a fresh report of a peer, and its
-// catalog has caught up with those that its peers offer now.
-func (r *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
+// TolerateNoLeader filters err, the result of a linearizable read of group 0. It returns nil in
+// place of CodeNoLeader if all of these hold:
+//
+//   - ctx comes from BestEffort.
+//   - This node has a recent report from a peer.
+//   - Its catalog has caught up with those that its peers offer. TolerateNoLeader waits a while
+//     for that.
+func (s *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 	if wire.CodeOf(err) != wire.CodeNoLeader || !IsBestEffort(ctx) {
 		return err
 	}
-	peers := r.peerSummary()
+	peers := s.peerSummary()
 	if !peers.hasPeers {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*awaitSnapshotElections*r.cfg.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*awaitSnapshotElections*s.cfg.ElectionTimeout)
 	defer cancel()
-	for r.replica().Applied < peers.furthest {
-		if !r.canStoreSnapshot() || syncutil.Sleep(ctx, r.cfg.ElectionTimeout/10) != nil {
+	for s.replica().Applied < peers.furthest {
+		if !s.canStoreSnapshot() || syncutil.Sleep(ctx, s.cfg.ElectionTimeout/10) != nil {
 			return err
 		}
 	}

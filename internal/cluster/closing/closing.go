@@ -56,7 +56,7 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 			Detail: "the replica waits for the state of a peer",
 		}
 	}
-	// a transient fault, but the code would say a lasting one
+	// The fault is transient, but CodeQuarantined would tell the caller that it is permanent.
 	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined {
 		return none, &wire.Error{
 			Code:   wire.CodeStorage,
@@ -67,7 +67,8 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 	return none, err
 }
 
-// Close is steward.Config.Close.
+// Close closes group id, and returns nil once the catalog may delete it. It implements
+// steward.Config.Close.
 //
 // A leader of an earlier version cannot close its group, so it is asked to hand over to a voter
 // that can. If there is none, the group is deleted unclosed once that leader has stayed the leader
@@ -77,7 +78,7 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		// leaves time to return the reason to the caller
+		// Leave time to return the reason for a failure to the caller.
 		timeout = min(timeout, time.Until(deadline)*4/5)
 	}
 
@@ -92,12 +93,12 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		stateless = stateless || round.stateless
 		switch entry, _ := c.View().FindGroup(id); {
 		case round.closed || round.dead || entry.Deleted || c.View().Swept(id):
-			// Swept: its tombstone is garbage-collected
+			// A swept group was deleted, and its tombstone has been garbage-collected.
 			return nil
 		case round.oldLeader == wire.NoNode:
 			leaderlessAt = time.Now()
 		case round.capableVoter != wire.NoNode:
-			// the next round shows the outcome
+			// Ignore an error: the next round shows who leads.
 			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter)
 		case time.Since(leaderlessAt) > c.ElectionTimeout:
 			return nil
@@ -146,7 +147,8 @@ type closeRound struct {
 	oldLeader, capableVoter wire.NodeID
 }
 
-// askToClose asks all members at once, so that a silent one delays nothing.
+// askToClose asks all members in parallel to close the group, so that a silent one delays nothing.
+// It sums up their answers.
 func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRound) {
 	ctx, cancel := context.WithTimeout(ctx, 2*c.ElectionTimeout)
 	defer cancel()
@@ -164,7 +166,8 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 			cancel()
 		case code == wire.CodeQuarantined && slices.Contains(voting, a.Node):
 			outOfService[a.Node] = true
-		case code == wire.CodeConflict: // no proposal ends with that
+		case code == wire.CodeConflict:
+			// The member has no state. Only closeHere returns this code; a proposal never does.
 			stateless++
 		case code == wire.CodeUnknownOutcome:
 			round.uncertain = true
@@ -182,7 +185,8 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	probes.Wait()
 	round.oldLeader = wire.NodeID(oldLeader.Load())
 	round.stateless = stateless > 0
-	// The catalog learns late of a change of the voters, so none may be under way.
+	// The catalog learns late of a change of the voters. So trust its list only if no change is
+	// under way.
 	settled := !entry.Members.Joint() &&
 		slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(entry.Voters)))
 	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)

@@ -10,9 +10,12 @@ import (
 // maxAliases bounds Aliases, because clients choose the hosts that they dial.
 const maxAliases = 1024
 
-// Aliases are first labels of hosts that clients have dialled, and that group 0 has confirmed to be
-// no keyspace's, such as that of a load balancer. Those clients can connect again while group 0 is
-// out of reach. The zero value is ready, and safe for concurrent use.
+// Aliases is a set of host name labels that are known not to name a keyspace.
+//
+// A client can choose its keyspace by the first label of the host name that it dials. Once group 0
+// has confirmed that a label is no keyspace's name, as for a load balancer, the label is added
+// here. Its clients can then connect again while group 0 is out of reach. The zero value is ready
+// to use, and safe for concurrent use.
 type Aliases struct {
 	mu     sync.RWMutex
 	set    map[string]bool
@@ -26,8 +29,8 @@ func (a *Aliases) Has(name string) bool {
 	return a.set[name]
 }
 
-// Add records a name. At the limit it replaces the newest, so a client that dials many hosts does
-// not push out those of others.
+// Add records a name. At the limit it replaces the newest name, so a client that dials many hosts
+// does not push out the names of other clients.
 func (a *Aliases) Add(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -57,6 +57,7 @@ type entries struct {
 
 // Keeper maintains the address caches of one node.
 type Keeper struct {
+	// Book has the addresses of the peers' names, and of the node's own.
 	Book dnscache.Cache
 	// Bucket has the names that the backup dials.
 	Bucket *dnscache.Cache
@@ -69,9 +70,9 @@ type Keeper struct {
 	storeNow chan struct{}
 }
 
-// Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts
-// as empty. If ctx is from WithAddresses, the Keeper takes over those names. Load writes nothing.
-// The caller closes the Keeper.
+// Load returns a Keeper with the addresses that are stored in dir. A file that is missing or
+// malformed counts as empty. If ctx is from WithAddresses, the Keeper takes over those names. Load
+// writes nothing. The caller closes the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{
 		Bucket:   dnscache.NewBucketCache(),
@@ -101,8 +102,8 @@ func (k *Keeper) Close() {
 	k.Bucket.Close()
 }
 
-// ListenUDP opens a socket of the node, where it was the last time if its name cannot be looked up.
-// Call it before Run.
+// ListenUDP opens a socket of the node. If the name in addr cannot be looked up, it uses the
+// address that the name had last time. Call it before Run.
 func (k *Keeper) ListenUDP(ctx context.Context, addr string) (net.PacketConn, error) {
 	k.own = append(k.own, addr)
 	return dnscache.Listen(ctx, &k.Book, "udp", addr, udpsock.Listen)
@@ -120,8 +121,8 @@ func (k *Keeper) WithAddresses(ctx context.Context) context.Context {
 	return dnscache.WithEntries(ctx, k.Book.Entries(k.own...))
 }
 
-// PeerConnected says that a peer has connected, so its address is stored at once. It does
-// not block.
+// PeerConnected tells the Keeper that a peer has connected, so that its address is stored
+// immediately. It does not block.
 func (k *Keeper) PeerConnected() { syncutil.Notify(k.storeNow) }
 
 // Exchange carries the calls of a node.
@@ -154,7 +155,8 @@ func namesOf(peers []quictransport.PeerStatus) (names []string) {
 	return names
 }
 
-// sortedEntries returns entries that stay the same when name servers only rotate their answers.
+// sortedEntries returns the cache's entries for names, with sorted addresses. So the file does not
+// change when name servers only rotate their answers.
 func sortedEntries(b *dnscache.Cache, names []string) []dnscache.Entry {
 	known := b.Entries(names...)
 	for i := range known {
@@ -174,7 +176,7 @@ func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.Pee
 		}
 		if len(known.Of)+len(known.Bucket)+len(known.Aliases) > 0 {
 			b := codec.Marshal(&known)
-			// the host reports a disk that fails
+			// Ignore a failed write. It is tried again, and the host reports a failing disk.
 			if !bytes.Equal(b, stored) && fileutil.WriteAtomic(k.path, b) == nil {
 				stored = b
 			}
@@ -188,7 +190,8 @@ func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.Pee
 	}
 }
 
-// askForMissing asks a random peer where it reaches those that this node does not.
+// askForMissing asks a random connected peer for the addresses of the peers that this node
+// cannot reach.
 func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []quictransport.PeerStatus) {
 	var connected []wire.NodeID
 	var missing []string
@@ -205,7 +208,7 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 
 	ctx, cancel := context.WithTimeout(ctx, askInterval)
 	defer cancel()
-	// the next round asks again
+	// Ignore an error: the next round asks again.
 	theirs, _ := service.Call(ctx, via, connected[rand.N(len(connected))], peerrpc.None{})
 	for _, e := range theirs.Of {
 		if slices.Contains(missing, e.Name) {
@@ -217,7 +220,7 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 // WithPeerAddresses returns a context with which a new client starts out knowing where the node
 // self reaches its peers.
 func WithPeerAddresses(ctx context.Context, via peerrpc.Caller, self wire.NodeID) context.Context {
-	// without them, the client looks the names up
+	// Ignore an error: without these addresses, the client looks the names up.
 	known, _ := service.Call(ctx, via, self, peerrpc.None{})
 	return dnscache.WithEntries(ctx, known.Of)
 }

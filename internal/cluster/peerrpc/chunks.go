@@ -13,13 +13,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A large reply is parked, that is kept for a short time, at the node that made it. The caller gets
-// a ticket, and fetches the reply chunk by chunk.
+// A large reply would hold up the small ones behind it on the transport's forward lane, which all
+// calls share. So it is "parked": kept for a short time at the node that made it. The caller gets a
+// ticket in its place, and fetches the reply chunk by chunk.
 const (
 	// MaxInlineBytes is the size above which a reply is worth parking.
 	MaxInlineBytes = 16 << 10
-	// chunkBytes times chunksPerPeer is how much of large replies may be ahead of a small one on
-	// the lane.
+	// chunkBytes times chunksPerPeer bounds the bytes of large replies that a small reply may have
+	// to wait behind.
 	chunkBytes    = 256 << 10
 	chunksPerPeer = 4
 	// maxParked bounds the sum of the parked replies that no memory budget counts, unless there is
@@ -27,19 +28,20 @@ const (
 	maxParked = 512 << 20
 	// parkedTTL is how long a reply waits for the next fetch.
 	parkedTTL = 10 * time.Second
-	// A chunk that the fence or a full lane has refused is asked for again, fetchTries times
-	// in all.
+	// A chunk that is refused because of a stale epoch or a full lane is asked for again,
+	// fetchTries times in all.
 	fetchTries   = 20
 	fetchBackoff = 50 * time.Millisecond
 
-	// inlineTag begins a call's reply that was not parked. ticketTag begins a ticket, and no
-	// msgpack value.
+	// inlineTag begins a reply that was not parked. ticketTag begins a ticket. No msgpack value
+	// begins with ticketTag.
 	inlineTag = 0xc0
 	ticketTag = 0xc1
 	// chunkService answers [ticket number, offset] with a chunk.
 	chunkService = ""
 )
 
+// parkedReplies holds the replies that wait to be fetched, by ticket number.
 type parkedReplies struct {
 	mu      sync.Mutex
 	replies map[uint64]*parkedReply
@@ -50,7 +52,7 @@ type parkedReply struct {
 	caller wire.NodeID
 	data   []byte
 	expiry *time.Timer
-	onDrop func() // called under parking.mu
+	onDrop func() // called under parkedReplies.mu
 }
 
 // Park keeps reply for caller, and returns the ticket to send in its place.
@@ -65,8 +67,9 @@ func (x *Exchange) Park(caller wire.NodeID, reply []byte) ([]byte, error) {
 	return p.add(caller, reply, func() { p.bytes -= len(reply) }), nil
 }
 
-// ParkCounted is Park for a reply that a keyspace's memory budget counts, so that no other's reply
-// is refused for its sake. onDrop is called when the reply is dropped, and must not block.
+// ParkCounted is Park for a reply that a keyspace's memory budget counts. Such a reply does not
+// count against maxParked, so it never causes another reply to be refused. onDrop is called when
+// the reply is dropped, and must not block.
 func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, onDrop func()) []byte {
 	p := &x.parked
 	p.mu.Lock()
@@ -74,18 +77,19 @@ func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, onDrop func()) 
 	return p.add(caller, reply, onDrop)
 }
 
-// add returns the ticket of a new reply; mu is held.
+// add parks a reply and returns its ticket. The caller holds mu.
 func (p *parkedReplies) add(caller wire.NodeID, reply []byte, onDrop func()) []byte {
 	number := rand.Uint64() // a counter would repeat the tickets of an earlier process
-	p.replies[number] = &parkedReply{caller, reply, time.AfterFunc(parkedTTL, func() {
+	expiry := time.AfterFunc(parkedTTL, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.drop(number)
-	}), onDrop}
+	})
+	p.replies[number] = &parkedReply{caller: caller, data: reply, expiry: expiry, onDrop: onDrop}
 	return appendPair([]byte{ticketTag}, number, len(reply))
 }
 
-// drop forgets a reply; mu is held.
+// drop forgets a reply. The caller holds mu.
 func (p *parkedReplies) drop(number uint64) {
 	if r := p.replies[number]; r != nil {
 		r.expiry.Stop()
@@ -115,21 +119,22 @@ func (p *parkedReplies) chunk(from wire.NodeID, request []byte) ([]byte, error) 
 // IsTicket reports whether a reply is for Fetch.
 func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketTag }
 
-// Fetch returns the reply that node at has parked. The request was carried out, so every error is
-// CodeUnknownOutcome. If ctx carries a reservation of a memory budget, the reply is taken from it
-// first, and a refusal is the cause of the error.
+// Fetch returns the reply that the node at has parked. The request was carried out, so every error
+// is CodeUnknownOutcome. If ctx carries a reservation of a memory budget, the reply's size is taken
+// from it first. If the budget refuses, that refusal is the cause of the error.
 func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]byte, error) {
 	if !IsTicket(ticket) {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}
 	}
 	number, size, err := readPair(ticket[1:])
-	// without a budget it grows with what arrives, not with what the ticket declares
+	// Without a budget, the buffer grows with the bytes that arrive, not with the size that the
+	// ticket declares.
 	var reply []byte
 	if reservation := memory.From(ctx); reservation != nil && err == nil {
 		waiting, cancel := context.WithTimeout(ctx, parkedTTL/2)
 		defer cancel()
 		if err := reservation.Take(waiting, int64(size)); err != nil {
-			// ends the ticket, as its timer would
+			// Fetch the last byte, which makes the peer drop the reply before its timer does.
 			_, _ = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, size-1)))
 			return nil, &wire.Error{
 				Code:   wire.CodeUnknownOutcome,
@@ -167,9 +172,8 @@ func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byt
 	for try := 1; ; try++ {
 		chunk, err := x.forward(ctx, at, request)
 		code := wire.CodeOf(err)
-		if code != wire.CodeStaleEpoch && code != wire.CodeOverloaded ||
-			try == fetchTries ||
-			syncutil.Sleep(ctx, fetchBackoff) != nil {
+		retryable := code == wire.CodeStaleEpoch || code == wire.CodeOverloaded
+		if !retryable || try == fetchTries || syncutil.Sleep(ctx, fetchBackoff) != nil {
 			return chunk, err
 		}
 	}

@@ -29,11 +29,12 @@ const (
 	maxService = 64
 )
 
-// envelope begins every call. It makes the call a forwarded query of a group that no cluster has,
-// which any version can refuse.
+// envelope begins every call. It makes the call look like a forwarded query for a group that no
+// cluster has, so a version that does not know calls simply refuses it.
 var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), 2)
 
-// Func is one end of a call: peer is the caller for a handler, and the node to ask for a transport.
+// Func is either end of a call. As a handler, it is given the caller as peer. As a transport, it is
+// given the node to ask.
 type Func = func(ctx context.Context, peer wire.NodeID, request []byte) ([]byte, error)
 
 // Exchange makes and serves the calls of one node. It is safe for concurrent use.
@@ -50,7 +51,7 @@ type Exchange struct {
 	peers map[wire.NodeID]*budget
 }
 
-// budget is what is under way to one peer.
+// budget counts the calls that are under way to one peer, and the bytes of their requests.
 type budget struct {
 	calls, bytes int
 	chunks       *semaphore.Weighted // bounds the chunks that are being fetched
@@ -66,7 +67,7 @@ func New(self wire.NodeID, forward Func) *Exchange {
 // Handle sets the handler of a service.
 func (x *Exchange) Handle(service string, handler Func) { x.services.Store(service, handler) }
 
-// Call has a service of the node to answer request.
+// Call sends request to a service of the node to, and returns the reply.
 func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error) {
 	switch {
 	case service == chunkService || len(service) > maxService:
@@ -121,7 +122,8 @@ func (x *Exchange) reserve(b *budget, calls, bytes int) bool {
 	if b.calls+calls > PerPeer || b.bytes+bytes > bytesPerPeer {
 		return false
 	}
-	b.calls, b.bytes = b.calls+calls, b.bytes+bytes
+	b.calls += calls
+	b.bytes += bytes
 	return true
 }
 
@@ -156,7 +158,7 @@ func (x *Exchange) Serve(ctx context.Context, from wire.NodeID, encoded []byte) 
 	return append([]byte{inlineTag}, reply...), nil
 }
 
-// run calls a handler. Its panic fails only the call.
+// run calls the handler of a service. A panic in the handler fails only this call.
 func (x *Exchange) run(
 	ctx context.Context,
 	from wire.NodeID,

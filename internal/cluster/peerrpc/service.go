@@ -14,7 +14,8 @@ import (
 // Service declares a call between nodes: its name, and the encodings of its request and reply. Both
 // ends use the one declaration.
 //
-//	var hashService = peerrpc.NewService("keyspace.hash", peerrpc.GroupID, peerrpc.Record[StateHash](&codec))
+//	var hashService = peerrpc.NewService(
+//		"keyspace.hash", peerrpc.GroupID, peerrpc.Record[StateHash](&codec))
 //
 //	hashService.Serve(host, serveHash)
 //	hash, err := hashService.Call(ctx, host, node, group)
@@ -146,7 +147,8 @@ func (s Service[Request, Reply]) decodeReply(encoded []byte, err error) (zero Re
 		return zero, err
 	}
 	var reply Reply
-	err = guard.Catch(func() (err error) { // Each calls this in goroutines of its own
+	// Catch a panic here, because Each calls this method in goroutines of its own.
+	err = guard.Catch(func() (err error) {
 		reply, err = s.Reply.Decode(encoded)
 		return err
 	})

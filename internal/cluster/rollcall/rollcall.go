@@ -62,9 +62,10 @@ func (r *Roll) state() (silent []wire.NodeID, complete <-chan struct{}) {
 	return slices.Clone(r.awaited), r.complete
 }
 
-// Presence says whether a process has run without a long pause since it last asked its peers. It
-// lapses by the clock alone, so whichever goroutine runs first after a pause sees that. One
-// goroutine renews it; any may call Lapsed.
+// Presence says whether a process has run without a long pause since it last asked its peers
+// whether it is still a member. It works like a lease that the process keeps renewing. It lapses by
+// the clock alone, so whichever goroutine runs first after a pause sees the lapse. One goroutine
+// renews it; any may call Lapsed.
 type Presence struct {
 	origin time.Time
 	pause  time.Duration
@@ -84,7 +85,7 @@ func (p *Presence) Lapsed() bool { return int64(time.Since(p.origin)) >= p.until
 // Lapse ends the presence, as a pause does.
 func (p *Presence) Lapse() { p.until.Store(0) }
 
-// Confirm records that they were asked.
+// Confirm records that the peers were asked, and begins a new presence.
 func (p *Presence) Confirm() { p.until.Store(int64(time.Since(p.origin) + p.pause)) }
 
 // Renew extends the presence unless it has lapsed, and reports whether it did.

@@ -24,7 +24,7 @@ package voters
 
 import "flotilla/raft/wire"
 
-// Facts is what is known against one voter. The zero value is a healthy voter.
+// Facts says what is known to be wrong with one voter. The zero value is a healthy voter.
 type Facts struct {
 	// Removed says that its node was removed from the cluster. Peers refuse such a node even if it
 	// still runs.
@@ -38,7 +38,7 @@ type Facts struct {
 	// OutOfService says that its replica is quarantined or waits for repair, or that its node
 	// has failed.
 	OutOfService bool
-	// Uncertain says that it may be unable to acknowledge a write at once.
+	// Uncertain says that the voter may be unable to acknowledge a write immediately.
 	Uncertain bool
 }
 

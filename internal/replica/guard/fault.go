@@ -13,7 +13,7 @@ import (
 // does not wrap the panic's value, so nobody mistakes a bug for damage or for a full disk.
 type Fault struct {
 	Group wire.GroupID
-	// Keyspace and Work are set when a Guard reports it.
+	// Keyspace and Work are set when a Guard reports the fault.
 	Keyspace, Work string
 
 	abort *Abort

@@ -37,8 +37,8 @@ func Aborted(err error) bool {
 	return ok
 }
 
-// Call waits for f and returns its error, or an *Abort. Nothing can stop a Goexit, so f runs in a
-// goroutine of its own.
+// Call runs f, waits for it, and returns its error. If f panics or calls runtime.Goexit, Call
+// returns an *Abort. Nothing can stop a Goexit, so f runs in a goroutine of its own.
 func Call(f func() error) error {
 	var c struct {
 		ended sync.WaitGroup
@@ -51,8 +51,8 @@ func Call(f func() error) error {
 	return c.err
 }
 
-// Run is Call in the caller's goroutine, which a Goexit ends. The result is stored in err, where
-// deferred functions can still read it.
+// Run is like Call, but runs f in the caller's goroutine, so a Goexit ends that goroutine. The
+// result is stored in err, where the caller's deferred functions can still read it.
 func Run(f func() error, err *error) {
 	returned := false
 	defer func() {

@@ -20,8 +20,8 @@ const (
 	// maxBackoff.
 	minBackoff = time.Second
 	maxBackoff = time.Minute
-	// logInterval is how often the same work of a group is logged, because clients decide how often
-	// a request panics.
+	// logInterval is the least time between two log lines about the same work of a group. Without a
+	// limit, clients could flood the log by repeating a request that panics.
 	logInterval = time.Minute
 	// recordTTL is how long a record outlasts its last panic.
 	recordTTL = 24 * time.Hour
@@ -63,7 +63,7 @@ type Record struct {
 
 	logged  time.Time
 	backoff time.Duration
-	// failing says that no try has ended without a panic since.
+	// failing says that no attempt has ended without a panic since Last.
 	failing bool
 }
 
@@ -124,13 +124,17 @@ func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 	return g.Persist(id, work, f)
 }
 
-// Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces
-// depend on such a loop, so the backoff does not grow.
+// Keep calls loop, and after each panic calls it again, until loop returns or ctx ends. All
+// keyspaces depend on such a loop, so the backoff does not grow.
 func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
-	for g.Do(NoGroup, work, func() error {
-		loop()
-		return nil
-	}) != nil && syncutil.Sleep(ctx, minBackoff) == nil {
+	for {
+		fault := g.Do(NoGroup, work, func() error {
+			loop()
+			return nil
+		})
+		if fault == nil || syncutil.Sleep(ctx, minBackoff) != nil {
+			return
+		}
 	}
 }
 
@@ -142,7 +146,8 @@ func (g *Guard) RecordCaught(id wire.GroupID, work string, err error) {
 	}
 }
 
-// report returns the Fault with its names. One that has them was reported before.
+// report fills in the group, keyspace and work of a fault, records it and logs it. A fault whose
+// Work is set was reported before, and is returned unchanged.
 func (g *Guard) report(id wire.GroupID, work string, caught *Fault) *Fault {
 	if caught.Work != "" {
 		return caught
@@ -173,7 +178,7 @@ func (g *Guard) record(f *Fault) (count int, log bool) {
 	r := g.records[task{f.Group, f.Work}]
 	r.Fault = f
 	r.Last = time.Now()
-	r.Count = r.Count + 1
+	r.Count++
 	r.backoff = min(max(2*r.backoff, minBackoff), maxBackoff)
 	r.failing = true
 	log = time.Since(r.logged) >= logInterval
@@ -208,7 +213,7 @@ func (g *Guard) Records() []Record {
 	})
 }
 
-// Suspended reports whether the work that a keyspace can do without is to wait.
+// Suspended reports whether a keyspace is suspended, so that its optional work must wait.
 func (g *Guard) Suspended(id wire.GroupID) bool {
 	return g != nil && g.IsSuspended != nil && g.IsSuspended(id)
 }

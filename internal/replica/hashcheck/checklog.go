@@ -22,10 +22,12 @@ const (
 	checkLogFormat = 1
 )
 
-// lastCheck is the last check of a replica that has come to a result, or that has failed.
+// lastCheck records the last check of a replica that came to a result, or failed. A check compares
+// the hashes of a group's replicas at Index.
 type lastCheck struct {
-	Group    wire.GroupID
-	Index    wire.Index
+	Group wire.GroupID
+	Index wire.Index
+	// Disputed says that the replicas differed, and that no hash had a majority.
 	Disputed bool
 	// KeptInService says that the replica was outvoted twice, but could not safely be discarded.
 	KeptInService bool
@@ -36,9 +38,9 @@ type checkLogRecord struct {
 	Checks     []lastCheck // by rising groups
 }
 
-// checkLog has the last check of each replica. It saves a node from checking all its groups again
-// after a restart. An entry that is lost costs one check, so they are written late. Any goroutine
-// may call the methods, but only one may call save.
+// checkLog holds the last check of each replica. It saves a node from checking all its groups again
+// after a restart. A lost entry only costs one more check, so the file is written lazily. Any
+// goroutine may call the methods, but only one may call save.
 type checkLog struct {
 	path       string
 	generation wire.Generation
@@ -48,71 +50,73 @@ type checkLog struct {
 	dirty   bool
 }
 
-// openCheckLog returns a usable log even with an error.
+// openCheckLog reads the file in dir. With an error it still returns a usable, empty log.
 func openCheckLog(dir string, generation wire.Generation) (*checkLog, error) {
-	n := &checkLog{
+	l := &checkLog{
 		path:       filepath.Join(dir, checkLogFile),
 		generation: generation,
 		byGroup:    map[wire.GroupID]lastCheck{},
 	}
-	b, err := os.ReadFile(n.path)
+	b, err := os.ReadFile(l.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return n, nil
+		return l, nil
 	case err != nil:
-		return n, err
+		return l, err
 	case len(b) < crc32.Size || binary.BigEndian.Uint32(b) != crc32.ChecksumIEEE(b[crc32.Size:]):
-		return n, errors.New("the checksum differs")
+		return l, errors.New("the checksum differs")
 	}
 
 	var file checkLogRecord
 	err = codec.Unmarshal(b[crc32.Size:], &file, checkLogFormat)
 	if err != nil || file.Generation != generation {
-		return n, err
+		return l, err
 	}
 
 	for _, entry := range file.Checks {
-		n.byGroup[entry.Group] = entry
+		l.byGroup[entry.Group] = entry
 	}
-	return n, nil
+	return l, nil
 }
 
-func (n *checkLog) of(g wire.GroupID) lastCheck {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.byGroup[g]
+func (l *checkLog) of(g wire.GroupID) lastCheck {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.byGroup[g]
 }
 
-func (n *checkLog) set(entry lastCheck) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.byGroup[entry.Group], n.dirty = entry, true
+func (l *checkLog) set(entry lastCheck) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.byGroup[entry.Group] = entry
+	l.dirty = true
 }
 
-// recordAttempt records a check at index that has had no result. What an earlier one has
-// found stays.
-func (n *checkLog) recordAttempt(g wire.GroupID, index wire.Index) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if entry := n.byGroup[g]; index > entry.Index {
+// recordAttempt records a check at index that had no result. The findings of an earlier check
+// are kept.
+func (l *checkLog) recordAttempt(g wire.GroupID, index wire.Index) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if entry := l.byGroup[g]; index > entry.Index {
 		entry.Group, entry.Index = g, index
-		n.byGroup[g], n.dirty = entry, true
+		l.byGroup[g] = entry
+		l.dirty = true
 	}
 }
 
-func (n *checkLog) forget(g wire.GroupID) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if _, found := n.byGroup[g]; found {
-		delete(n.byGroup, g)
-		n.dirty = true
+func (l *checkLog) forget(g wire.GroupID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, found := l.byGroup[g]; found {
+		delete(l.byGroup, g)
+		l.dirty = true
 	}
 }
 
-func (n *checkLog) groups(has func(lastCheck) bool) (groups []wire.GroupID) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for g, entry := range n.byGroup {
+func (l *checkLog) groups(has func(lastCheck) bool) (groups []wire.GroupID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for g, entry := range l.byGroup {
 		if has(entry) {
 			groups = append(groups, g)
 		}
@@ -122,34 +126,34 @@ func (n *checkLog) groups(has func(lastCheck) bool) (groups []wire.GroupID) {
 }
 
 // save writes the log if it has changed, without the entries of replicas that are no longer here.
-func (n *checkLog) save(isHere func(wire.GroupID) bool) error {
-	n.mu.Lock()
+func (l *checkLog) save(isHere func(wire.GroupID) bool) error {
+	l.mu.Lock()
 	var all map[wire.GroupID]lastCheck
-	if n.dirty {
-		all, n.dirty = maps.Clone(n.byGroup), false
+	if l.dirty {
+		all = maps.Clone(l.byGroup)
+		l.dirty = false
 	}
-
-	n.mu.Unlock()
+	l.mu.Unlock()
 	if all == nil {
 		return nil
 	}
 
-	file := checkLogRecord{Generation: n.generation}
+	file := checkLogRecord{Generation: l.generation}
 	for _, g := range slices.Sorted(maps.Keys(all)) {
 		if isHere(g) {
 			file.Checks = append(file.Checks, all[g])
 		} else {
-			n.forget(g)
+			l.forget(g)
 		}
 	}
 
 	b := codec.Append(make([]byte, crc32.Size), &file, checkLogFormat)
 	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
-	err := fileutil.WriteAtomic(n.path, b)
+	err := fileutil.WriteAtomic(l.path, b)
 	if err != nil {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.dirty = true
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.dirty = true
 	}
 	return err
 }

@@ -19,22 +19,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EvidenceDir is the directory below the data directory that has up to three files for each group
-// whose replica has diverged. Only an operator removes a report or a state, and nothing
-// replaces them.
+// EvidenceDir is the directory, below the data directory, that holds the evidence of diverged
+// replicas: those whose hash a majority of their group has outvoted. Each such group has up to
+// three files: a report, the replica's state, and a marker. Only an operator removes a report or a
+// state, and nothing overwrites them.
 const EvidenceDir = "diverged"
 
 // The name of each file is the group's id and one of these.
 const (
-	// reportSuffix marks a text for the operator, with all hashes.
+	// reportSuffix names the report: a text for the operator, with all hashes.
 	reportSuffix = ".txt"
-	// stateSuffix marks the bytes whose hash was outvoted.
+	// stateSuffix names the state: the bytes whose hash was outvoted.
 	stateSuffix = ".state"
-	// markerSuffix names a marker: a file which says that a replica has diverged. Without it, a
-	// restart would put that replica back into service, from its own file or snapshot. It has the
-	// replica's Since, the index at which it was added, in decimal, because a version without
-	// checks can make the next replica and leave the marker. An empty one is an operator's, and
-	// means whichever replica is there.
+	// markerSuffix names the marker: a file which says that a replica has diverged. Without it, a
+	// restart would put that replica back into service, from its own file or snapshot.
+	//
+	// The marker holds the replica's Since, the index at which it was added, in decimal. That tells
+	// the replica from its successor, because a version without checks can create the successor and
+	// leave the marker behind. An empty marker was made by an operator, and applies to whichever
+	// replica is there.
 	markerSuffix = ".out"
 )
 
@@ -47,36 +50,37 @@ const (
 	minFreeBytes = 1 << 30
 	freeCopies   = 2
 	// syncBytes is how much of a state is written between two syncs, because one large sync would
-	// delay those of the log.
+	// delay the syncs of the log.
 	syncBytes = 4 << 20
 )
 
-// evidence is the directory EvidenceDir. Its methods are safe for concurrent use.
+// evidence manages the directory EvidenceDir. Its methods are safe for concurrent use.
 type evidence struct {
 	dir  string
-	free func(dir string) (int64, error) // fileutil.FreeSpace, but for tests
+	free func(dir string) (int64, error) // fileutil.FreeSpace, except in tests
 	// listed is what the directory had when it was last listed. It is replaced under mu, and read
 	// without waiting for the disk.
 	listed atomic.Pointer[listing]
-	// mu is held while the directory changes. So a marker is either set before its replica ends,
-	// and then removed before the next one is made, or not set at all.
+	// mu is held while the directory changes. So a marker is either written while its replica is
+	// still in service, and removed before the next replica is created, or it is not written
+	// at all.
 	mu sync.Mutex
-	// marking is set while listed may lack a marker. Otherwise unmark can tell from listed that it
-	// has nothing to do.
+	// marking is set while a marker may exist that is not in listed yet. While it is unset, unmark
+	// can trust listed and need not take mu.
 	marking atomic.Bool
 }
 
-// listing is what the directory has.
+// listing is the content of the directory at one moment.
 type listing struct {
-	cases      []wire.GroupID          // those with a report or a state, sorted
+	cases      []wire.GroupID          // the groups with a report or a state, sorted
 	states     int                     // how many of them have a state
 	markers    map[wire.GroupID]string // the text of each marker
 	unfinished []string                // the names of the files that were never finished
 }
 
-// isMarked reports whether a marker concerns the replica of g with that Since. Once a replica is
-// due for deletion, the catalog has forgotten its Since. Any marker of its group then counts as
-// its own.
+// isMarked reports whether a marker applies to the replica of g that was added at index since. Once
+// a replica is due for deletion, the catalog has forgotten that index, and since is wire.MaxNumber.
+// Any marker of the group then applies.
 func (l *listing) isMarked(g wire.GroupID, since wire.Index) bool {
 	text, marked := l.markers[g]
 	return marked && (text == "" || text == markerText(since) || since == wire.MaxNumber)
@@ -84,7 +88,7 @@ func (l *listing) isMarked(g wire.GroupID, since wire.Index) bool {
 
 func markerText(since wire.Index) string { return strconv.FormatUint(uint64(since), 10) }
 
-// checkCanKeep says why no state of g can be kept until an operator removes files, or is nil.
+// checkCanKeep returns an error if no state of g can be kept until an operator removes files.
 func (l *listing) checkCanKeep(g wire.GroupID) error {
 	switch {
 	case slices.Contains(l.cases, g):
@@ -130,9 +134,9 @@ func list(dir string) (*listing, error) {
 	return l, nil
 }
 
-// MarkedIn returns the groups whose replica in the data directory of a stopped node was found to
-// differ, and has not been rebuilt, sorted. Their logs are intact, but their snapshots and
-// machines' files are not. since is Node.Since for that directory.
+// MarkedIn reads the data directory of a stopped node. It returns, sorted, the groups whose replica
+// has diverged and has not been rebuilt. Their logs are intact, but their snapshots and machines'
+// files are not. since is Node.Since for that directory.
 func MarkedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
 	l, err := list(filepath.Join(dataDir, EvidenceDir))
 	if err != nil {
@@ -143,7 +147,7 @@ func MarkedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.Group
 	}), nil
 }
 
-// MarkerPath returns the path of the file that puts a group among those of MarkedIn.
+// MarkerPath returns the path of a group's marker, the file that MarkedIn looks for.
 func MarkerPath(dataDir string, g wire.GroupID) string {
 	return (&evidence{dir: filepath.Join(dataDir, EvidenceDir)}).path(g, markerSuffix)
 }
@@ -185,8 +189,8 @@ func (e *evidence) removeMarker(g wire.GroupID) error {
 	return nil
 }
 
-// keep stores the state, the report and the marker of the sampled replica, in that order and up to
-// the first failure.
+// keep stores the state, the report and the marker of the sampled replica, in that order. It stops
+// at the first failure.
 func (e *evidence) keep(
 	g wire.GroupID,
 	since wire.Index,
@@ -267,8 +271,9 @@ func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 // unfinishedSuffix follows stateSuffix while the state is written.
 const unfinishedSuffix = ".new"
 
-// stateCopy is a state that is written to a file while it is hashed. If that fails, the hashing
-// goes on. One goroutine at a time may call its methods, which a nil stateCopy has too.
+// stateCopy writes a replica's state to a file while the state is hashed. If the writing fails, the
+// hashing goes on. One goroutine at a time may call its methods. write, commit and discard may be
+// called on a nil stateCopy.
 type stateCopy struct {
 	evidence        *evidence
 	path            string
@@ -277,7 +282,7 @@ type stateCopy struct {
 	err             error // why the copy is given up
 }
 
-// newCopy does not touch the disk.
+// newCopy returns a stateCopy for the state of g. It does not touch the disk.
 func (e *evidence) newCopy(g wire.GroupID) *stateCopy {
 	return &stateCopy{
 		evidence: e,
@@ -330,8 +335,8 @@ func (c *stateCopy) commit() error {
 	if c == nil {
 		return errors.New("it was not copied")
 	}
-	c.write(nil)
-	if c.err != nil { // an empty state has had no write
+	c.write(nil) // creates the file of an empty state, which has had no write
+	if c.err != nil {
 		return c.err
 	}
 	if err := c.file.Sync(); err != nil {
@@ -343,7 +348,8 @@ func (c *stateCopy) commit() error {
 // discard closes the file, and removes it unless it is committed.
 func (c *stateCopy) discard() {
 	if c != nil && c.file != nil {
-		_, _ = c.file.Close(), os.Remove(c.file.Name()) // the next start removes what is left
+		_ = c.file.Close()
+		_ = os.Remove(c.file.Name()) // the next start removes what is left
 		c.file = nil
 	}
 }

@@ -1,8 +1,8 @@
-// Package hashcheck has the replicas of a group compare a hash of their state at one index, so that
-// one which differs is found. docs/internals/adr/0021-replicas-check-each-other.md gives the
-// reasons.
+// Package hashcheck has the replicas of a group compare a hash of their state at one index, to find
+// a replica that differs. docs/internals/adr/0021-replicas-check-each-other.md gives the reasons.
 //
-// The leader of a group runs a round, by calls to all members and to itself:
+// In a pass, a node checks all groups that it leads. For each group it runs a round, by calls to
+// all members and to itself:
 //
 //  1. ask: can you take part, and has anything changed since your last check? If nothing has, the
 //     round ends and the group sleeps on.
@@ -11,9 +11,9 @@
 //  3. poll, until each member has its hash or has stopped making progress, and then once more.
 //  4. end: here are all hashes.
 //
-// The leader only carries hashes. Each member checks its own replica, and acts only if two rounds
-// in a row give the same result. The leader repeats a round at once if the hashes differ. A member
-// that cannot safely discard its outvoted replica keeps it in service, and only reports it.
+// The leader only carries hashes. Each member judges its own replica, and acts only if two rounds
+// in a row give the same result. The leader repeats a round immediately if the hashes differ. A
+// member that cannot safely discard its outvoted replica keeps it in service, and only reports it.
 //
 // # Files
 //
@@ -23,7 +23,7 @@
 //	session.go     a member's side
 //	result.go      what a set of hashes says of one replica
 //	checklog.go    remembering at which index each replica was checked
-//	evidence.go    what is kept of a replica that differs, and the marker that keeps it out of service
+//	evidence.go    the files kept of a diverged replica; the marker that keeps it out of service
 package hashcheck
 
 import (
@@ -57,9 +57,9 @@ const (
 	idleFactor = 10
 	// A call may wait one election timeout at the member, and is given up after callElections.
 	callElections = 3
-	// timeoutElections is after how many election timeouts a leader gives up on a member that
-	// hashes nothing more, and a member on a leader that does not poll. It leaves time to call nine
-	// members in turn.
+	// timeoutElections is how many election timeouts a leader waits for a member whose hashing
+	// makes no progress, and a member waits for a leader that does not poll. It leaves time to call
+	// nine members in turn.
 	timeoutElections = 30
 	// cleanUpInterval is how often the checkLog is written if it has changed, and kept evidence is
 	// listed again.
@@ -81,7 +81,8 @@ type Replica struct {
 	Members wire.Membership
 }
 
-// Sample is a multiraft.Sample.
+// Sample is a request to a replica to write out its state at one index. multiraft.Sample
+// implements it.
 type Sample interface {
 	Done() <-chan struct{}
 	Result() (index wire.Index, format string, err error)
@@ -151,19 +152,19 @@ type Checker struct {
 	results  [results]atomic.Uint64
 	bytes    atomic.Uint64
 
-	// slot has an element while a session uses this node's disk and processor. So there is one at
-	// a time.
+	// slot is a semaphore that allows one session at a time to use this node's disk and processor.
+	// A session is this node's part in one round.
 	slot chan struct{}
 	// begun hands a session that has the slot to Run, which carries it out.
 	begun   chan *session
 	current atomic.Pointer[session] // the latest session
 
-	// skipUntil says until when a group that is led here is left alone. Owner: the goroutine of
-	// the passes.
+	// skipUntil holds, for groups that are led here, the time until which passes skip them. Only
+	// the goroutine of the passes uses it.
 	skipUntil map[wire.GroupID]time.Time
-	// laggards has the nodes that have made no progress in a round of this pass. They are left out
-	// until the next pass, or each group would wait for them in turn. Owner: the goroutine of
-	// the passes.
+	// laggards holds the nodes that made no progress in a round of this pass. They are left out
+	// until the next pass, or each group would wait for them in turn. Only the goroutine of the
+	// passes uses it.
 	laggards map[wire.NodeID]bool
 
 	mu sync.Mutex
@@ -234,10 +235,10 @@ func (c *Checker) pass(ctx context.Context) {
 	})
 	clear(c.laggards)
 	led := c.cfg.Node.Led()
-	// so that a laggard is not left out of the same groups each time
+	// Shuffle, so that a laggard is not left out of the same groups in every pass.
 	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] })
 	for _, g := range led {
-		if _, skipUntil := c.skipUntil[g]; !skipUntil && ctx.Err() == nil {
+		if _, skip := c.skipUntil[g]; !skip && ctx.Err() == nil {
 			_ = c.cfg.Guard.Attempt(g, comparison, func() error {
 				c.check(ctx, g)
 				return nil
@@ -261,7 +262,7 @@ func (c *Checker) cleanUp() {
 
 func (c *Checker) saveCheckLog() {
 	if err := c.checkLog.save(c.isHere); err != nil {
-		// disk errors are reported elsewhere
+		// Debug is enough, because disk errors are reported elsewhere.
 		c.cfg.Log.Debug("the results of hash checks cannot be saved", "error", err)
 	}
 }
@@ -291,14 +292,14 @@ func (c *Checker) Stats() Stats {
 func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
 
 // KeptInService returns the groups whose replica on this node is outvoted but still in service,
-// sorted. A group leaves the list for the same reasons as that of Disputed.
+// sorted. A group leaves this list for the same reasons as it leaves the list of Disputed.
 func (c *Checker) KeptInService() []wire.GroupID {
 	return c.groupsWhere(func(n lastCheck) bool { return n.KeptInService })
 }
 
-// Disputed returns the groups whose replicas differ without a majority, as far as those on this
-// node know, sorted. A dispute ends with a check that agrees, or when the replica here is the only
-// one left. A node that takes no part in checks knows of none.
+// Disputed returns, sorted, the groups whose replicas differ without a majority, as far as this
+// node knows. A dispute ends with a check that agrees, or when the replica here is the only one
+// left. A node that takes no part in checks returns none.
 func (c *Checker) Disputed() []wire.GroupID {
 	return c.groupsWhere(func(n lastCheck) bool { return n.Disputed })
 }

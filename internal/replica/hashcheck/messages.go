@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// protocol begins every request and reply. It also stands for the hash function.
+	// protocol is the version number that begins every request and reply. It also determines the
+	// hash function.
 	protocol = 1
 	// maxFormat bounds the name of a format, in bytes.
 	maxFormat = 64
@@ -17,7 +18,8 @@ const (
 
 var codec = record.Codec{Limits: record.Limits{"format": maxFormat, "sum": 64, "votes": 256}}
 
-// service carries the steps of a round. A version that lacks it refuses the call, and so takes
+// service carries the steps of a round, in which a group's leader has all members hash their state
+// and compare the hashes. A node whose version lacks the service refuses the call, and so takes
 // no part.
 var service = peerrpc.NewService(
 	"flotilla.check",
@@ -40,10 +42,11 @@ type request struct {
 	Group wire.GroupID
 	// Round is a random number that the steps of one round share.
 	Round uint64
-	// After, in stepBegin, is the index after which the entry without commands comes.
+	// After is set in stepBegin. The member hashes its state at the first entry without commands
+	// after this index.
 	After wire.Index
-	// Votes, in stepEnd, are those of all members that have one. Without any, the round is
-	// cancelled.
+	// Votes is set in stepEnd, and holds the hashes of all members that have one. If it is empty,
+	// the round is cancelled.
 	Votes []vote `max:"votes"`
 }
 
@@ -61,7 +64,7 @@ const (
 
 type reply struct {
 	Status memberStatus
-	// Bytes is how much it has hashed so far.
+	// Bytes is how much state the member has hashed so far.
 	Bytes uint64
 	Vote  vote
 }
@@ -74,8 +77,8 @@ type vote struct {
 	Sum    string `max:"sum"` // SHA-256, in hexadecimal
 }
 
-// serve answers a request of the node from. Unless the replica here knows that node as its leader,
-// it can only cancel its own round.
+// serve answers a request from the node from. If the replica here does not know that node as its
+// leader, the request can only cancel the round that the node had begun.
 func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
 	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)
@@ -100,7 +103,8 @@ func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply
 	return r, nil
 }
 
-// call asks one member. One that fails to answer in any way is unable.
+// call sends a request to one member. If the call fails in any way, the reply has the
+// status unable.
 func (c *Checker) call(ctx context.Context, to wire.NodeID, q request) reply {
 	ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
 	defer cancel()

@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkResult is what a round says of one replica.
+// checkResult is the verdict on one replica after a round, in which each member of its group votes
+// with the hash of its state.
 type checkResult uint8
 
 const (
@@ -22,15 +23,17 @@ const (
 	// deadlocked: voters differ so that no hash can have a majority, whatever the others have.
 	deadlocked
 
+	// results is the number of results.
 	results
 )
 
-// evaluate returns the result for the replica whose vote is own. members are those of the group at
-// own.Index.
+// evaluate returns the result for the replica whose vote is own. members is the group's membership
+// at own.Index.
 //
-// Only votes of the same index and format count, and each member's once. A majority is one of all
-// voters, not of those that have voted, and in a joint configuration one of both sets. It also
-// takes two replicas: a sole voter that differs from its learner is no more likely to be right.
+// Only votes with the same index and format as own count, one for each member. A majority means a
+// majority of all voters, not just of those that have voted. In a joint configuration it means a
+// majority of both sets. A majority also needs at least two replicas, because a sole voter that
+// differs from its learner is no more likely to be right than the learner.
 func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 	sums := map[wire.NodeID]string{}
 	for _, v := range append(slices.Clip(votes), own) {
@@ -44,7 +47,8 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 		holders[sum]++
 	}
 
-	possible := false
+	// A majority is still possible if one hash would have it with the members that did not vote.
+	majorityPossible := false
 	for sum, n := range holders {
 		if n >= 2 && isMajority(members, func(id wire.NodeID) bool { return sums[id] == sum }) {
 			if sum == own.Sum {
@@ -52,7 +56,7 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 			}
 			return outvoted
 		}
-		possible = possible ||
+		majorityPossible = majorityPossible ||
 			isMajority(members, func(id wire.NodeID) bool {
 				return sums[id] == sum || sums[id] == ""
 			})
@@ -61,7 +65,7 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 	switch {
 	case len(holders) < 2:
 		return inconclusive
-	case possible:
+	case majorityPossible:
 		return disputed
 	}
 	return deadlocked

@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// check runs a round for g if one is due, and a second one if the first has found a difference.
+// check runs a round for g if one is due, and a second round if the first has found a difference.
+// If both rounds show that no hash can have a majority, it raises the group's alarm.
 func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	first := c.lead(ctx, g)
 	if !slices.ContainsFunc(first, func(v checkResult) bool { return v >= outvoted }) {
@@ -54,7 +55,9 @@ func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 	}
 }
 
-// round is one comparison, as the leader sees it.
+// round is one comparison of the hashes of a group's replicas, as the leader sees it. Its steps are
+// ask, begin and finish. A member's hash is its "vote". A node takes part in one round at a time,
+// for which it holds its "slot".
 type round struct {
 	*Checker
 	members wire.Membership
@@ -76,8 +79,8 @@ func (r *round) quorate() bool {
 		})
 }
 
-// ask finds the participants, and reports whether the round is to go on. So far, nothing is woken
-// or read.
+// ask finds the participants, and reports whether the round is to go on: one of them is due for a
+// check, and they are enough for a result. This step wakes no replica and reads no state.
 func (r *round) ask(ctx context.Context) bool {
 	wanted := false
 	for _, id := range slices.Sorted(slices.Values(r.members.Members())) {
@@ -128,31 +131,37 @@ func (r *round) barrier(ctx context.Context) error {
 }
 
 // collect polls the participants until each has voted, dropped out or made no progress for too
-// long. Those that have voted are polled too, so that they keep waiting for the end. When all have
-// voted, they are polled once more, and only those answers count. So no vote is of a replica that
-// has gone out of service while another was hashed.
+// long. Participants that have voted are polled too, so that they keep waiting for the end of the
+// round. When all have voted, they are polled once more, and only those answers count. So no vote
+// comes from a replica that went out of service while another was still hashing.
 func (r *round) collect(ctx context.Context) (votes []vote) {
 	type progress struct {
 		bytes uint64
 		at    time.Time
 	}
-	began, last := time.Now(), map[wire.NodeID]progress{}
-	moved, voted := began, map[wire.NodeID]bool{}
-	for waits := true; waits && ctx.Err() == nil; {
-		votes, waits = nil, false
+	began := time.Now()
+	lastMoved := began // when any participant last made progress
+	last := map[wire.NodeID]progress{}
+	voted := map[wire.NodeID]bool{}
+
+	for pollAgain := true; pollAgain && ctx.Err() == nil; {
+		votes = nil
+		pollAgain = false
+		// Poll each participant, and remove those that drop out.
 		r.participants = slices.DeleteFunc(r.participants, func(id wire.NodeID) bool {
 			answer := r.send(ctx, id, stepPoll)
 			if p, known := last[id]; answer.Status != unable && (!known || p.bytes != answer.Bytes) {
-				moved = time.Now()
-				last[id] = progress{answer.Bytes, moved}
+				lastMoved = time.Now()
+				last[id] = progress{answer.Bytes, lastMoved}
 			}
 
 			switch {
 			case answer.Status == hashed && answer.Vote.Node == id:
 				votes = append(votes, answer.Vote)
-				waits, voted[id] = waits || !voted[id], true
+				pollAgain = pollAgain || !voted[id]
+				voted[id] = true
 			case answer.Status == working && time.Since(last[id].at) < r.elections(timeoutElections):
-				waits = true
+				pollAgain = true
 			default:
 				r.send(ctx, id, stepEnd) // frees its slot
 				r.laggards[id] = answer.Status == working
@@ -160,13 +169,13 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 					r.cfg.Log.Warn("a node makes no progress with hashing, and is left out of this pass of checks",
 						"node", id, "group", r.request.Group)
 				}
-				waits = true
+				pollAgain = true
 				return true
 			}
 			return false
 		})
 	}
-	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * moved.Sub(began))
+	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * lastMoved.Sub(began))
 	return votes
 }
 

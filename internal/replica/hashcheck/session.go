@@ -16,15 +16,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// session is one member's part in one round. Checker.runSession carries it out, and the leader's
-// calls only read it and signal it.
+// session is one member's part in one round of comparing hashes. The member takes a "sample": it
+// has its replica write out its state at an agreed log entry. The hash of that state is the
+// member's "vote". The leader collects the votes and sends them to all members, and each judges its
+// own replica. Checker.runSession carries a session out, and the leader's calls only read it and
+// signal it.
 //
 // The invariants:
 //
-//   - A session holds the node's slot from begin until its machine has stopped writing. If that
-//     hangs, the node takes no further part in any check, rather than pile up frozen states.
+//   - A session holds the node's one slot from begin until its machine has stopped writing. If the
+//     machine hangs, the node takes no further part in any check, rather than pile up
+//     frozen states.
 //   - The result concerns the replica that was sampled, never one that has taken its place.
-//   - It ends by itself if the leader stops polling.
+//   - A session ends automatically if the leader stops polling.
 type session struct {
 	leader wire.NodeID
 	group  wire.GroupID
@@ -42,7 +46,7 @@ type session struct {
 	sample  Sample // set before waiting is closed
 }
 
-// suspicion is a difference that has yet to be confirmed.
+// suspicion is a difference that one round has found, and that the next round must confirm.
 type suspicion struct {
 	sample   Sample
 	outvoted bool // otherwise there was no majority
@@ -52,15 +56,16 @@ type suspicion struct {
 // not had one. A replica that is outvoted but KeptInService is due as soon as the evidence no
 // longer stands in the way of its repair.
 func (c *Checker) statusOf(g wire.GroupID) memberStatus {
-	r, _ := c.cfg.Node.Replica(g)
-	n := c.checkLog.of(g)
+	replica, _ := c.cfg.Node.Replica(g)
+	last := c.checkLog.of(g)
 	_, suspected := c.suspicionOf(g)
+	changed := replica.Changed > 0 && max(replica.Changed, replica.Members.Index) > last.Index
 	switch {
-	case !r.Checkable:
+	case !replica.Checkable:
 		return unable
-	case suspected || n.Disputed || r.Changed > 0 && max(r.Changed, r.Members.Index) > n.Index:
+	case suspected || last.Disputed || changed:
 		return due
-	case n.KeptInService && c.evidence.listed.Load().checkCanKeep(g) == nil:
+	case last.KeptInService && c.evidence.listed.Load().checkCanKeep(g) == nil:
 		return due
 	}
 	return checked
@@ -69,11 +74,12 @@ func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 func (c *Checker) suspicionOf(g wire.GroupID) (suspicion, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d, found := c.unconfirmed[g]
-	return d, found && d.sample.InService()
+	earlier, found := c.unconfirmed[g]
+	return earlier, found && earlier.sample.InService()
 }
 
-// begin answers stepBegin.
+// begin answers stepBegin. It takes the node's slot, starts a session, and returns once the sample
+// waits for its log entry.
 func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) memberStatus {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ElectionTimeout)
 	defer cancel()
@@ -82,10 +88,11 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	select {
 	case c.slot <- struct{}{}:
 	case <-ctx.Done():
-		// its machine or the disk hangs, and the others must not wait for that
+		// If the same finished session has held the slot all this time, its machine or the disk
+		// hangs. Drop out of the round, so that the other members do not wait for this node.
 		if wasOver && c.current.Load() == holder {
-			r, _ := c.cfg.Node.Replica(q.Group)
-			c.checkLog.recordAttempt(q.Group, r.Applied)
+			replica, _ := c.cfg.Node.Replica(q.Group)
+			c.checkLog.recordAttempt(q.Group, replica.Applied)
 			return unable
 		}
 		return busy
@@ -164,8 +171,8 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	defer stop()
 
 	w := &hasher{ctx: ctx, checker: c, session: s, hash: sha256.New()}
-	// this round decides, so its state is the evidence
-	if d, suspected := c.suspicionOf(s.group); suspected && d.outvoted {
+	// The last round outvoted this replica, so this round decides. Keep the state as evidence.
+	if earlier, suspected := c.suspicionOf(s.group); suspected && earlier.outvoted {
 		w.copy = c.evidence.newCopy(s.group)
 	}
 
@@ -231,25 +238,29 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 	}
 }
 
-// recordAttempt keeps a replica that could not be compared from being due until it changes again.
+// recordAttempt notes that a replica could not be compared, so that it is not due for a check until
+// it changes again.
 func (c *Checker) recordAttempt(s *session, index wire.Index) {
 	if s.sample.InService() {
 		c.checkLog.recordAttempt(s.group, index)
 	}
 }
 
-// conclude evaluates the sampled replica, and acts if its previous round had the same result.
+// conclude judges the sampled replica by the votes. It acts on a difference only if the previous
+// round had the same result.
 func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *stateCopy) {
-	r, _ := c.cfg.Node.Replica(s.group)
-	v := inconclusive
-	// otherwise the voters at that index are no longer known
-	if sample.InService() && r.Members.Index <= s.own.Index {
-		v = evaluate(s.own, votes, &r.Members)
+	replica, _ := c.cfg.Node.Replica(s.group)
+	result := inconclusive
+	// If the membership has changed since the sample, the voters at the sampled index are not
+	// known, and the round is inconclusive.
+	if sample.InService() && replica.Members.Index <= s.own.Index {
+		result = evaluate(s.own, votes, &replica.Members)
 	}
 
-	c.results[v].Add(1)
-	if v == inconclusive {
-		// a missed entry is worth another round
+	c.results[result].Add(1)
+	if result == inconclusive {
+		// If a member has hashed at another index, one of the two missed the entry. That is worth
+		// another round, so leave the replica due.
 		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) {
 			c.recordAttempt(s, s.own.Index)
 		}
@@ -259,19 +270,19 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	earlier, suspected := c.suspicionOf(s.group)
 	c.mu.Lock()
 	delete(c.unconfirmed, s.group)
-	if v != agreed {
-		c.unconfirmed[s.group] = suspicion{sample, v == outvoted}
+	if result != agreed {
+		c.unconfirmed[s.group] = suspicion{sample, result == outvoted}
 	}
-
 	c.mu.Unlock()
+
 	switch {
-	case v == agreed:
+	case result == agreed:
 		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index})
-	case !suspected || earlier.outvoted != (v == outvoted):
+	case !suspected || earlier.outvoted != (result == outvoted):
 		c.cfg.Log.Warn("the replicas of a group differ, and are compared again",
 			"group", s.group, "hashes", describe(votes))
-	case v == outvoted:
-		c.quarantineIfSafe(s, sample, votes, &r.Members, state)
+	case result == outvoted:
+		c.quarantineIfSafe(s, sample, votes, &replica.Members, state)
 	default:
 		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index, Disputed: true})
 		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
@@ -282,9 +293,10 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 // ErrDiverged says why a replica is out of service that a majority has outvoted.
 var ErrDiverged = errors.New("its state differs from that of a majority of its group")
 
-// quarantineIfSafe takes the replica out of service if the group can do without it and its state is
-// kept. The majority may be the wrong ones, and this state the only correct one. Otherwise the
-// replica stays, and is reported.
+// quarantineIfSafe takes an outvoted replica out of service, provided that the group can do without
+// it and that its state is saved as evidence. The state must be saved because the majority may be
+// wrong, and this state the only correct one. Otherwise the replica stays in service, and is
+// reported.
 func (c *Checker) quarantineIfSafe(
 	s *session,
 	sample Sample,
@@ -322,7 +334,8 @@ func (c *Checker) quarantineIfSafe(
 	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))
 }
 
-// hasher is the writer of a sample.
+// hasher is the writer to which a sampled replica writes its state. It hashes the state at a
+// limited rate.
 type hasher struct {
 	ctx     context.Context
 	checker *Checker

@@ -15,72 +15,75 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Ownership is the record of one node. Calls for different groups may overlap.
+// Ownership records, for one node, the groups whose Durable machine holds state that flotilla has
+// written, and so may erase. It is a directory with one small file for each such group. The
+// directory also holds copies of states whose origin is uncertain. Calls for different groups may
+// overlap.
 type Ownership struct{ dir string }
 
 // OwnershipIn returns the record in a data directory. Nothing is created before it is needed.
 func OwnershipIn(dataDir string) Ownership { return Ownership{filepath.Join(dataDir, "machines")} }
 
-func (r Ownership) path(id wire.GroupID) string {
-	return filepath.Join(r.dir, strconv.FormatUint(uint64(id), 10))
+func (o Ownership) path(id wire.GroupID) string {
+	return filepath.Join(o.dir, strconv.FormatUint(uint64(id), 10))
 }
 
-func (r Ownership) create() error {
-	if err := os.Mkdir(r.dir, 0o700); errors.Is(err, fs.ErrExist) {
+func (o Ownership) create() error {
+	if err := os.Mkdir(o.dir, 0o700); errors.Is(err, fs.ErrExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	return fileutil.SyncDir(filepath.Dir(r.dir))
+	return fileutil.SyncDir(filepath.Dir(o.dir))
 }
 
 // Has reports whether flotilla owns the state of the group's machine.
-func (r Ownership) Has(id wire.GroupID) bool {
-	_, err := os.Stat(r.path(id))
+func (o Ownership) Has(id wire.GroupID) bool {
+	_, err := os.Stat(o.path(id))
 	return err == nil
 }
 
 // Acquire durably records that flotilla writes the group's state from now on. initial is the size
 // in bytes of the state that the machine began with, or UnknownSize.
-func (r Ownership) Acquire(id wire.GroupID, initial int64) error {
-	if was, err := r.Initial(id); err == nil && was == initial {
+func (o Ownership) Acquire(id wire.GroupID, initial int64) error {
+	if was, err := o.Initial(id); err == nil && was == initial {
 		return nil
 	}
-	if err := r.create(); err != nil {
+	if err := o.create(); err != nil {
 		return err
 	}
-	return fileutil.WriteAtomic(r.path(id), strconv.AppendInt(nil, initial, 10))
+	return fileutil.WriteAtomic(o.path(id), strconv.AppendInt(nil, initial, 10))
 }
 
 // UnknownSize is the size of an initial state that was not measured.
 const UnknownSize = -1
 
 // Initial returns the size that Acquire was given.
-func (r Ownership) Initial(id wire.GroupID) (int64, error) {
-	text, err := os.ReadFile(r.path(id))
+func (o Ownership) Initial(id wire.GroupID) (int64, error) {
+	text, err := os.ReadFile(o.path(id))
 	if err != nil {
 		return UnknownSize, err
 	}
 	return strconv.ParseInt(string(text), 10, 64)
 }
 
-// Release undoes Acquire. Copies stay.
-func (r Ownership) Release(id wire.GroupID) error {
-	if err := os.Remove(r.path(id)); errors.Is(err, fs.ErrNotExist) {
+// Release undoes Acquire. It leaves the files that Copy has written.
+func (o Ownership) Release(id wire.GroupID) error {
+	if err := os.Remove(o.path(id)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	return fileutil.SyncDir(r.dir)
+	return fileutil.SyncDir(o.dir)
 }
 
 // Copy stores a state durably. The file is named after its content, so no copy replaces another,
 // and all empty machines of a kind share one.
-func (r Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size int64, err error) {
-	if err := r.create(); err != nil {
+func (o Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size int64, err error) {
+	if err := o.create(); err != nil {
 		return "", 0, err
 	}
-	f, err := os.OpenFile(r.path(id)+".copying", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.OpenFile(o.path(id)+".copying", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return "", 0, err
 	}
@@ -94,8 +97,9 @@ func (r Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size i
 		return "", 0, err
 	}
 
-	path = filepath.Join(r.dir, fmt.Sprintf("found-%x", hash.Sum(nil)[:16]))
-	if _, err := os.Stat(path); err == nil && r.Has(id) { // an idle group comes here at every start
+	path = filepath.Join(o.dir, fmt.Sprintf("found-%x", hash.Sum(nil)[:16]))
+	// An idle group is copied at every start, so do not sync the same copy again.
+	if _, err := os.Stat(path); err == nil && o.Has(id) {
 		return path, size, nil
 	}
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
@@ -105,5 +109,5 @@ func (r Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size i
 		return "", 0, err
 	}
 	// Another call may have made the directory, and not synced its parent yet.
-	return path, size, errors.Join(fileutil.SyncDir(r.dir), fileutil.SyncDir(filepath.Dir(r.dir)))
+	return path, size, errors.Join(fileutil.SyncDir(o.dir), fileutil.SyncDir(filepath.Dir(o.dir)))
 }

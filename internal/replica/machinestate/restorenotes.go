@@ -21,7 +21,8 @@ import (
 
 // restoresFile holds the node's multiraft.RestoreNotes. It has the CRC-32 of the rest, then the
 // array [format, generation, notes] in which each note is [group, index, term, partial]. The
-// generation keeps a directory that was emptied from using earlier notes.
+// generation identifies the data directory, so that a directory that was emptied does not use
+// earlier notes.
 const (
 	restoresFile   = "restores"
 	restoresFormat = 1
@@ -32,8 +33,9 @@ type Log interface {
 	State(wire.GroupID) (wire.GroupState, bool)
 }
 
-// RestoreNotes has the notes of one node. A note is dropped once the log has moved past it, so the
-// file stays small. The methods are safe for concurrent use.
+// RestoreNotes remembers, for each group on one node, the index and term of the snapshot that its
+// machine was last restored from. The machine itself stores only the index. A note is dropped once
+// the log has moved past it, so the file stays small. The methods are safe for concurrent use.
 type RestoreNotes struct {
 	path       string
 	generation wire.Generation
@@ -67,7 +69,8 @@ func (f *RestoreNotes) Of(id wire.GroupID) multiraft.RestoreNote {
 	return f.notes[id]
 }
 
-// Store implements multiraft.Config.NoteRestore.
+// Store durably records the note of a group, and drops the outdated notes of other groups. It
+// implements multiraft.Config.NoteRestore.
 func (f *RestoreNotes) Store(id wire.GroupID, note multiraft.RestoreNote) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

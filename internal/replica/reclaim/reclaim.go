@@ -1,7 +1,7 @@
 // Package reclaim frees the disk space that a node can do without, while its disk is nearly full.
-// Otherwise dead log entries and outdated snapshots go only as later writes push them out, and
-// those writes are the ones that are refused. On any disk it also removes, every few minutes, what
-// deleted groups and compactions have left behind.
+// Normally, dead log entries and outdated snapshots are removed only as later writes push them out,
+// but a full disk refuses those writes. On any disk, the package also removes what deleted groups
+// and compactions have left behind, every few minutes.
 package reclaim
 
 import (
@@ -30,14 +30,15 @@ const (
 	// its size.
 	minSaving   = 1 << 20
 	savingShare = 4
-	// A snapshot is awaited for snapshotTimeout, and a second for each slowestSnapshot bytes. No
-	// further one is begun in a round that has lasted for snapshotTimeout. So a stuck machine, or
+	// A snapshot is awaited for snapshotTimeout, plus a second for each slowestSnapshot bytes. A
+	// round that has lasted for snapshotTimeout begins no further snapshot. So a stuck machine, or
 	// snapshots that find no space, delay nothing else for long.
 	snapshotTimeout = 2 * time.Second
 	slowestSnapshot = 8 << 20
-	// A node tidies up every tidyInterval. A log that has taken busyBytes since the last time soon
-	// frees its space by itself, and copying would slow its writers. Otherwise it is shrunk, with
-	// shrinkPause between two steps for the commits of others.
+	// A node tidies up every tidyInterval. If busyBytes were written to the log since the last
+	// time, the log is left alone: it will soon free its space automatically, and copying would
+	// slow its writers. Otherwise the log is shrunk in steps, with shrinkPause between them to let
+	// commits through.
 	tidyInterval = 5 * time.Minute
 	busyBytes    = 128 << 20
 	shrinkPause  = 20 * time.Millisecond
@@ -69,7 +70,7 @@ type Reclaimer struct {
 	// SizesIfLowOnSpace is hooks.Admission.ShortOfRoom: the sizes of the keyspaces if disk space is
 	// low, and otherwise nil.
 	SizesIfLowOnSpace func() (sizes map[wire.GroupID]int64)
-	// Advance is that of hooks.IncomingAdmission.
+	// Advance makes a group apply one more entry. It is hooks.IncomingAdmission.Advance.
 	Advance func(context.Context, wire.GroupID) error
 	// Reverted returns an error if the data directory went back in time. Nothing is removed from
 	// it then.
@@ -89,25 +90,25 @@ func (r *Reclaimer) Run(ctx context.Context) {
 		began := time.Now()
 		sizes := r.SizesIfLowOnSpace()
 		headroom, err := Headroom(r.Dir)
-		if short := sizes != nil || err == nil && headroom < 0; short && r.Reverted() == nil {
+		short := sizes != nil || (err == nil && headroom < 0)
+		if short && r.Reverted() == nil {
 			r.dropDead(ctx)
 			r.shrinkKeyspaces(ctx, sizes)
 		}
-		backoff = min(
-			max(reclaimInterval, reclaimBackoffFactor*time.Since(began)), maxReclaimBackoff,
-		).Round(ticks.Interval)
+		backoff = max(reclaimInterval, reclaimBackoffFactor*time.Since(began))
+		backoff = min(backoff, maxReclaimBackoff).Round(ticks.Interval)
 	}
 }
 
-// tidy forgets deleted groups, and shrinks the log unless it is busy. written is what the log has
-// taken since the last call.
+// tidy forgets deleted groups, and shrinks the log unless it is busy. written is the number of
+// bytes written to the log since the last call.
 func (r *Reclaimer) tidy(ctx context.Context, written uint64) {
 	r.Snapshots.Forget(r.Deleted)
 	for written < busyBytes && r.Log.Shrink() && syncutil.Sleep(ctx, shrinkPause) == nil {
 	}
 }
 
-// dropDead removes dead entries, and the older snapshots from which the log no longer leads on.
+// dropDead removes dead log entries, and the old snapshots from which the log cannot continue.
 func (r *Reclaimer) dropDead(ctx context.Context) {
 	for _, id := range r.Snapshots.Groups() {
 		if s, found := r.Log.State(id); found && s.Err == nil {
@@ -119,9 +120,9 @@ func (r *Reclaimer) dropDead(ctx context.Context) {
 	}
 }
 
-// shrinkKeyspaces replaces the snapshot and log of each keyspace for which they are much larger
-// than its present size, as after a compaction. It does one at a time, because space is kept
-// for one.
+// shrinkKeyspaces takes a new snapshot of each keyspace whose snapshot and log are much larger than
+// its present size, as after a compaction. It takes one snapshot at a time, because space is
+// reserved for only one.
 func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]int64) {
 	began := time.Now()
 	for id, size := range sizes { // in random order, so that none is always last
@@ -139,8 +140,8 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		}
 
 		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
-		// A reference replaces a file only if something has been applied since, and a keyspace that
-		// is idle applies nothing.
+		// A snapshot that only refers to the keyspace's file replaces a full copy only if an entry
+		// was applied since the copy. An idle keyspace applies none, so make it apply one.
 		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == file.Index {
 			_ = r.Advance(timed, id) // the next round tries again
 		}

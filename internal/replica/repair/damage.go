@@ -14,7 +14,7 @@ var ErrDamaged = errors.New("the state machine's stored state is damaged")
 
 // Damaged reports whether err means that a replica has lost data, which peers can supply again. A
 // failed machine does not count, because it would fail again on the same log. Neither does a
-// replica that the node may yet bring back by itself.
+// replica that the node may yet bring back automatically.
 func Damaged(err error) bool {
 	if multiraft.Passing(err) { // a transient fault
 		return false

@@ -16,8 +16,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A reverted node waits dialWait plus dialElections election timeouts for a peer to dial it. A peer
-// that misses a node dials it about once a second.
+// A node whose data directory went back in time (is "reverted") waits for a peer to dial it, for
+// dialWait plus dialElections election timeouts. A peer that misses a node dials it about once
+// a second.
 const (
 	dialWait      = 10 * time.Second
 	dialElections = 5
@@ -31,7 +32,8 @@ const refusedElections = 5
 type Rejoiner interface {
 	// Isolated reports whether no peer is connected.
 	Isolated() bool
-	// Withdraw is quictransport.Transport.Withdraw.
+	// Withdraw stops the node from talking to its peers, as quictransport.Transport.Withdraw does.
+	// The channel tells when a peer has dialed the node all the same.
 	Withdraw(why string) (dialed <-chan struct{})
 	// QuarantineAll takes every replica out of service until the node is opened again.
 	QuarantineAll(why error)
@@ -81,9 +83,9 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 	}
 }
 
-// watchRefusals detects an image from before the node last rejoined. Peers keep no record of the
-// process starts of that generation, so their refusal is the only evidence. It counts only while no
-// peer accepts this process.
+// watchRefusals detects a data directory that was restored from a disk image taken before the node
+// last rejoined. Peers keep no record of the process starts of that old directory, so their refusal
+// to connect is the only evidence. The refusals count only while no peer accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
 	for refused := 0; refused <= refusedElections; {
 		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
@@ -98,8 +100,8 @@ func (d *Directory) watchRefusals(ctx context.Context) {
 }
 
 // watchStarts waits for evidence that the data directory is reverted. The node then stops talking
-// to its peers at once. If peers look for the node here, it rejoins as after a lost disk; if they
-// do not, it may be a clone beside the real node, and fails.
+// to its peers immediately. If peers look for the node at this address, it rejoins as after a lost
+// disk. If they do not, it may be a clone beside the real node, and fails.
 func (d *Directory) watchStarts(ctx context.Context) {
 	select {
 	case <-d.Starts.Reverted():

@@ -13,19 +13,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// MayRefer is multiraft.Config.MayRefer: whether a snapshot may be a reference to the keyspace's
-// file instead of a copy. Snapshots are copies while a node runs version 0.2, which cannot serve
-// its state, and from the moment at which a keyspace is to have one voter.
+// MayRefer reports whether a snapshot may be a reference to the keyspace's file instead of a full
+// copy. It implements multiraft.Config.MayRefer. A replica with only a reference depends on its
+// peers if the file is damaged. So snapshots are copies while any node runs version 0.2, which
+// cannot serve its state, and from the moment at which a keyspace is to have one voter.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view := r.cfg.Catalog.View()
 	entry := r.cfg.Catalog.Entry(id)
 	return r.cfg.Catalog.IsKeyspace(id) && len(entry.Voters) > 1 &&
-		// no node fails that test
+		// Doubtful returns the nodes that may not be upgraded.
 		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
 }
 
-// Fetching returns the groups whose replica here has lost its state and expects that of a peer,
-// in order.
+// Fetching returns, sorted, the groups whose replica on this node has lost its state and expects to
+// receive the state of a peer.
 func (r *Repairer) Fetching() []wire.GroupID {
 	return slices.DeleteFunc(r.stateTransfers.expected(), func(id wire.GroupID) bool {
 		s, _ := r.cfg.Replicas.GroupStatus(id)
@@ -43,18 +44,20 @@ func (r *Repairer) Transferring(id wire.GroupID) bool {
 	return found
 }
 
-// ownCopy returns the index of the newest snapshot of group id that has a file, or 0, and whether
-// the log here continues from there.
+// ownCopy returns the index of the newest snapshot of group id that is a full copy in a file, or 0
+// if there is none. continued reports whether the log on this node continues from that index.
 func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
 	file, _, _ := r.cfg.SnapshotReader.Newest(id)
 	first, _ := r.cfg.LogBounds(id)
 	return file.Index, file.Index+1 >= first
 }
 
-// fetchState stores a snapshot of group id that reaches the beginning of the log here. It asks the
-// other members in turn. If that fails, attempt says how far it came.
+// fetchState fetches and stores a snapshot of group id from which the log on this node can
+// continue. It asks the other members in turn. If none sends one, attempt says how far the
+// fetch came.
 func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
-	if at, ok := r.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
+	// The snapshot arrived after the last attempt had ended.
+	if at, ok := r.ownCopy(id); ok && at > 0 {
 		r.stateTransfers.expect(id)
 		return attempt, nil
 	}
@@ -67,8 +70,8 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		if peer == r.cfg.Self {
 			continue
 		}
-		has := r.hasApplied(ctx, peer, id, first-1)
-		if has { // the others are asked all the same, because their refusals say why
+		peerHasState := r.hasApplied(ctx, peer, id, first-1)
+		if peerHasState { // A peer that lacks the state is asked too, because its refusal says why.
 			r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
 		}
 
@@ -83,12 +86,12 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 			return attempt, nil
 		}
 		r.stateTransfers.recordRefusal(id)
-		attempt.found = attempt.found || has && wire.CodeOf(err) != wire.CodeConflict
+		attempt.found = attempt.found || peerHasState && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 
-	// An offer alone is no progress: this node may have refused it for lack of space, and will do
-	// so again.
+	// Only received bytes count as progress. An offer does not: this node may have refused it for
+	// lack of space, and will do so again.
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took = time.Since(began)
 	attempt.progressed = bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
@@ -109,16 +112,18 @@ func adviceAfterFailedFetch(disk error, peerHasState bool) string {
 	return "start the keyspace's other nodes; if all run and none has an intact state, use `flotilla keyspace restore`"
 }
 
-func (r *Repairer) fetchStateFrom(ctx context.Context, x *stateTransfer) error {
-	defer r.stateTransfers.add(x)()
-	if _, err := stateService.Call(ctx, r.cfg.Peers, x.peer, stateRequest{x.group, x.minIndex}); err != nil {
+// fetchStateFrom asks one peer for its state, and waits until the snapshot has arrived.
+func (r *Repairer) fetchStateFrom(ctx context.Context, transfer *stateTransfer) error {
+	defer r.stateTransfers.add(transfer)()
+	if _, err := stateService.Call(ctx, r.cfg.Peers, transfer.peer, stateRequest{transfer.group, transfer.minIndex}); err != nil {
 		return err
 	}
-	// the courier notifies the sender first
+	// The courier reports the end of a transfer to the sender first, so the reply can come just
+	// before InstallSnapshot is called here.
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 	defer cancel()
 	select {
-	case <-x.arrived:
+	case <-transfer.arrived:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -144,9 +149,11 @@ func (r *Repairer) ledElsewhere(ctx context.Context, id wire.GroupID) bool {
 	})
 }
 
-// OfferSnapshot is courier.Config.Offer.
+// OfferSnapshot decides whether to accept the snapshot that m offers. It accepts the one that this
+// node is fetching for a replica without a state, and leaves all others to the engine. It
+// implements courier.Config.Offer.
 func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
-	if x, _ := r.stateTransfers.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.minIndex {
+	if transfer, _ := r.stateTransfers.of(m.Group); transfer != nil && transfer.peer == m.From && m.Index >= transfer.minIndex {
 		if s, _ := r.cfg.Replicas.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
 			r.stateTransfers.expect(m.Group)
 			return nil
@@ -155,11 +162,12 @@ func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
 	return r.cfg.Snapshots.OfferSnapshot(ctx, m)
 }
 
-// InstallSnapshot is courier.Config.Install. A fetched snapshot is restored when its replica
-// starts again.
+// InstallSnapshot is called when a snapshot has arrived. It hands the snapshot to the engine,
+// unless this node was fetching it: a fetched snapshot is restored when its replica starts again.
+// It implements courier.Config.Install.
 func (r *Repairer) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	if x, _ := r.stateTransfers.of(id); x != nil {
-		syncutil.Notify(x.arrived)
+	if transfer, _ := r.stateTransfers.of(id); transfer != nil {
+		syncutil.Notify(transfer.arrived)
 		return nil
 	}
 	return r.cfg.Snapshots.InstallSnapshot(ctx, id, s)

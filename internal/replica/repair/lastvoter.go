@@ -15,20 +15,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// copyService has a replica make sure that it can rebuild its keyspace's file without a peer.
+// copyService asks a replica to make sure that it has a "copy": a snapshot with the whole state,
+// not just a reference to the keyspace's file. With a copy, the replica can rebuild that file
+// without a peer.
 var copyService = peerrpc.NewService("flotilla.copy", peerrpc.GroupID, peerrpc.Empty)
 
 const (
-	// copyCheckTTL is for how long a check that has succeeded answers further calls. The steward
-	// repeats a call within a second.
+	// copyCheckTTL is how long the result of a successful check is reused for further calls. The
+	// steward repeats a call within a second.
 	copyCheckTTL = 10 * time.Second
 	// copyCheckChunk is how many bytes of a copy are read between two calls of the pacer.
 	copyCheckChunk = 32 << 10
 )
 
-// PrepareLastVoter is called before set is proposed. If that leaves a keyspace with one voter, it
-// has that one write or read a copy of its state first. Its file or its copy may have damage that
-// no read has met yet, and that must be found while peers can still repair it.
+// PrepareLastVoter is called before the membership change set is proposed. If the change leaves a
+// keyspace with one voter, PrepareLastVoter first has that voter write or read a copy of its state.
+// The voter's file or copy may have damage that no read has met yet, and the damage must be found
+// while peers can still repair it.
 func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	s, _ := r.cfg.Replicas.GroupStatus(id)
 	voters := slices.Clone(s.Members.Voters)
@@ -43,7 +46,7 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 	}
 
 	view := r.cfg.Catalog.View()
-	// version 0.2 always writes copies
+	// A node of version 0.2 always writes copies, so there is no need to ask it.
 	if last, _ := view.Topology.Find(voters[0]); last.Generation != 0 && !last.Upgraded && !view.Upgraded {
 		return nil
 	}
@@ -53,30 +56,30 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 	return nil
 }
 
-// serveCopy answers copyService. If the caller leaves, the check goes on, and its next call
-// finds it.
+// serveCopy answers copyService. If the caller stops waiting, the check goes on, and the caller's
+// next request waits for the same check.
 func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID) (none peerrpc.None, _ error) {
-	c := r.beginCopyCheck(id)
-	if c == nil {
+	check := r.beginCopyCheck(id)
+	if check == nil {
 		return none, &wire.Error{Code: wire.CodeStopped, Group: id}
 	}
 
 	select {
-	case <-c.done:
+	case <-check.done:
 	case <-ctx.Done():
 		return none, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
 	}
 
-	// A later copy than the one that was read has only just been written or received. An earlier
-	// one is unread.
-	if at, ok := r.ownCopy(id); c.err == nil && (!ok || at < c.index) {
+	// The newest copy may have changed since the check. A later copy is as good, because it has
+	// only just been written or received. An earlier copy has not been checked.
+	if at, ok := r.ownCopy(id); check.err == nil && (!ok || at < check.index) {
 		return none, &wire.Error{
 			Code:   wire.CodeStorage,
 			Group:  id,
 			Detail: "the copy that was checked is gone",
 		}
 	}
-	return none, c.err
+	return none, check.err
 }
 
 // copyCheck is one run of checkCopy. Its results are set when done is closed.
@@ -86,7 +89,8 @@ type copyCheck struct {
 	err   error
 }
 
-// copyChecks lists those that are under way or have lately succeeded. The zero value is ready.
+// copyChecks holds the checks that are under way or have recently succeeded, by group. The zero
+// value is ready to use.
 type copyChecks struct {
 	running sync.WaitGroup
 
@@ -96,38 +100,39 @@ type copyChecks struct {
 	closed bool
 }
 
-// beginCopyCheck returns the listed check of group id, and begins one if there is none. If the node
-// closes, it returns nil.
+// beginCopyCheck returns the current check of group id, and begins one if there is none. It returns
+// nil if the node is closing.
 func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
-	all := &r.copies
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.closed {
+	checks := &r.copies
+	checks.mu.Lock()
+	defer checks.mu.Unlock()
+	if checks.closed {
 		return nil
 	}
-	if all.of == nil {
-		all.of, all.pacer = map[wire.GroupID]*copyCheck{}, throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy)
+	if checks.of == nil {
+		checks.of = map[wire.GroupID]*copyCheck{}
+		checks.pacer = throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy)
 	}
 
-	if c := all.of[id]; c != nil {
-		return c
+	if check := checks.of[id]; check != nil {
+		return check
 	}
-	c := &copyCheck{done: make(chan struct{})}
-	all.of[id] = c
-	all.running.Go(func() {
-		c.err = r.cfg.Guard.Persist(id, "the check of a snapshot", func() (err error) {
-			c.index, err = r.checkCopy(r.ctx, id, all.pacer)
+	check := &copyCheck{done: make(chan struct{})}
+	checks.of[id] = check
+	checks.running.Go(func() {
+		check.err = r.cfg.Guard.Persist(id, "the check of a snapshot", func() (err error) {
+			check.index, err = r.checkCopy(r.ctx, id, checks.pacer)
 			return err
 		})
-		close(c.done)
-		if c.err == nil {
+		close(check.done)
+		if check.err == nil {
 			_ = syncutil.Sleep(r.ctx, copyCheckTTL) // it fails only if the node closes
 		}
-		all.mu.Lock()
-		defer all.mu.Unlock()
-		delete(all.of, id)
+		checks.mu.Lock()
+		defer checks.mu.Unlock()
+		delete(checks.of, id)
 	})
-	return c
+	return check
 }
 
 // close waits for the checks, and allows no further one. Repairer.ctx must have ended.
@@ -138,12 +143,14 @@ func (c *copyChecks) close() {
 	c.running.Wait()
 }
 
-// checkCopy makes sure that group id has an intact copy that its log continues, and returns its
-// index. Writing a copy reads the whole file of the keyspace. A copy that is there already is read
-// instead. If that is damaged, it is set aside, and the next check goes on without it.
+// checkCopy makes sure that group id has an intact copy from which its log continues, and returns
+// the copy's index. If there is no such copy, checkCopy writes one, which reads the whole file of
+// the keyspace. Otherwise it reads the existing copy. A damaged copy is set aside, and the next
+// check goes on without it.
 func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *throttle.Pacer) (wire.Index, error) {
 	at, ok := r.ownCopy(id)
-	// a newer reference is about to shorten the log
+	// A newer snapshot that is a reference is about to shorten the log, which will then not
+	// continue from this copy.
 	if _, newer := r.cfg.SnapshotReader.Referred(id); !ok || newer != nil {
 		s, err := r.cfg.Snapshots.MakeSnapshot(ctx, id)
 		return s.Index, err
@@ -167,7 +174,7 @@ func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *thrott
 		return at, nil
 	}
 
-	if ctx.Err() == nil { // the caller may have left
+	if ctx.Err() == nil { // Log the error too, because the caller may have stopped waiting.
 		r.cfg.Log.Warn("the copy of a keyspace's last voter cannot be read", "group", id, "index", at, "error", err)
 	}
 	return 0, &wire.Error{

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// chunkElections is for how many election timeouts a peer may take over one chunk. It may have
-	// to flush first.
+	// chunkElections is how many election timeouts a peer may take to serve one chunk. The peer may
+	// have to flush its file first.
 	chunkElections = 10
 	// maxChunkRequests bounds the requests for chunks that a node answers at once, and so
 	// their memory.
@@ -25,7 +25,8 @@ const (
 	repairStep = 256 << 10
 )
 
-// chunkRequest has a request of repairapi.FileRepairer about the files of Group.
+// chunkRequest carries a request from a peer's repairapi.FileRepairer for part of the files of
+// Group. This package does not look inside Request.
 type chunkRequest struct {
 	Group   wire.GroupID
 	Request []byte
@@ -34,6 +35,7 @@ type chunkRequest struct {
 // chunkService reads a chunk of a keyspace's files, whether or not the replica is in service.
 var chunkService = peerrpc.NewService("flotilla.mend", peerrpc.Record[chunkRequest](new(record.Codec)), peerrpc.Bytes)
 
+// serveChunk answers chunkService. A replica whose state is in doubt serves nothing.
 func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest) ([]byte, error) {
 	switch s, here := r.cfg.Replicas.GroupStatus(q.Group); {
 	case !here || r.cfg.Files == nil:
@@ -55,10 +57,12 @@ func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest
 	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Entry(q.Group).ReplicaSince(r.cfg.Self), q.Request)
 }
 
-// recoverState gets a state for the replica of group id that its log continues, by the cheapest
-// method that works. If none does, attempt says how far it came.
+// recoverState gives the replica of group id a state from which its log continues. It tries three
+// methods, the cheapest first: patch the damaged file in place, fetch a peer's whole state, and
+// rebuild the file from the chunks that are intact anywhere. If none works, attempt says how far
+// the fetch came.
 func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
-	patching, patchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
+	patchTime, patchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 	if patchErr == nil {
 		return attempt, nil
 	}
@@ -66,15 +70,16 @@ func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt f
 	if fetchErr == nil {
 		return attempt, nil
 	}
-	stitching, stitchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Stitch)
-	if stitchErr == nil {
+	rebuildTime, rebuildErr := r.repairFile(ctx, id, repairapi.FileRepairer.Stitch)
+	if rebuildErr == nil {
 		return attempt, nil
 	}
-	attempt.backoff = max(attempt.backoff, min(backoffFactor*(patching+stitching), maxFetchBackoff))
-	return attempt, errors.Join(fetchErr, stitchErr)
+	attempt.backoff = max(attempt.backoff, min(backoffFactor*(patchTime+rebuildTime), maxFetchBackoff))
+	return attempt, errors.Join(fetchErr, rebuildErr)
 }
 
-// repairFile tries one method of repairapi.FileRepairer.
+// repairFile runs one method of repairapi.FileRepairer, Patch or Stitch, on the file of group id.
+// It supplies the peers to ask, and paces the reading.
 func (r *reopener) repairFile(
 	ctx context.Context,
 	id wire.GroupID,
@@ -85,7 +90,7 @@ func (r *reopener) repairFile(
 	}
 	entry := r.cfg.Catalog.Entry(id)
 	began := time.Now()
-	unpaced := 0
+	unpacedBytes := 0
 	first, _ := r.cfg.LogBounds(id)
 	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
 	defer r.stateTransfers.endRepair(id)
@@ -96,11 +101,11 @@ func (r *reopener) repairFile(
 		Since: entry.ReplicaSince(r.cfg.Self),
 		Wait: func(bytes int) error {
 			announce()
-			unpaced += bytes
-			if unpaced < repairStep {
+			unpacedBytes += bytes
+			if unpacedBytes < repairStep {
 				return context.Cause(ctx)
 			}
-			bytes, unpaced = unpaced, 0
+			bytes, unpacedBytes = unpacedBytes, 0
 			return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes))
 		},
 	}
@@ -113,21 +118,21 @@ func (r *reopener) repairFile(
 	return time.Since(began), err
 }
 
-// chunkFetcher returns a function that sends requests to peer. After a failure it leaves the peer
-// alone for a multiple of the time that it took, so that a silent one does not cost a timeout for
-// each chunk.
+// chunkFetcher returns a function that sends chunk requests to peer. After a failure, the function
+// repeats the error without calling the peer, for backoffFactor times as long as the failed call
+// took. Otherwise a silent peer would cost a timeout for each chunk.
 func (r *Repairer) chunkFetcher(ctx context.Context, peer wire.NodeID, id wire.GroupID) func([]byte) ([]byte, error) {
 	var failure error
-	var again time.Time
+	var retryAt time.Time
 	return func(request []byte) (response []byte, _ error) {
 		began := time.Now()
-		if failure != nil && began.Before(again) {
+		if failure != nil && began.Before(retryAt) {
 			return nil, failure
 		}
 		ctx, cancel := context.WithTimeout(ctx, chunkElections*r.cfg.ElectionTimeout)
 		defer cancel()
 		response, failure = chunkService.Call(ctx, r.cfg.Peers, peer, chunkRequest{id, request})
-		again = time.Now().Add(backoffFactor * time.Since(began))
+		retryAt = time.Now().Add(backoffFactor * time.Since(began))
 		return response, failure
 	}
 }

@@ -17,16 +17,16 @@ import (
 )
 
 const (
-	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a
-	// large one blocks no other.
+	// maxReopening bounds the replicas that are restored at the same time, and so their memory. It
+	// is two so that one large replica does not block all others.
 	maxReopening = 2
 	// The backoff before an attempt begins at a heartbeat and doubles up to reopenElections
 	// election timeouts. It is at least backoffFactor times what the last restart took, so that a
 	// restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	backoffFactor   = 3
-	// maxFailedAttempts is after how many I/O errors or failures to fetch a state in a row a
-	// replica counts as damaged, if its peers can replace it.
+	// maxFailedAttempts is how many attempts in a row may meet an I/O error or fail to fetch a
+	// state. After that the replica counts as damaged, if its peers can replace it.
 	maxFailedAttempts = 6
 )
 
@@ -39,17 +39,18 @@ type reopenState struct {
 	failures int // attempts in a row that were made because of an I/O error or a missing state
 }
 
-// reopenResult is the end of an attempt.
+// reopenResult is the outcome of an attempt to restart a replica.
 type reopenResult struct {
 	id wire.GroupID
 	// backoff is the minimum time until the next attempt, in view of what this one has cost.
 	backoff time.Duration
-	// panicked says that a bug has ended it.
+	// panicked says that the attempt ended in a panic.
 	panicked bool
 }
 
-// reopener starts again the replicas that are out of service for a cause that may be transient. Its
-// run owns it.
+// reopener restarts the replicas that are out of service for a cause that may be transient. Its run
+// method watches for failed replicas, starts each attempt in a goroutine, and schedules the next
+// attempt when one ends. Only run's goroutine uses records and running.
 type reopener struct {
 	*Repairer
 	pacer    *throttle.Pacer
@@ -96,7 +97,7 @@ func (r *reopener) run(ctx context.Context) {
 	}
 }
 
-// trackFailed begins a record for each of the replicas that needs one.
+// trackFailed creates a record for each changed replica that is out of service and may come back.
 func (r *reopener) trackFailed(changed []wire.GroupID) {
 	for _, id := range changed {
 		s, _ := r.cfg.Replicas.GroupStatus(id)
@@ -106,9 +107,9 @@ func (r *reopener) trackFailed(changed []wire.GroupID) {
 	}
 }
 
-// isRetryable reports whether a replica that is out of service because of why may come back. A
-// keyspace's only replica has nobody to replace it, and a file that it has set aside may read
-// well later.
+// isRetryable reports whether a replica that is out of service because of why may come back. That
+// is so after a transient fault. It is also so for a keyspace's only replica if its state is
+// inconsistent: no peer can replace it, and a file that it has set aside may be readable later.
 func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
 	return multiraft.Passing(why) || // a transient fault
 		errors.Is(why, raft.ErrInconsistent) &&
@@ -118,18 +119,21 @@ func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
 
 func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
 
+// backoff records the end of an attempt, and schedules the next one.
 func (r *reopener) backoff(end reopenResult) {
 	record := r.records[end.id]
 	r.running--
-	if end.panicked { // that says nothing about the replica, so it must not lead to giving it up
+	// A panic says nothing about the replica, so it must not lead to giving the replica up.
+	if end.panicked {
 		record.failures = 0
 	}
-	record.running, record.backoff = false, min(2*record.backoff, r.maxBackoff())
+	record.running = false
+	record.backoff = min(2*record.backoff, r.maxBackoff())
 	record.due = time.Now().Add(max(record.backoff, end.backoff))
 }
 
-// startDue begins the attempts that are due. A record outlasts its cause for a while, so that a
-// replica which fails again at once keeps its long backoff.
+// startDue begins the attempts that are due. A record is kept for a while after its replica has
+// recovered, so that a replica which fails again immediately keeps its long backoff.
 func (r *reopener) startDue(ctx context.Context) {
 	now := time.Now()
 	for id, record := range r.records {
@@ -159,29 +163,33 @@ func (r *reopener) startDue(ctx context.Context) {
 			r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
 			end := reopenResult{id: id}
-			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error {
+			fault := r.cfg.Guard.Persist(id, "the repair", func() error {
 				end = r.attempt(ctx, id, s.Err, markDamaged)
 				return nil
-			}) != nil
+			})
+			end.panicked = fault != nil
 			r.ended <- end
 		})
 	}
 }
 
-// attempt restarts the replica of group id, which is out of service because of why. With
-// markDamaged, the new one is out of service as damaged, and so is filled from its peers.
+// attempt restarts the replica of group id, which is out of service because of why. It first tries
+// to repair or fetch the replica's state.
+//
+// markDamaged allows attempt to give up if that fails. The restarted replica is then out of service
+// as damaged, so the steward replaces it with one that is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, markDamaged bool) reopenResult {
-	// A replica that has given up tries no more, and connected peers may have the same problem. So
-	// it gives up only if the group is seen to go on without it.
-	var patching time.Duration
+	// Giving up is final, and connected peers may have the same problem. So both branches give up
+	// only if another node is seen to lead the group.
+	var patchTime time.Duration
 	newMachine := errors.Is(why, multiraft.ErrNoState)
 	if newMachine {
 		fetch, err := r.recoverState(ctx, id)
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 		if err != nil && !markDamaged {
-			next := adviceAfterFailedFetch(
-				r.cfg.Replicas.DiskErr(), fetch.found || !r.stateTransfers.hasFetchFailed(id),
-			)
+			diskErr := r.cfg.Replicas.DiskErr()
+			peerHasState := fetch.found || !r.stateTransfers.hasFetchFailed(id)
+			next := adviceAfterFailedFetch(diskErr, peerHasState)
 			if ctx.Err() == nil {
 				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)
@@ -189,13 +197,15 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			return reopenResult{id: id, backoff: fetch.backoff}
 		}
 	} else {
-		// the replica's own snapshot may be unreadable, or need space that its damaged file has
+		// Try to patch the file first. The replica's own snapshot may be unreadable, or restoring
+		// it may need the space that the damaged file takes.
 		var err error
-		patching, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
+		patchTime, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 		if err != nil && !multiraft.Passing(why) {
-			return reopenResult{id: id, backoff: backoffFactor * patching}
+			return reopenResult{id: id, backoff: backoffFactor * patchTime}
 		}
-		newMachine, markDamaged = err != repairapi.ErrNoUsableFile, markDamaged && err != nil && r.ledElsewhere(ctx, id)
+		newMachine = err != repairapi.ErrNoUsableFile
+		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 	}
 
 	began := time.Now()
@@ -208,14 +218,15 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			}
 			c.Campaign = false
 			if markDamaged {
-				// without the cause, which would count as transient
+				// Do not wrap the cause, or the fault would count as transient.
 				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why)
 			}
 			return c
 		},
 		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
 	})
-	// Rejoiner.QuarantineAll may have met the earlier replica
+	// If the data directory was found reverted during the restart, Rejoiner.QuarantineAll may have
+	// hit only the old replica. Quarantine the new one too.
 	if reverted := r.cfg.Node.Reverted(); reverted != nil {
 		r.cfg.Replicas.Quarantine(id, reverted)
 	}
@@ -224,5 +235,5 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	r.cfg.Node.WakeSteward()
-	return reopenResult{id: id, backoff: backoffFactor * (patching + time.Since(began))}
+	return reopenResult{id: id, backoff: backoffFactor * (patchTime + time.Since(began))}
 }

@@ -76,7 +76,8 @@ type Node interface {
 	WakeSteward()
 }
 
-// Config configures a Repairer. All fields are required, and all ports are called concurrently.
+// Config configures a Repairer. All fields are required unless they say otherwise. The interfaces
+// and functions are called concurrently.
 type Config struct {
 	// Guard handles panics. It may be nil.
 	Guard                      *guard.Guard
@@ -96,11 +97,11 @@ type Config struct {
 	// Files is nil on a node without keyspaces.
 	Files repairapi.FileRepairer
 
-	// LogBounds is logstore.Store.Bounds.
+	// LogBounds returns the first and last index of a group's log. It is logstore.Store.Bounds.
 	LogBounds func(wire.GroupID) (first, last wire.Index)
 	// Staged is snapshotstream.Store.Staged: how much of a snapshot has arrived.
 	Staged func(wire.GroupID) (part snapshotstream.Header, bytes uint64, found bool)
-	// Send is courier.Courier.Send.
+	// Send transfers a snapshot to a peer. It is courier.Courier.Send.
 	Send func(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 
@@ -108,7 +109,8 @@ type Config struct {
 // safe for concurrent use.
 type Repairer struct {
 	cfg Config
-	// ctx bounds the checks of copies, which go on after their caller has left.
+	// ctx bounds the checks of snapshot copies (see lastvoter.go), which go on after their caller
+	// has stopped waiting.
 	ctx            context.Context
 	stateTransfers stateTransfers
 	copies         copyChecks

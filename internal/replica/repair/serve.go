@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// transferElections is for how many election timeouts a sender waits for a step of its
-	// transfer. A receiver waits as long for a sender to go on with a broken one.
+	// transferElections is how many election timeouts a sender waits for its transfer to make
+	// progress. A receiver waits equally long for a sender to resume a broken transfer.
 	transferElections = 30
 	// The sender waits one more second for each slowestSnapshot bytes of the state.
 	slowestSnapshot = 8 << 20
@@ -29,6 +29,7 @@ type stateRequest struct {
 // has it.
 var stateService = peerrpc.NewService("flotilla.lend", peerrpc.Record[stateRequest](new(record.Codec)), peerrpc.Empty)
 
+// handleStateRequest answers stateService, which a peer calls when its replica has lost its state.
 func (r *Repairer) handleStateRequest(
 	ctx context.Context,
 	from wire.NodeID,
@@ -37,7 +38,8 @@ func (r *Repairer) handleStateRequest(
 	if from == r.cfg.Self {
 		return none, &wire.Error{Code: wire.CodeBadRequest, Group: q.Group}
 	}
-	if r.cfg.Node.Differs(q.Group) { // a copy would give its state a second vote
+	// A copy would give this doubtful state a second vote when the replicas compare hashes.
+	if r.cfg.Node.Differs(q.Group) {
 		return none, &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  q.Group,
@@ -47,9 +49,10 @@ func (r *Repairer) handleStateRequest(
 	return none, r.serveState(ctx, &stateTransfer{group: q.Group, peer: from, minIndex: q.MinIndex})
 }
 
-// serveState sends a snapshot of all that the replica here has applied. It gives up if that makes
-// no progress, as on a disk that hangs, so that the receiver can ask another replica.
-func (r *Repairer) serveState(ctx context.Context, x *stateTransfer) error {
+// serveState sends the peer a snapshot of everything that the replica here has applied. It gives up
+// if the transfer makes no progress, as on a disk that hangs, so that the receiver can ask another
+// replica.
+func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := transferElections * r.cfg.ElectionTimeout
@@ -58,40 +61,40 @@ func (r *Repairer) serveState(ctx context.Context, x *stateTransfer) error {
 	})
 	defer silence.Stop()
 
-	s, err := r.cfg.Snapshots.MakeAnySnapshot(ctx, x.group)
+	snapshot, err := r.cfg.Snapshots.MakeAnySnapshot(ctx, transfer.group)
 	if err != nil {
 		return err
 	}
-	if s.Index < x.minIndex {
+	if snapshot.Index < transfer.minIndex {
 		return &wire.Error{
 			Code:   wire.CodeNotApplied,
-			Group:  x.group,
-			Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", s.Index, x.minIndex),
+			Group:  transfer.group,
+			Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", snapshot.Index, transfer.minIndex),
 		}
 	}
 
-	_, size, _ := r.cfg.SnapshotReader.Newest(x.group)
-	if _, source := r.cfg.SnapshotReader.Referred(x.group); source != nil {
+	_, size, _ := r.cfg.SnapshotReader.Newest(transfer.group)
+	if _, source := r.cfg.SnapshotReader.Referred(transfer.group); source != nil {
 		size = source.Size()
 	}
 
-	// the receiver verifies the whole at the end
+	// Allow more time for a large state, because the receiver verifies all of it at the end.
 	timeout += time.Duration(size/slowestSnapshot) * time.Second
-	defer r.stateTransfers.add(x)()
+	defer r.stateTransfers.add(transfer)()
 	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it",
-		"group", x.group, "peer", x.peer, "bytes", size)
+		"group", transfer.group, "peer", transfer.peer, "bytes", size)
 	// No Raft core sees this message, so its term need only be a valid one.
 	m := wire.Message{
 		Type:    wire.MsgSnapshot,
-		Group:   x.group,
+		Group:   transfer.group,
 		From:    r.cfg.Self,
-		To:      x.peer,
-		Term:    s.Term,
-		Index:   s.Index,
-		LogTerm: s.Term,
+		To:      transfer.peer,
+		Term:    snapshot.Term,
+		Index:   snapshot.Index,
+		LogTerm: snapshot.Term,
 	}
 	sent := make(chan error, 1)
-	r.cfg.Send(ctx, m, x.minIndex, func() { silence.Reset(timeout) }, func(err error) {
+	r.cfg.Send(ctx, m, transfer.minIndex, func() { silence.Reset(timeout) }, func(err error) {
 		sent <- err
 	})
 	select {

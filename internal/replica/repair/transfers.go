@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// An attempt to fetch a state is long after longFetchElections election timeouts. A peer that
-	// will not serve it says so sooner.
+	// An attempt to fetch a state counts as long after longFetchElections election timeouts. A peer
+	// that will not serve the state refuses sooner than that.
 	longFetchElections = 2
-	// maxEmptyWaits is how many attempts in a row may presume a sender at work (see fetchStatus)
-	// and bring nothing. After that only a transfer counts, because the sender's disk may hang, or
-	// the one here may be full.
+	// maxEmptyWaits is how many attempts in a row may presume that a peer is sending (see
+	// fetchStatus) and yet receive nothing. After that the state counts as expected only during an
+	// actual transfer, because the sender's disk may hang, or this node's disk may be full.
 	maxEmptyWaits = 3
 	// fetchesWithoutBackoff is how many long attempts may fail and be repeated soon, because the
 	// sender may have the only intact replica. Later ones back off to relieve the sender: the
@@ -31,8 +31,9 @@ type stateTransfer struct {
 	arrived  chan struct{} // capacity 1; nil at the sender
 }
 
-// stateTransfers lists those that are under way, and what has come of earlier ones. fetch.go and
-// serve.go make them.
+// stateTransfers tracks the transfers that are under way on this node, and the outcome of earlier
+// attempts to fetch a state. fetch.go and serve.go carry out the transfers. The methods are safe
+// for concurrent use.
 type stateTransfers struct {
 	mu  sync.Mutex
 	all []*stateTransfer
@@ -50,12 +51,13 @@ type fetchStatus struct {
 	// expected is set when a peer offers the state. An attempt that fails clears it, unless
 	// lastProgress is recent.
 	expected bool
-	// presumedFrom is from when the peer of the attempt under way is presumed to be sending,
-	// or zero.
+	// presumedFrom is the time from which the peer of the current attempt is presumed to be
+	// sending. It is zero if no peer is.
 	presumedFrom time.Time
-	// repairingFrom is the same for an attempt to repair the file here.
+	// repairingFrom is the time from which a running repair of the local file makes the state count
+	// as expected. It is zero if no repair does.
 	repairingFrom time.Time
-	// lastProgress is when the last attempt ended that brought part of the state, or in which a
+	// lastProgress is the end of the last attempt that received part of the state, or in which a
 	// peer was presumed to be sending.
 	lastProgress time.Time
 	// failures counts the attempts that have failed, and longFailures the long ones. emptyWaits
@@ -64,29 +66,33 @@ type fetchStatus struct {
 	failures, longFailures, emptyWaits int
 }
 
-func (p *fetchStatus) presumedSending() bool {
-	return !p.presumedFrom.IsZero() && !time.Now().Before(p.presumedFrom)
+func (status *fetchStatus) presumedSending() bool {
+	return !status.presumedFrom.IsZero() && !time.Now().Before(status.presumedFrom)
 }
 
-func (p *fetchStatus) isExpected() bool {
-	return p.expected || p.presumedSending() || !p.repairingFrom.IsZero() && !time.Now().Before(p.repairingFrom)
+func (status *fetchStatus) isExpected() bool {
+	return status.expected || status.presumedSending() || status.repairingForLong()
+}
+
+func (status *fetchStatus) repairingForLong() bool {
+	return !status.repairingFrom.IsZero() && !time.Now().Before(status.repairingFrom)
 }
 
 // beginRepair records that the file of group id is being repaired. A file that is beyond repair is
 // tried forever, so only the first attempts make the state count as expected.
-func (l *stateTransfers) beginRepair(id wire.GroupID, election time.Duration) {
-	l.update(id, func(p *fetchStatus) {
-		if p.failures <= maxEmptyWaits {
-			p.repairingFrom = time.Now().Add(longFetchElections * election)
+func (t *stateTransfers) beginRepair(id wire.GroupID, election time.Duration) {
+	t.update(id, func(status *fetchStatus) {
+		if status.failures <= maxEmptyWaits {
+			status.repairingFrom = time.Now().Add(longFetchElections * election)
 		}
 	})
 }
 
-func (l *stateTransfers) endRepair(id wire.GroupID) {
-	l.update(id, func(p *fetchStatus) { p.repairingFrom = time.Time{} })
+func (t *stateTransfers) endRepair(id wire.GroupID) {
+	t.update(id, func(status *fetchStatus) { status.repairingFrom = time.Time{} })
 }
 
-// failedFetch is what came of an attempt to fetch a state that did not get all of it.
+// failedFetch is the outcome of an attempt to fetch a state that did not get all of it.
 type failedFetch struct {
 	took time.Duration
 	// found is set if a peer had the state and was free to serve it, and progressed if part of it
@@ -97,25 +103,25 @@ type failedFetch struct {
 }
 
 // expect records that the state of group id is being offered, or has arrived.
-func (l *stateTransfers) expect(id wire.GroupID) {
-	l.update(id, func(p *fetchStatus) { p.expected = true })
+func (t *stateTransfers) expect(id wire.GroupID) {
+	t.update(id, func(status *fetchStatus) { status.expected = true })
 }
 
 // recordRequest records that a peer which has the state of group id is being asked for it.
-func (l *stateTransfers) recordRequest(id wire.GroupID, election time.Duration) {
-	l.update(id, func(p *fetchStatus) {
-		if p.presumedFrom.IsZero() && p.emptyWaits < maxEmptyWaits {
-			p.presumedFrom = time.Now().Add(longFetchElections * election)
+func (t *stateTransfers) recordRequest(id wire.GroupID, election time.Duration) {
+	t.update(id, func(status *fetchStatus) {
+		if status.presumedFrom.IsZero() && status.emptyWaits < maxEmptyWaits {
+			status.presumedFrom = time.Now().Add(longFetchElections * election)
 		}
 	})
 }
 
-// recordRefusal records that the peer that was asked last has not served the state. If it has
-// refused soon, it is not presumed to be sending.
-func (l *stateTransfers) recordRefusal(id wire.GroupID) {
-	l.update(id, func(p *fetchStatus) {
-		if !p.presumedSending() {
-			p.presumedFrom = time.Time{}
+// recordRefusal records that the peer that was asked last has not served the state. A peer that
+// refuses before presumedFrom is not presumed to be sending.
+func (t *stateTransfers) recordRefusal(id wire.GroupID) {
+	t.update(id, func(status *fetchStatus) {
+		if !status.presumedSending() {
+			status.presumedFrom = time.Time{}
 		}
 	})
 }
@@ -123,21 +129,21 @@ func (l *stateTransfers) recordRefusal(id wire.GroupID) {
 // fail records the end of an attempt, and returns the minimum backoff before the next. The state
 // stays expected for transferElections after the last sign of progress, so that a sender can
 // restart.
-func (l *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election time.Duration) (backoff time.Duration) {
-	l.update(id, func(p *fetchStatus) {
+func (t *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election time.Duration) (backoff time.Duration) {
+	t.update(id, func(status *fetchStatus) {
 		switch {
 		case attempt.progressed:
-			p.lastProgress, p.emptyWaits = time.Now(), 0
-		case p.presumedSending():
-			p.lastProgress = time.Now()
-			p.emptyWaits++
+			status.lastProgress, status.emptyWaits = time.Now(), 0
+		case status.presumedSending():
+			status.lastProgress = time.Now()
+			status.emptyWaits++
 		}
-		p.failures++
-		p.expected = time.Since(p.lastProgress) < transferElections*election
-		p.presumedFrom = time.Time{}
+		status.failures++
+		status.expected = time.Since(status.lastProgress) < transferElections*election
+		status.presumedFrom = time.Time{}
 		if attempt.took >= longFetchElections*election {
-			p.longFailures++
-			if p.longFailures > fetchesWithoutBackoff {
+			status.longFailures++
+			if status.longFailures > fetchesWithoutBackoff {
 				backoff = min(backoffFactor*attempt.took, maxFetchBackoff)
 			}
 		}
@@ -145,38 +151,38 @@ func (l *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election tim
 	return backoff
 }
 
-func (l *stateTransfers) update(id wire.GroupID, change func(*fetchStatus)) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.fetches == nil {
-		l.fetches = map[wire.GroupID]fetchStatus{}
+func (t *stateTransfers) update(id wire.GroupID, change func(*fetchStatus)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.fetches == nil {
+		t.fetches = map[wire.GroupID]fetchStatus{}
 	}
-	p := l.fetches[id]
-	change(&p)
-	l.fetches[id] = p
+	status := t.fetches[id]
+	change(&status)
+	t.fetches[id] = status
 }
 
-func (l *stateTransfers) forget(id wire.GroupID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.fetches, id)
+func (t *stateTransfers) forget(id wire.GroupID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.fetches, id)
 }
 
 // hasFetchFailed reports whether this node has failed to fetch the state of group id, and does not
 // expect it.
-func (l *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	p := l.fetches[id]
-	return p.failures > 0 && !p.isExpected()
+func (t *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	status := t.fetches[id]
+	return status.failures > 0 && !status.isExpected()
 }
 
 // expected returns the groups whose state is on its way, in order.
-func (l *stateTransfers) expected() (ids []wire.GroupID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for id, p := range l.fetches {
-		if p.isExpected() {
+func (t *stateTransfers) expected() (ids []wire.GroupID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, status := range t.fetches {
+		if status.isExpected() {
 			ids = append(ids, id)
 		}
 	}
@@ -184,24 +190,24 @@ func (l *stateTransfers) expected() (ids []wire.GroupID) {
 	return ids
 }
 
-// add lists x until end is called.
-func (l *stateTransfers) add(x *stateTransfer) (end func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.all = append(l.all, x)
+// add registers a transfer until end is called.
+func (t *stateTransfers) add(x *stateTransfer) (end func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.all = append(t.all, x)
 	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.all = slices.DeleteFunc(l.all, func(y *stateTransfer) bool { return y == x })
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.all = slices.DeleteFunc(t.all, func(y *stateTransfer) bool { return y == x })
 	}
 }
 
-// of returns the transfer by which this node fetches the state of group id, or nil, and whether it
-// has any transfer of that group.
-func (l *stateTransfers) of(id wire.GroupID) (fetched *stateTransfer, found bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, x := range l.all {
+// of returns the transfer by which this node is fetching the state of group id, or nil. found
+// reports whether the group has any transfer, incoming or outgoing.
+func (t *stateTransfers) of(id wire.GroupID) (fetched *stateTransfer, found bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, x := range t.all {
 		if x.group == id && x.arrived != nil {
 			return x, true
 		}

@@ -5,7 +5,13 @@
 // as damage, and a read that fails ends the pass. The caller takes the affected replicas out of
 // service.
 //
-//	s := scrub.New(scrub.Config{Interval: time.Hour, Log: store, Snapshots: snapshots, Damaged: quarantine, Remake: remake})
+//	s := scrub.New(scrub.Config{
+//		Interval:  time.Hour,
+//		Log:       store,
+//		Snapshots: snapshots,
+//		Damaged:   quarantine,
+//		Remake:    remake,
+//	})
 //	s.Run(ctx)
 package scrub
 
@@ -24,7 +30,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// rate is in bytes per second: some percent of a slow disk, and 100 GiB in four hours.
+// rate is the reading speed in bytes per second. It takes a few percent of a slow disk, and reads
+// 100 GiB in four hours.
 const rate = 8 << 20
 
 // Config names the stores to read and the callbacks for findings.
@@ -141,7 +148,7 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	}
 
 	catalogs, catalogErr := s.scrubCatalog(ctx)
-	snaps, err2 := s.cfg.Snapshots.Scrub(ctx, s.pacer.Wait)
+	snaps, snapshotErr := s.cfg.Snapshots.Scrub(ctx, s.pacer.Wait)
 	for _, d := range snaps.Damaged {
 		s.snapshots.Add(1)
 		s.cfg.Events(SnapshotDamaged{
@@ -152,10 +159,10 @@ func (s *Scrubber) Pass(ctx context.Context) {
 		})
 	}
 
-	bytes, files, err3 := s.scrubKeyspaces(ctx)
+	bytes, files, keyspaceErr := s.scrubKeyspaces(ctx)
 	bytes += log.Bytes + snaps.Bytes
 	s.bytes.Add(uint64(bytes))
-	if err := errors.Join(err, catalogErr, err2, err3); err != nil {
+	if err := errors.Join(err, catalogErr, snapshotErr, keyspaceErr); err != nil {
 		if ctx.Err() == nil {
 			s.failed.Add(1)
 			s.cfg.Events(PassFailed{err})
@@ -184,8 +191,8 @@ func (s *Scrubber) scrubCatalog(ctx context.Context) (damaged int, _ error) {
 	return 1, err
 }
 
-// scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged
-// snapshot must be rebuilt before.
+// scrubKeyspaces comes last in a pass. A damaged file is rebuilt from a snapshot, so damaged
+// snapshots must have been replaced by then.
 func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int, err error) {
 	if s.cfg.Keyspaces == nil {
 		return 0, 0, nil

@@ -15,9 +15,9 @@ const (
 	// minKeyID is the length from which a key identifier is taken to be a hash of the key. Shorter
 	// ones are often constants that were copied from a tutorial, so unrelated CAs share them.
 	minKeyID = 16
-	// inheritedRank is the rank of a trust that is older than bindings. Later trusts rank above it,
-	// and an operator's moves below. Ranks are stored as Unix times, and this one is in the
-	// year 6325.
+	// inheritedRank is the rank of a CA that was trusted before bindings were stored. The lowest
+	// rank wins. A CA that is trusted later gets a higher rank, and one that an operator moves a
+	// lower one. Ranks are stored in a field for Unix times, where this one is in the year 6325.
 	inheritedRank = 1 << 37
 )
 
@@ -44,21 +44,22 @@ func keyOf(ca *x509.Certificate) []byte {
 	return ca.RawSubjectPublicKeyInfo
 }
 
-// Binding says where the clients of one CA are routed if they name no keyspace. The zero value
-// leads nowhere, and yields to any other.
+// Binding says to which keyspace the clients of one CA are routed if they name none. That keyspace
+// is the CA's "home". The zero value has no home, and yields to any other binding.
 type Binding struct {
-	// home is the shortened name of the keyspace that they reach, or "" if clients have to
-	// name one.
+	// home is the keyspace's name, as shorten returns it. It is "" if clients have to name a
+	// keyspace.
 	home string
-	// rank decides among the CAs of one certificate. The lowest wins.
+	// rank decides between the CAs of one certificate. The lowest wins, but 0 means no binding.
 	rank uint64
 	// generation rises each time that the binding is replaced. It is 0 if the binding is
 	// not stored.
 	generation uint64
 }
 
-// Inherited returns the binding of a CA that has none stored, and that these keyspaces trust. It
-// follows the rule of version 0.3.
+// Inherited returns the binding of a CA that has none stored, given the keyspaces that trust it. It
+// follows the rule of version 0.3: the home is the only such keyspace, or else the default keyspace
+// if that is among them.
 func Inherited(keyspaces []string) (b Binding) {
 	for _, name := range keyspaces {
 		b = b.Merge(Binding{home: shorten(name), rank: inheritedRank})
@@ -67,6 +68,8 @@ func Inherited(keyspaces []string) (b Binding) {
 }
 
 // Merge returns the binding of a certificate that has both CAs, such as a root and an intermediate.
+// The lower rank wins. Between equal ranks the default keyspace wins, and two other homes
+// cancel out.
 func (b Binding) Merge(other Binding) Binding {
 	switch {
 	case other.rank == 0, b.rank != 0 && b.rank < other.rank:
@@ -88,8 +91,8 @@ func (b Binding) LeadsTo(keyspace string) bool {
 	return b.home != "" && b.home == shorten(keyspace)
 }
 
-// shorten fits a keyspace's name into the note of a revocation. The end of a long name is replaced
-// by a hash.
+// shorten makes a keyspace's name fit the note of a revocation, where bindings are stored (see
+// stored.go). The end of a long name is replaced by a hash.
 func shorten(name string) string {
 	if len(name) <= catalog.MaxRevocationNote {
 		return name

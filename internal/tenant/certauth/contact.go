@@ -15,24 +15,25 @@ const (
 	// DefaultLimit is how long a node serves without an update of the catalog. It outlasts
 	// elections, restarts and short partitions.
 	DefaultLimit = 5 * time.Minute
-	// probesPerLimit is how often a node confirms its catalog within the limit. So it serves for
-	// most of the limit after a cut.
+	// probesPerLimit is how many times a node confirms its catalog within the limit. So a node that
+	// is cut off goes on serving for most of the limit.
 	probesPerLimit = 5
-	// retryBackoff follows a confirmation that has failed. probeTimeout bounds one, so that a node
-	// soon notices that it is back.
+	// retryBackoff is the wait after a confirmation has failed. probeTimeout bounds one
+	// confirmation, so that a node soon notices that its peers are back.
 	retryBackoff = 500 * time.Millisecond
 	probeTimeout = 10 * time.Second
 )
 
-// Contact bounds how long a node serves on a catalog that may lack a revocation or a suspension. A
-// node that is cut off from all its peers learns of none, and neither does one whose disk hangs or
-// is full. A nil Contact is never lost.
+// Contact bounds how long a node serves clients with a catalog that may lack a revocation or a
+// suspension. A node learns of neither while it is cut off from all its peers, or while its disk
+// hangs or is full. Run keeps confirming that the catalog is current, and Err fails once that has
+// not succeeded for Limit. A nil Contact never fails.
 type Contact struct {
-	// Limit is the bound. A negative one is none. Zero is DefaultLimit, or none in a cluster that
-	// may still go back to version 0.2.
+	// Limit is the bound. A negative value means no bound. Zero means DefaultLimit, or no bound in
+	// a cluster that may still go back to version 0.2.
 	Limit time.Duration
-	// View returns the node's catalog. CatchUp returns nil once that has all changes that were
-	// acknowledged before the call.
+	// View returns the node's catalog. CatchUp returns nil once the catalog has all changes that
+	// were acknowledged before the call.
 	View    func() *catalog.View
 	CatchUp func(context.Context) error
 	// Relax, if set, returns a context under which CatchUp accepts confirmation by any peer. It is
@@ -57,10 +58,13 @@ func (c *Contact) limit() time.Duration {
 
 // Err returns why the node must not serve, or nil. It is cheap enough to call for each request.
 func (c *Contact) Err() error {
-	if c != nil && c.Limit > 0 && c.Provisional != nil && c.Provisional() {
+	if c == nil {
+		return nil
+	}
+	if c.Limit > 0 && c.Provisional != nil && c.Provisional() {
 		return errors.New("this node has had no contact with the cluster since its start, so it cannot authorize clients: use another node")
 	}
-	if c == nil || !c.overdue.Load() || c.Limit == 0 && !c.View().AfterVersion02() {
+	if !c.overdue.Load() || (c.Limit == 0 && !c.View().AfterVersion02()) {
 		return nil
 	}
 	return fmt.Errorf("this node has had no contact with the cluster for %v, so it cannot authorize clients: use another node",
@@ -86,7 +90,9 @@ func (c *Contact) Run(ctx context.Context) {
 	defer timer.Stop()
 
 	for delay := limit / probesPerLimit; syncutil.Sleep(ctx, delay) == nil; {
-		began := time.Now() // a change that is acknowledged during the probe may be missing
+		// Count the limit from the start of the probe, because a change that is acknowledged during
+		// the probe may be missing.
+		began := time.Now()
 		probe, cancel := context.WithTimeout(ctx, min(limit/2, probeTimeout))
 		err := c.CatchUp(probe)
 		cancel()

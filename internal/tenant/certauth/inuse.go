@@ -11,8 +11,9 @@ import (
 // resource makes.
 const ControllerOrganization = "flotilla-controller"
 
-// inUseRank is the lowest rank in the record of a name that was deleted while in use. Older
-// versions read it as any other deleted name.
+// inUseRank marks a keyspace that was deleted while a Kubernetes Keyspace resource still used it.
+// The catalog keeps a record of a deleted name (see stored.go), and a rank of at least inUseRank in
+// that record is the mark. Older versions read the record like that of any other deleted name.
 const inUseRank = 2 * inheritedRank
 
 // MadeByController reports whether a CA was made for a Keyspace resource, and not trusted by an
@@ -21,26 +22,28 @@ func MadeByController(ca *x509.Certificate) bool {
 	return slices.Contains(ca.Subject.Organization, ControllerOrganization)
 }
 
-// BeforeDelete returns the changes to make after those of BeforeDistrust, if the keyspace is then
-// deleted. They record that a Keyspace resource still uses it. The controller distrusts its CA
-// before it deletes or retains a keyspace, so such a deletion was not the tenant's.
+// BeforeDelete returns the changes to make before a keyspace is deleted, after those of
+// BeforeDistrust. If the keyspace still trusts a CA of the controller, the changes record that a
+// Keyspace resource uses it. The controller distrusts its CA before it deletes or retains a
+// keyspace, so this deletion cannot have come from the tenant.
 func BeforeDelete(v *catalog.View, g *catalog.Group) []catalog.Change {
 	inUse := slices.ContainsFunc(g.Access.Authorities, func(der catalog.Authority) bool {
 		ca, err := x509.ParseCertificate([]byte(der))
 		return err == nil && MadeByController(ca)
 	})
-	if !inUse || g.Until != 0 { // a keyspace that a restore has set aside is not in use
+	// A keyspace with a deadline (Until) was set aside by a restore, and is not in use.
+	if !inUse || g.Until != 0 {
 		return nil
 	}
-	others := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
+	inUseRecords := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
 		return r.Until < inUseRank
 	})
 	b := Binding{home: shorten(g.Name), rank: inUseRank + v.Topology.Version}
-	return append(dropOldest(others), catalog.Revoke{Revocation: nextRecord(deletedKey(g.Name), b)})
+	return append(dropOldest(inUseRecords), catalog.Revoke{Revocation: nextRecord(deletedKey(g.Name), b)})
 }
 
-// WasInUse reports whether a Keyspace resource still used the last keyspace of a free name when
-// that was deleted. Forget ends that.
+// WasInUse reports whether the last keyspace with this name, which is free now, was deleted while a
+// Keyspace resource still used it. It is false again after Forget.
 func WasInUse(v *catalog.View, name string) bool {
 	b, _ := find(v, deletedKey(name))
 	return b.rank >= inUseRank

@@ -9,14 +9,15 @@ import (
 	"flotilla/catalog"
 )
 
-// Bound is the binding of one CA, as a cluster tells it to its standby.
+// Bound is the binding of one CA, in the form in which a cluster sends it to its standby. Home is
+// the keyspace that the CA's clients reach if they name none. See Binding.
 type Bound struct {
 	CA   ID
 	Home string `max:"note"`
 	Rank uint64 `max:"number"`
 }
 
-// Bindings returns those of all CAs, stored or inherited, in the order of their IDs.
+// Bindings returns the bindings of all CAs, stored or inherited, in the order of their IDs.
 func Bindings(v *catalog.View) (all []Bound) {
 	ids := map[catalog.Authority]ID{}
 	bindings := map[ID]Binding{}
@@ -50,76 +51,80 @@ func (b Bound) LeadsTo(keyspace string) bool { return Binding{home: b.Home}.Lead
 // Mirror is what a standby copies from the catalog of its source, besides the access of each
 // keyspace (ADR 0048).
 //
-// Both clusters may be each other's standby. So a copied revocation names the cluster that has made
-// it. That one does not take it back from the other, and only that one can end it. A source that
-// was rebuilt has another name, and so ends none.
+// Two clusters may be each other's standby. So a copied revocation names its origin, the cluster
+// that made it. The origin does not copy the revocation back, and only the origin can end it. A
+// source that was rebuilt has a new identity, and so ends no earlier revocation.
 type Mirror struct {
 	// Source and Self identify the two clusters, as in catalog.Revocation.Origin.
 	Source, Self uint64
-	// Revocations are all that the source has, without the records of this package.
+	// Revocations are all revocations of the source, without the records of this package (see
+	// IsRecord).
 	Revocations []catalog.Revocation
-	// Copies reports whether the revocation of all certificates of a keyspace's name holds here
-	// too. It does not if the name belongs to another tenant here.
+	// Copies reports whether the source's revocation of all certificates of a keyspace applies to
+	// this cluster too. It does not if the keyspace's name belongs to another tenant here.
 	Copies func(keyspace string) bool
-	// Bindings replace those here.
+	// Bindings are the source's bindings. They replace those of the same CAs in this cluster.
 	Bindings []Bound
-	// Reserved are the names of keyspaces that have no copy, and whose clients a copy may accept.
-	// Without a record, their host names would count for nothing here, and those clients would land
-	// in that copy.
+	// Reserved are the names of the source's keyspaces that have no copy here, but whose clients
+	// another keyspace's copy may accept. Unless such a name is recorded, this cluster would ignore
+	// it in a host name, and route those clients to the wrong keyspace.
 	Reserved []string
 }
 
-// Changes returns what makes v agree with m. What takes access away comes first, and of that the
-// newest. So a certificate that has just leaked does not wait for those of all past tenants.
+// Changes returns the changes that make the catalog v agree with m. Revocations come first, and the
+// newest of them first. So a certificate that has just leaked does not wait behind those of all
+// past tenants.
 func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
-	concerns := func(r catalog.Revocation) bool {
+	appliesHere := func(r catalog.Revocation) bool {
 		return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name)
 	}
-	// Both lists have an entry for each past tenant, so one that is here already must cost no more
-	// than a search.
-	here := Revocations(v.Revocations())
-	listed := make([]bool, len(here))
-	lacking := map[string]catalog.Revocation{}
+	// Copy the revocations that are missing or outdated here. Both lists have an entry for each
+	// past tenant, so an entry that is here already must cost no more than a search.
+	local := Revocations(v.Revocations())
+	atSource := make([]bool, len(local))
+	toCopy := map[string]catalog.Revocation{}
 	now := uint64(time.Now().Unix())
 	for _, r := range m.Revocations {
 		var old catalog.Revocation
-		i, found := slices.BinarySearchFunc(here, r, catalog.Revocation.Compare)
+		i, found := slices.BinarySearchFunc(local, r, catalog.Revocation.Compare)
 		if found {
-			old, listed[i] = here[i], true
+			old, atSource[i] = local[i], true
 		}
 		if r.Origin == m.Self || r.Until < now {
 			continue
 		}
 
-		madeThere := r.Origin == 0
-		if madeThere {
+		madeAtSource := r.Origin == 0
+		if madeAtSource {
 			r.Origin = m.Source
 		}
 
-		adopted := madeThere && old.Origin != 0 && old.Origin != m.Source
-		differs := !found || adopted || r.Until > old.Until || r.Kind == catalog.RevokedKeyspace && r.At > old.At
-		if differs && r.Validate() == nil && !IsRecord(r) && concerns(r) {
-			lacking[r.String()] = r
+		adopted := madeAtSource && old.Origin != 0 && old.Origin != m.Source
+		revokedAgain := r.Kind == catalog.RevokedKeyspace && r.At > old.At
+		differs := !found || adopted || r.Until > old.Until || revokedAgain
+		if differs && r.Validate() == nil && !IsRecord(r) && appliesHere(r) {
+			toCopy[r.String()] = r
 		}
 	}
 
 	newestFirst := func(a, b catalog.Revocation) int {
 		return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Name, b.Name))
 	}
-	for _, r := range slices.SortedFunc(maps.Values(lacking), newestFirst) {
+	for _, r := range slices.SortedFunc(maps.Values(toCopy), newestFirst) {
 		changes = append(changes, catalog.Revoke{Revocation: r})
 	}
 
+	// Record the reserved names.
 	room := maxEager - len(records(v, deletedPrefix)) // revocations must still fit
 	for _, name := range m.Reserved {
-		if _, revoked := here.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
+		if _, revoked := local.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
 			continue // a revocation reserves its name too
 		}
-		_, copied := lacking[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}.String()]
+		_, copied := toCopy[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}.String()]
 		if copied {
 			continue
 		}
-		// an operator may have had it forgotten
+		// Leave an existing record alone: an operator may have had the name forgotten.
 		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) {
 			room--
 			b.home = shorten(name)
@@ -128,6 +133,7 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		}
 	}
 
+	// Copy the bindings.
 	for _, want := range m.Bindings {
 		if b, found := Find(v, want.CA); !found || b.home != want.Home || b.rank != want.Rank {
 			b.home, b.rank = want.Home, want.Rank
@@ -135,9 +141,11 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		}
 	}
 
-	for i, r := range here {
-		if r.Origin == m.Source && !listed[i] && concerns(r) {
-			changes = append(append(changes, BeforeUnrevoke(v, r)...), catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
+	// End the revocations that came from the source, and that the source has ended.
+	for i, r := range local {
+		if r.Origin == m.Source && !atSource[i] && appliesHere(r) {
+			changes = append(changes, BeforeUnrevoke(v, r)...)
+			changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
 		}
 	}
 	return changes

@@ -10,10 +10,16 @@ import (
 	"flotilla/catalog"
 )
 
-// Records use up the capacity for the revocations, so their number is limited.
+// A binding routes the clients of a CA that name no keyspace to one keyspace, the CA's "home". The
+// functions in this file return the changes to the catalog that keep bindings right while keyspaces
+// trust and distrust CAs.
+//
+// Bindings and the names of deleted keyspaces are stored as records in the list of revocations (see
+// stored.go). They use up the capacity of that list, so their number is limited.
 const (
-	// maxEager is the number of bindings from which a CA gets one only when it is needed: before a
-	// second keyspace trusts the CA, or before one stops doing so.
+	// maxEager is how many bindings are stored as soon as their CA is trusted. Beyond that, a CA's
+	// binding is stored only when needed: before a second keyspace trusts the CA, or before one
+	// stops doing so.
 	maxEager = 2048
 	// maxUnused bounds the bindings of CAs that no keyspace trusts any more, and separately the
 	// records of deleted names.
@@ -25,7 +31,11 @@ const (
 func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []string) {
 	id, key := IDOf(ca), string(keyOf(ca))
 	isSame := func(der catalog.Authority) bool {
-		return string(der) == string(ca.Raw) || strings.Contains(string(der), key) && idOfDER(der) == id
+		if string(der) == string(ca.Raw) {
+			return true
+		}
+		// Searching for the key is much cheaper than parsing.
+		return strings.Contains(string(der), key) && idOfDER(der) == id
 	}
 	for g := range v.Live() {
 		if slices.ContainsFunc(g.Access.Authorities, isSame) {
@@ -45,8 +55,8 @@ func IsBound(v *catalog.View, ca *x509.Certificate) bool {
 	return b.rank != 0
 }
 
-// IsHome reports whether a keyspace that trusts a CA is its home whichever others trust it. Unlike
-// IsBound, it visits no other keyspace.
+// IsHome reports whether a keyspace that trusts a CA is certain to be its home, whichever other
+// keyspaces trust the CA. Unlike IsBound, it does not visit the other keyspaces.
 func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	if b, found := Find(v, IDOf(ca)); found {
 		return b.LeadsTo(keyspace)
@@ -67,17 +77,18 @@ func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	return shared
 }
 
-// Routes returns, for each of a keyspace's shared CAs, the records that lead its clients in another
-// cluster as they are led in v. First come the names of the other keyspaces that trust the CA, so
-// that their clients are refused until those exist. The binding comes last. A CA is left out if it
-// has more keyspaces than a cluster keeps records of names.
+// Routes returns, for each of a keyspace's shared CAs, the records that make another cluster route
+// the CA's clients as v does. First come the names of the other keyspaces that trust the CA, so
+// that their clients are refused until those keyspaces exist. The binding comes last. A CA is left
+// out if more keyspaces trust it than a cluster can record names (maxUnused).
 func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]catalog.Revocation) {
 	for _, der := range Shared(v, g) {
 		ca, _ := x509.ParseCertificate([]byte(der)) // Shared has parsed it
 		b, trusting := current(v, ca)
 		if len(trusting) > maxUnused {
 			continue
-		} else if routes == nil {
+		}
+		if routes == nil {
 			routes = map[catalog.Authority][]catalog.Revocation{}
 		}
 
@@ -122,8 +133,8 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
-// storeInherited returns the changes that store an inherited binding. After them, it no longer
-// depends on which keyspaces trust the CA.
+// storeInherited returns the changes that store an inherited binding, which is one derived from the
+// keyspaces that trust the CA. Once stored, the binding does not change with those keyspaces.
 func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 	if b, trusting := current(v, ca); b.generation == 0 && len(trusting) > 0 {
 		return store(v, caPrefix+string(IDOf(ca)), b)
@@ -140,8 +151,8 @@ func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Chan
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
-// BeforeUnrevoke returns the changes to make before the revocation r is removed. It may be the only
-// trace of a deleted keyspace's name.
+// BeforeUnrevoke returns the changes to make before the revocation r is removed. r may be the only
+// trace of a deleted keyspace's name, and the changes then record that name.
 func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	_, revoked := v.FindRevocation(r.Kind, r.Name)
 	_, exists := v.Keyspace(r.Name)
@@ -167,15 +178,15 @@ func Forget(v *catalog.View, name string) []catalog.Change {
 }
 
 // BeforeDistrust returns the changes to make before a keyspace is deleted or distrusts a CA.
-// Without them, its clients could fall to another keyspace. They also undo a Forget, which was
-// meant for an earlier keyspace of its name.
+// Without them, its clients could be routed to another keyspace. They also undo a Forget, which was
+// meant for an earlier keyspace of the same name.
 func BeforeDistrust(v *catalog.View, g *catalog.Group) []catalog.Change {
 	changes := drop(records(v, deletedKey(g.Name)))
 	if len(g.Access.Authorities) > 0 {
 		changes = append(changes, pruneUnused(v)...)
 	}
 	for _, der := range g.Access.Authorities {
-		// one that cannot be read has no clients
+		// A CA that cannot be parsed has no clients.
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
 			changes = append(changes, storeInherited(v, ca)...)
 		}
@@ -201,6 +212,7 @@ func pruneUnused(v *catalog.View) []catalog.Change {
 	}))
 }
 
+// dropOldest returns the changes that drop all but the newest maxUnused of these records.
 func dropOldest(unused []catalog.Revocation) []catalog.Change {
 	slices.SortStableFunc(unused, func(a, b catalog.Revocation) int {
 		return cmp.Compare(a.Until, b.Until)
@@ -224,7 +236,7 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 			clients, keyspace, others)
 	}
 
-	// the parent's binding is older, so it wins
+	// If the CA is new and its issuer has a binding, that binding is older, and so wins.
 	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == 0 {
 		b = parent
 	}

@@ -28,8 +28,8 @@ func RevocationOf(c *x509.Certificate) catalog.Revocation {
 	return r
 }
 
-// identify returns the Kind and Name under which c is revoked. A signature can be altered and stay
-// valid, so it is not hashed.
+// identify returns the Kind and Name under which c is revoked: the serial number if flotilla issued
+// c, and otherwise a hash. The hash leaves out the signature, which can be altered and stay valid.
 func identify(c *x509.Certificate) (kind, name string) {
 	if _, _, err := pki.RightsOf(c); err == nil {
 		return catalog.RevokedSerial, c.SerialNumber.Text(16)
@@ -80,9 +80,9 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 
 func date(seconds uint64) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
 
-// Expiry returns when a chain that has just passed a handshake ends. It is zero without a
-// certificate. A further certificate that had ended before was not needed for the handshake, and
-// does not count.
+// Expiry returns when a chain that has just passed a handshake expires, or zero if the chain is
+// empty. It ignores any certificate after the first that has expired already, because the handshake
+// cannot have needed it.
 func Expiry(chain []*x509.Certificate) (end time.Time) {
 	for i, c := range chain {
 		if i == 0 || c.NotAfter.Before(end) && c.NotAfter.After(time.Now()) {
@@ -97,8 +97,8 @@ func ExpiredError(end time.Time) error {
 	return fmt.Errorf("the certificate expired on %s", end.UTC().Format(time.RFC3339))
 }
 
-// Abridge shortens list in place to what EncodeRevocations can hold. The first to go are names that
-// no keyspace has in view.
+// Abridge shortens list in place to what EncodeRevocations can hold. It first drops the revocations
+// of keyspaces that do not exist in view.
 func Abridge(view *catalog.View, list []catalog.Revocation) []catalog.Revocation {
 	excess := len(list) - catalog.MaxRevocations
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
@@ -119,7 +119,7 @@ func EncodeRevocations(list ...catalog.Revocation) []byte {
 	return codec.Marshal(record.AtMost(catalog.MaxRevocations, &list))
 }
 
-// DecodeRevocations reads what Encode returns.
+// DecodeRevocations reads what EncodeRevocations returns.
 func DecodeRevocations(b []byte) (list []catalog.Revocation, err error) {
 	err = codec.Unmarshal(b, record.AtMost(catalog.MaxRevocations, &list))
 	return list, err

@@ -9,14 +9,17 @@ import (
 	"flotilla/catalog"
 )
 
-// Bindings must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and
-// store them. They are therefore records in the list of revocations, where they look like foreign
-// certificates that nobody has. docs/internals/format.md has the layout.
+// A binding says which keyspace the clients of a CA reach if they name none (see Binding). Bindings
+// must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and store
+// them. They are therefore stored as records in the list of revocations, where they look like
+// foreign certificates that nobody has. The names of deleted keyspaces are stored in the same way.
+// docs/internals/format.md has the layout.
 //
 // A repeated Revoke keeps the note of the first. So if two nodes bind one CA at the same time, the
 // first in the log wins.
 
-// The name of a record is one of these prefixes, an ID, and a generation of 16 digits.
+// The name of a record is hexadecimal: one of these prefixes, an ID, and a generation of 16 digits,
+// which begins at offset generationAt. The prefix and the ID together are the record's key.
 const (
 	caPrefix      = "62696e64696e673a" // "binding:"
 	deletedPrefix = "64656c657465643a" // "deleted:"
@@ -29,7 +32,7 @@ func IsRecord(r catalog.Revocation) bool {
 		(strings.HasPrefix(r.Name, caPrefix) || strings.HasPrefix(r.Name, deletedPrefix))
 }
 
-// records returns those whose names begin with prefix, sorted by name. The slice is part of
+// records returns the records whose names begin with prefix, sorted by name. The slice is part of
 // the view.
 func records(v *catalog.View, prefix string) []catalog.Revocation {
 	all := v.ClusterAccess().Revoked // the foreign ones come first
@@ -44,6 +47,7 @@ func records(v *catalog.View, prefix string) []catalog.Revocation {
 // Find returns the stored binding of a CA.
 func Find(v *catalog.View, id ID) (_ Binding, found bool) { return find(v, caPrefix+string(id)) }
 
+// find returns the binding in the newest record with this key.
 func find(v *catalog.View, key string) (_ Binding, found bool) {
 	all := records(v, key)
 	if len(all) == 0 {
@@ -54,8 +58,8 @@ func find(v *catalog.View, key string) (_ Binding, found bool) {
 	return Binding{home: r.Note, rank: r.Until, generation: generation}, err == nil
 }
 
-// store returns the changes that write the next generation of b, and then drop the earlier ones. So
-// there is a binding at every moment.
+// store returns the changes that write the next generation of b, and then drop the earlier
+// generations. In that order, there is a binding at every moment.
 func store(v *catalog.View, key string, b Binding) []catalog.Change {
 	return append([]catalog.Change{catalog.Revoke{Revocation: nextRecord(key, b)}}, drop(records(v, key))...)
 }
@@ -76,8 +80,8 @@ func drop(all []catalog.Revocation) (changes []catalog.Change) {
 	return changes
 }
 
-// deletedKey is that of the record about a deleted keyspace's name. Its home is the name, or ""
-// once the operator has had it forgotten.
+// deletedKey returns the key of the record about a deleted keyspace's name. The home in that record
+// is the name, or "" once the operator has had the name forgotten.
 func deletedKey(name string) string { return deletedPrefix + string(hash([]byte(name))) }
 
 // IsKeyspaceName reports whether a keyspace has this name, or is known to have had it.
@@ -91,9 +95,10 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 	return WasDeleted(v, name)
 }
 
-// WasDeleted reports whether the catalog remembers deleting a keyspace that had a free name.
+// WasDeleted reports whether the catalog remembers deleting a keyspace with this name, which must
+// be free.
 func WasDeleted(v *catalog.View, name string) bool {
-	// a revocation takes the name off the list of HadTenant
+	// Look at the revocations too, because a revocation takes the name off the list of HadTenant.
 	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name)
 	return revoked || v.HadTenant(name)
 }

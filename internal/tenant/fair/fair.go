@@ -24,8 +24,8 @@ const (
 	perProcessor = 3
 	// open is a window that throttles nobody.
 	open = 1 << 30
-	// widest is the window beyond which it opens altogether. That is more requests than a keyspace
-	// may have under way by default.
+	// widest is the size beyond which a widening window becomes open. It is more requests than a
+	// keyspace may have under way by default.
 	widest = 1 << 14
 	// pollInterval is the time between two polls of the processors. The kernel reports their idle
 	// time in steps of 10 ms.
@@ -34,16 +34,18 @@ const (
 	activeFor = 2 * time.Second
 )
 
-// Scheduler has the window of one node. It has no goroutine: the requests that it might throttle
-// poll the processors. Its methods, and those of its shares and lanes, are safe for concurrent use.
+// Scheduler maintains the window of one node. It has no goroutine: the requests that it might
+// throttle poll the processors. Its methods, and those of its shares and lanes, are safe for
+// concurrent use.
 type Scheduler struct {
+	// floor is the narrowest window.
 	floor     int64
 	saturated func() bool
 	started   time.Time
 
 	// Times are nanoseconds since started, plus activeFor so that 0 is long ago.
 	latest   atomic.Pointer[Share] // the keyspace of the latest request
-	latestAt atomic.Int64          // and about its time
+	latestAt atomic.Int64          // roughly when that request came
 	otherAt  atomic.Int64          // when a keyspace other than that one was last active
 
 	polling  sync.Mutex
@@ -81,12 +83,14 @@ func (s *Scheduler) currentWindow() int64 {
 	return s.window.Load()
 }
 
-// adjust narrows the window at once, because the neighbours suffer for as long as it is too wide.
-// It widens it in steps. since is the time since the last poll.
+// adjust narrows the window in one step if the processors are saturated, because other keyspaces
+// suffer for as long as it is too wide. Otherwise it widens the window gradually. since is the time
+// since the last poll.
 func (s *Scheduler) adjust(since time.Duration) {
 	window := s.window.Load()
 	switch saturated := s.saturated(); {
-	case since > activeFor: // that answer is about an earlier load
+	case since > activeFor:
+		// The last poll is too long ago, so the answer is about an earlier load.
 		window = open
 	case saturated:
 		window = s.floor
@@ -115,14 +119,15 @@ func (s *Scheduler) Share() *Share {
 	return share
 }
 
-// Touch records that the keyspace is active. Lanes do so themselves. It is for the work that other
-// nodes bring, such as their writes.
+// Touch records that the keyspace is active. Lanes call it for their own requests. Call it for the
+// work that other nodes bring, such as their writes.
 func (share *Share) Touch() {
 	s, now := share.scheduler, share.scheduler.now()
 	if s.latest.Load() != share {
 		s.latest.Store(share)
 		s.otherAt.Store(s.latestAt.Swap(now))
-	} else if now-s.latestAt.Load() > int64(pollInterval) { // most calls write nothing
+	} else if now-s.latestAt.Load() > int64(pollInterval) {
+		// Update the time only now and then, so that most calls write no shared memory.
 		s.latestAt.Store(now)
 	}
 }

@@ -14,9 +14,9 @@ const (
 	// slotSleepFactor is how many times as long as its slice a Slot sleeps. Sending and reading
 	// what a scan has built costs more than the scan.
 	slotSleepFactor = 5
-	// noSleepFactor is how far the window must have widened before Slots stop sleeping. Their
-	// sleeps free the processors at once, so without that delay they would run at full speed after
-	// every other poll.
+	// noSleepFactor is how many times its narrowest size the Scheduler's window must have reached
+	// before Slots stop sleeping. Their sleeps free the processors immediately, so without that
+	// delay they would run at full speed after every other poll.
 	noSleepFactor = 32
 	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something
 	// else than a processor.
@@ -36,8 +36,8 @@ type Slot struct {
 func (share *Share) Slot() Slot { return Slot{share: share} }
 
 // Yield is called before each step of the computation. The first call waits for the slot. Later
-// ones return at once until the slice is over, and then line up again. If ctx has ended, it returns
-// its error and the slot is not held.
+// calls return immediately until the slice is over, and then wait for the slot again. If ctx has
+// ended, Yield returns its error and the slot is not held.
 func (s *Slot) Yield(ctx context.Context) error {
 	if !s.began.IsZero() && time.Since(s.began) < slice {
 		return nil
@@ -59,7 +59,7 @@ func (s *Slot) End(ctx context.Context) {
 	if s.began.IsZero() {
 		return
 	}
-	if all := s.share.scheduler; all.currentWindow() < noSleepFactor*all.floor {
+	if scheduler := s.share.scheduler; scheduler.currentWindow() < noSleepFactor*scheduler.floor {
 		sleep(ctx, slotSleepFactor*time.Since(s.began))
 	}
 	s.share.long.Leave(s.share.scheduler.floor)
@@ -70,13 +70,14 @@ func sleep(ctx context.Context, d time.Duration) {
 	_ = syncutil.Sleep(ctx, min(d, maxSleep)) // the caller checks ctx itself
 }
 
-// Reader returns a reader whose user sleeps under contention, for as long as it has worked between
-// its reads. It takes no slot, because its user may wait for a disk or a peer.
+// Reader wraps r to slow down the goroutine that reads from it. Under contention, a Read sleeps for
+// as long as the caller has worked since its earlier reads. It takes no slot, because the caller
+// may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
 	return &throttled{ctx: ctx, share: share, move: r.Read}
 }
 
-// Writer is Reader for a user that works between its writes.
+// Writer is like Reader, for a caller that works between its writes.
 func (share *Share) Writer(ctx context.Context, w io.Writer) io.Writer {
 	return &throttled{ctx: ctx, share: share, move: w.Write}
 }
@@ -85,7 +86,7 @@ type throttled struct {
 	ctx      context.Context
 	share    *Share
 	move     func([]byte) (int, error) // the Read or Write that is wrapped
-	returned time.Time                 // of its last call
+	returned time.Time                 // when its last call returned
 	worked   time.Duration
 }
 

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// waitQueue is the queue of a Lane or a Gate.
+// waitQueue is the queue of a Lane or a Gate. It admits requests while their total weight is within
+// a bound.
 //
-// It serves its callers in order for as long as they stay. If the oldest one gives up, the wait has
-// become longer than the callers' timeout. The next oldest would then leave while their work is
-// under way, and so would all after them: the node would be busy and answer nobody. So the queue
-// serves the newest callers first, for half of the time that the oldest had waited.
+// It normally serves its callers in order. If the oldest caller gives up, the wait has become
+// longer than the callers' timeout. The next oldest would then give up while its work is under way,
+// and so would all after it: the node would be busy and answer nobody. So the queue then serves the
+// newest callers first, for half of the time that the oldest had waited.
 //
 // This needs no deadlines, which clients over HTTP do not send, and no estimate of how long the
 // work takes.
@@ -24,7 +25,7 @@ type waitQueue struct {
 	newestUntil time.Time
 }
 
-// bound says how much may run at a time. It is asked under waitQueue.mu.
+// bound says what total weight may run at a time. It is called with waitQueue.mu held.
 type bound interface{ allows(weight int64) bool }
 
 type waiter struct {
@@ -34,18 +35,18 @@ type waiter struct {
 
 // enter waits until a request of that weight may begin. It never admits a caller who has left while
 // waiting.
-func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
-	l.mu.Lock()
-	if l.enterNow(b, weight) {
-		l.mu.Unlock()
+func (q *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
+	q.mu.Lock()
+	if q.enterNow(b, weight) {
+		q.mu.Unlock()
 		return nil
 	}
 
 	w := &waiter{weight, make(chan struct{})}
 	began := time.Now()
-	element := l.waiting.PushBack(w)
-	l.admit(b) // the bound may have widened while the requests under way hang
-	l.mu.Unlock()
+	element := q.waiting.PushBack(w)
+	q.admit(b) // the bound may have widened while the requests under way hang
+	q.mu.Unlock()
 	select {
 	case <-w.admitted:
 		if ctx.Err() == nil {
@@ -54,59 +55,61 @@ func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	case <-ctx.Done():
 	}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	// The caller has given up. If it was next in line, serve the newest callers for a while.
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	wasNext := true
 	select {
 	case <-w.admitted:
-		l.running -= weight
+		q.running -= weight
 	default:
-		wasNext = element == l.waiting.Front()
-		l.waiting.Remove(element)
+		wasNext = element == q.waiting.Front()
+		q.waiting.Remove(element)
 	}
 
-	if until := time.Now().Add(time.Since(began) / 2); wasNext && until.After(l.newestUntil) {
-		l.newestUntil = until
+	if until := time.Now().Add(time.Since(began) / 2); wasNext && until.After(q.newestUntil) {
+		q.newestUntil = until
 	}
-	l.admit(b)
+	q.admit(b)
 	return ctx.Err()
 }
 
-// enterNow admits a request if it fits and nobody waits. l.mu is held.
-func (l *waitQueue) enterNow(b bound, weight int64) bool {
-	if l.waiting.Len() > 0 || !l.fits(b, weight) {
+// enterNow admits a request if it fits and nobody waits. The caller holds mu.
+func (q *waitQueue) enterNow(b bound, weight int64) bool {
+	if q.waiting.Len() > 0 || !q.fits(b, weight) {
 		return false
 	}
-	l.running += weight
+	q.running += weight
 	return true
 }
 
-func (l *waitQueue) leave(b bound, weight int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.running -= weight
-	l.admit(b)
+func (q *waitQueue) leave(b bound, weight int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.running -= weight
+	q.admit(b)
 }
 
-func (l *waitQueue) fits(b bound, weight int64) bool {
-	return l.running == 0 || b.allows(l.running+weight)
+func (q *waitQueue) fits(b bound, weight int64) bool {
+	return q.running == 0 || b.allows(q.running+weight)
 }
 
-func (l *waitQueue) admit(b bound) {
-	for l.waiting.Len() > 0 {
-		next := l.waiting.Front()
-		if !l.newestUntil.IsZero() && time.Now().Before(l.newestUntil) {
-			next = l.waiting.Back()
+// admit lets waiting requests begin until the next one does not fit. The caller holds mu.
+func (q *waitQueue) admit(b bound) {
+	for q.waiting.Len() > 0 {
+		next := q.waiting.Front()
+		if !q.newestUntil.IsZero() && time.Now().Before(q.newestUntil) {
+			next = q.waiting.Back()
 		}
 		w := next.Value.(*waiter)
-		if !l.fits(b, w.weight) {
+		if !q.fits(b, w.weight) {
 			return
 		}
-		l.waiting.Remove(next)
-		l.running += w.weight
+		q.waiting.Remove(next)
+		q.running += w.weight
 		close(w.admitted)
 	}
-	l.newestUntil = time.Time{}
+	q.newestUntil = time.Time{}
 }
 
 // Gate is a semaphore for work whose callers may give up. It admits them in order, but the newest

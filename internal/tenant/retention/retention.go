@@ -1,5 +1,5 @@
-// Package retention is the setting compaction: how much history a keyspace keeps, how people write
-// that, and whose value applies. Package server/keyspaces carries it out.
+// Package retention defines the setting "compaction": how much history a keyspace keeps, how people
+// write that, and whose value applies. Package server/keyspaces carries it out.
 package retention
 
 import (

@@ -1,5 +1,7 @@
 // Package reported reads the facts that package voters needs out of a cluster's status. A status
 // lists only the new voters of a joint configuration.
+//
+// A survey is a status for which the nodes were asked about their replicas. It has a Verdict.
 package reported
 
 import (
@@ -11,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Replica returns what a survey reports as wrong with the replica of g on a node. That is nothing
-// if it lists none there.
+// Replica returns what a survey reports as wrong with the replica of g on a node. If the survey
+// lists no replica there, the facts are those of a healthy voter.
 func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 	i := slices.IndexFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == node })
 	if i < 0 {
@@ -34,37 +36,39 @@ func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 // Running says which nodes run. To ask what would happen without a node, delete it.
 type Running map[wire.NodeID]bool
 
-// RunningIn returns the nodes that run according to st. Only a survey, which has an overall result,
-// tells whether a draining or leaving node does.
+// RunningIn returns the nodes that run according to st. In a survey, those are the nodes that were
+// reached. Any other status has only the nodes' states, and a draining or leaving node is taken
+// to run.
 func RunningIn(st *protocol.Status) Running {
 	running := Running{}
 	for _, n := range st.Nodes {
-		running[n.ID] = n.Reached ||
-			st.Verdict == "" && n.State != "down" && n.State != "listed" && n.State != "removed"
+		absent := n.State == "down" || n.State == "listed" || n.State == "removed"
+		running[n.ID] = n.Reached || (st.Verdict == "" && !absent)
 	}
 	return running
 }
 
-// Count applies the rule to the voters of g.
+// Count tallies the voters of g by the rule of package voters.
 func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	t := voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return r.about(g, id) })
 	if len(g.Replicas) > 0 || g.State == "" || g.State == protocol.GroupOK {
 		return t
 	}
-	// The survey was too large to list replicas. It still says how many voters work, but any of
-	// them may be the one that fails.
+	// The group is not healthy, but the survey was too large to list its replicas. g.Short still
+	// says how many voters are missing, but not which, so assume the worst.
 	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
-		unnamed := max(t.Working-(cmp.Or(g.VotersDue, len(g.Voters))-g.Short), 0)
-		t.Working = t.Working - unnamed
-		t.Margin = t.Margin - unnamed
+		working := cmp.Or(g.VotersDue, len(g.Voters)) - g.Short
+		unnamed := max(t.Working-working, 0) // failures that the tally has not counted
+		t.Working -= unnamed
+		t.Margin -= unnamed
 	}
 	t.SureMargin = min(t.SureMargin, t.Margin)
 	return t
 }
 
-// CountWanted applies the rule to the voters that g will have after its move. A replica that has
-// yet to vote is promoted only when it has caught up, so only its node matters.
+// CountWanted tallies the voters that g will have after its move. A replica that has yet to vote is
+// promoted only when it has caught up, so only its node matters.
 func (r Running) CountWanted(g *protocol.GroupStatus) voters.Tally {
 	return voters.Count(g.WantedVoters, func(id wire.NodeID) voters.Facts {
 		if slices.Contains(g.Voters, id) {

@@ -15,7 +15,7 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Checked counts what Check found right.
+// Checked counts the keys and events that Check found correct.
 type Checked struct{ Keys, Events int64 }
 
 // Check reads all keys back, and waits for the last events. Each key must hold its latest
@@ -46,14 +46,18 @@ func (l *Load) Check(ctx context.Context) (Checked, error) {
 	return Checked{keys.Load(), events.Load()}, err
 }
 
+// checkKeys reads all of the tenant's keys, and compares them with the acknowledged writes.
 func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
-	missing, largest := len(t.stored), t.mix.ValueBytes
+	// Count the keys that must exist. Each one that is read is subtracted below.
+	missing := len(t.stored)
 	for _, v := range t.created {
 		if v.revision != 0 {
 			missing++
 		}
 	}
 
+	// The largest value decides how many keys fit in a page.
+	largest := t.mix.ValueBytes
 	for _, r := range t.mix.Requests {
 		largest = max(largest, r.Bytes)
 	}
@@ -66,7 +70,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
 			var want version
-			n, err := strconv.ParseUint(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]), 10, 31)
+			number := kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]
+			n, err := strconv.ParseUint(string(number), 10, 31)
 			if err == nil {
 				want = t.known(int(n))
 			}
@@ -90,8 +95,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	return err
 }
 
-// readAnywhere tries several connections, because the keys are most worth checking after a server
-// was lost.
+// readAnywhere is read, retried over several connections. The keys are most worth checking after a
+// server was lost, and some connections then fail.
 func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r *pb.RangeResponse, err error) {
 	for range min(len(t.Conns), checkTries) {
 		r, err = t.read(ctx, request)
@@ -125,6 +130,8 @@ func (t *tenant) checkWatches(ctx context.Context, checked *atomic.Int64) error 
 	return nil
 }
 
+// checkWatch compares the events of watch i with the acknowledged writes of its resource. Each
+// failed write may have added one event.
 func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) error {
 	t, resource := s.tenant, s.watches[i].resource
 	want := t.written[resource]
@@ -142,12 +149,15 @@ func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) e
 	return nil
 }
 
-// await waits until watch i has reached a revision, for as long as the stream gets events.
+// await waits until watch i has reached a revision. It gives up if the stream gets no event for the
+// timeout.
 func (s *stream) await(ctx context.Context, i int, revision int64) (summary, error) {
 	timeout := s.tenant.load.cfg.Timeout
 	for began := time.Now(); ; {
 		s.mu.Lock()
-		seen, broken, silence := s.watches[i].seen, s.broken, min(time.Since(s.lastEvent), time.Since(began))
+		seen := s.watches[i].seen
+		broken := s.broken
+		silence := min(time.Since(s.lastEvent), time.Since(began))
 		s.mu.Unlock()
 		if seen.latest >= revision {
 			return seen, nil

@@ -23,6 +23,10 @@ type Latency struct {
 }
 
 // histogram counts durations in 30 KiB. It is safe for concurrent use.
+//
+// A duration in microseconds is shifted right until stepBits+1 bits are left. Its bucket is
+// shift<<stepBits plus those bits. So short durations are exact, and the buckets get twice as wide
+// with each further doubling.
 type histogram struct {
 	buckets [(rangeBits - stepBits + 1) << stepBits]atomic.Int64
 	longest atomic.Int64
@@ -41,7 +45,11 @@ func (h *histogram) latency() Latency {
 		n += h.buckets[i].Load()
 	}
 	return Latency{
-		n, h.atRank(n / 2), h.atRank(n * 99 / 100), h.atRank(n * 999 / 1000), time.Duration(h.longest.Load()),
+		Count: n,
+		P50:   h.atRank(n / 2),
+		P99:   h.atRank(n * 99 / 100),
+		P999:  h.atRank(n * 999 / 1000),
+		Max:   time.Duration(h.longest.Load()),
 	}
 }
 

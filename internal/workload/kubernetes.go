@@ -26,7 +26,7 @@ func KubernetesIdle() Mix {
 			{Kind: List, Rate: 67 / censusSeconds},
 			{Kind: Count, Rate: 6 / censusSeconds},
 			{Kind: Grant, Rate: 60 / censusSeconds},
-			// its addresses, and the revision to compact
+			// the API server's addresses, and the revision to compact
 			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100},
 			{Kind: Update, Rate: 29 / censusSeconds, Bytes: 719}, // the Lease of its identity
 			{Kind: Compact, Rate: 1 / censusSeconds},
@@ -46,7 +46,7 @@ func KubernetesBusy() Mix {
 			{Kind: Count, Rate: 6 / censusSeconds},
 			{Kind: Grant, Rate: 60 / censusSeconds},
 			{Kind: Grant, Rate: 5 / censusSeconds, TTL: 61 * time.Minute}, // for events
-			// its addresses, and the revision to compact
+			// the API server's addresses, and the revision to compact
 			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100},
 			{Kind: Update, Rate: 2130 / censusSeconds, Bytes: 389}, // Leases
 			{Kind: Update, Rate: 50 / censusSeconds, Bytes: 4415},  // nodes

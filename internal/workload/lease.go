@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// leases are those that a tenant keeps alive. They share one stream, which carries one renewal at
-// a time.
+// leases holds the leases that a tenant keeps alive. They share one stream, which carries one
+// renewal at a time.
 type leases struct {
 	mu     sync.Mutex
 	ids    []int64
@@ -49,13 +49,14 @@ func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) 
 	return KeepAlive, err
 }
 
-// renew needs t.leases.mu. A lease that has expired is a wrong answer.
+// renew renews one lease, and opens the stream if needed. A lease that has expired counts as a
+// wrong answer. The caller holds t.leases.mu.
 func (t *tenant) renew(id int64) (err error) {
 	l, streamCtx := &t.leases, t.load.ctx
 	if l.stream == nil {
 		streamCtx, l.cancel = context.WithCancel(streamCtx)
 	}
-	// the calls of a stream have no context of their own
+	// Send and Recv take no context, so a timer cancels the whole stream.
 	defer time.AfterFunc(t.load.cfg.Timeout, l.cancel).Stop()
 	if l.stream == nil {
 		l.stream, err = pb.NewLeaseClient(t.Conns[0]).LeaseKeepAlive(streamCtx)
@@ -77,13 +78,8 @@ func (t *tenant) renew(id int64) (err error) {
 func (l *Load) RevokeLeases(ctx context.Context) error {
 	return l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		for ; len(t.leases.ids) > 0; t.leases.ids = t.leases.ids[1:] {
-			_, err := call(
-				ctx,
-				t,
-				pb.NewLeaseClient,
-				pb.LeaseClient.LeaseRevoke,
-				&pb.LeaseRevokeRequest{ID: t.leases.ids[0]},
-			)
+			request := &pb.LeaseRevokeRequest{ID: t.leases.ids[0]}
+			_, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, request)
 			if err != nil {
 				return err
 			}

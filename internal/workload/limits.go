@@ -14,7 +14,7 @@ const (
 	minRate = 1e-6
 	maxRate = 1e7
 
-	// tenantsAtOnce are prepared or checked at a time.
+	// tenantsAtOnce is how many tenants are prepared or checked at a time.
 	tenantsAtOnce = 16
 	// batchKeys and batchBytes bound a transaction that stores keys. An etcd takes 128 operations
 	// and 1.5 MiB by default.
@@ -22,7 +22,8 @@ const (
 	batchBytes = 256 << 10
 	// checkPageBytes bounds a page of the check.
 	checkPageBytes = 4 << 20
-	// checkTries gets past the two servers that a cluster of five can lose.
+	// checkTries is how many connections the check tries. That gets past the two servers that a
+	// cluster of five can lose.
 	checkTries = 3
 
 	// maxBacklog bounds the requests of all tenants that are due and not sent. Each takes 32 bytes.
@@ -30,7 +31,7 @@ const (
 	// maxCauses bounds the different texts of errors that are kept, because a text may contain a
 	// port or a revision.
 	maxCauses = 16
-	// failureBackoff keeps a client from spinning while a server refuses at once.
+	// failureBackoff keeps a client from spinning while a server refuses immediately.
 	failureBackoff = 50 * time.Millisecond
 	// eventPoll is the interval at which the check polls for the last events.
 	eventPoll = 5 * time.Millisecond

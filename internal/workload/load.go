@@ -45,9 +45,9 @@ type Config struct {
 	Mix Mix
 	// Prefix begins every key. Nothing else may be stored below it.
 	Prefix string
-	// Paced sends at the rates of the mix. Otherwise each client sends its next request when it has
-	// the answer to the last. At full speed, each of as many clients as there are tenants stays
-	// with one tenant.
+	// Paced sends at the rates of the mix. Otherwise the load runs at full speed: each client sends
+	// its next request when it has the answer to the last. If there are then as many clients as
+	// tenants, each client stays with one tenant.
 	Paced bool
 	// Clients bounds the requests under way: of all tenants at full speed, and of each tenant in a
 	// paced load. Zero means 64.
@@ -58,7 +58,8 @@ type Config struct {
 	Seed uint64
 }
 
-// Load is a mix and its tenants. Call its methods one after another, except Counts.
+// Load plays a mix of requests for a set of tenants: first Prepare, then Play, then Check. Only
+// Counts may be called concurrently with other methods.
 type Load struct {
 	cfg      Config
 	tenants  []*tenant
@@ -81,7 +82,8 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 		return nil, errors.New("a load needs tenants, a prefix, clients, and at full speed a request")
 	}
 
-	cfg.Clients, cfg.Timeout = cmp.Or(cfg.Clients, defaultClients), cmp.Or(cfg.Timeout, defaultTimeout)
+	cfg.Clients = cmp.Or(cfg.Clients, defaultClients)
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.Mix.Resources = cmp.Or(cfg.Mix.Resources, cfg.Mix.Watches, 1)
 	l := &Load{cfg: cfg, created: time.Now()}
 	for _, given := range tenants {
@@ -101,8 +103,8 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 	return l, nil
 }
 
-// Prepare uses every connection once, stores the keys and opens the watches. A load needs that for
-// its watches and for Check. Otherwise it may also play on keys that are there already.
+// Prepare uses every connection once, stores the keys and opens the watches. Watches and Check need
+// it. A load without them may skip Prepare, and play on keys that are there already.
 func (l *Load) Prepare(ctx context.Context) error { return l.forTenants(ctx, (*tenant).prepare) }
 
 // Play sends requests for d, and waits for their answers. A further call goes on in the schedule,
@@ -165,7 +167,9 @@ func (r *round) atFullSpeed(ctx context.Context) Result {
 	for client := range r.cfg.Clients {
 		r.clients.Go(func() {
 			for turn := client; ctx.Err() == nil && time.Since(r.began) < r.length; turn += r.cfg.Clients {
-				if !r.send(ctx, r.tenants[turn%len(r.tenants)], r.cfg.Mix.pick(rate*rand.Float64()), time.Now()) {
+				t := r.tenants[turn%len(r.tenants)]
+				request := r.cfg.Mix.pick(rate * rand.Float64())
+				if !r.send(ctx, t, request, time.Now()) {
 					_ = syncutil.Sleep(ctx, failureBackoff) // the loop checks ctx
 				}
 			}

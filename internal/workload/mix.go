@@ -17,20 +17,23 @@ type Kind uint8
 const (
 	Put Kind = iota // overwrites a stored key
 	Get             // reads a stored key, or a range of them
-	// overwrites a stored key if its revision is the known one, and else reads it and tries again
+	// Update overwrites a stored key if its revision is the known one. Otherwise it reads the key
+	// and tries again.
 	Update
 	Create // writes a new key if it does not exist
-	// removes the oldest key that Create made; if there is none, a Create is sent in its place
+	// Delete removes the oldest key that Create made. If there is none, a Create is sent instead.
 	Delete
 	List  // reads a resource in pages, all at one revision
 	Count // counts the keys of a resource
 	Grant // grants a lease, which gets no keys and expires
-	// asks a stream of watches for its revision; it is not timed, because a server need not answer
+	// Progress asks a stream of watches for its revision. It is not timed, because a server need
+	// not answer.
 	Progress
 	Status // asks for the status of the member
-	// discards the history of all keys of the tenant, up to its revision at the Compact before
+	// Compact discards the history of all keys of the tenant, up to the revision that the tenant
+	// had at the previous Compact.
 	Compact
-	// renews the next of Mix.Leases; until all of them exist, a Grant is sent in its place
+	// KeepAlive renews the next of Mix.Leases. Until all of them exist, a Grant is sent instead.
 	KeepAlive
 	Custom // calls Request.Do
 	kinds
@@ -73,8 +76,8 @@ type Mix struct {
 	// Connections is how many the caller should open for each tenant. They take the requests and
 	// the watches in turn.
 	Connections int
-	// Resources is the number of prefixes among which the keys are divided evenly. Zero means one
-	// for each watch, and at least one.
+	// Resources is the number of key prefixes, like the resources of Kubernetes, among which the
+	// keys are divided evenly. Zero means one for each watch, and at least one.
 	Resources int
 	// Watches take the resources in turn, and ask for previous values. Those of one connection
 	// share a stream.

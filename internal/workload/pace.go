@@ -11,7 +11,8 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// timer is one line of the mix at one tenant. next counts from the beginning of the round.
+// timer schedules one Request of the mix for one tenant. next is when it is due, counted from the
+// beginning of the round.
 type timer struct {
 	next, period time.Duration
 	tenant       int
@@ -26,15 +27,16 @@ type schedule []timer
 func newSchedule(cfg Config, tenants int) (s schedule) {
 	seeds := rand.NewPCG(cfg.Seed, 0)
 	for tenant := range tenants {
-		// so a mix without its last line keeps the other phases
+		// Each tenant has its own generator, so that a mix without its last line keeps the
+		// other phases.
 		random := rand.New(rand.NewPCG(seeds.Uint64(), seeds.Uint64()))
 		for i, r := range cfg.Mix.Requests {
 			period := float64(time.Second) / r.Rate
 			s = append(s, timer{
-				time.Duration(period * random.Float64()),
-				time.Duration(period),
-				tenant,
-				&cfg.Mix.Requests[i],
+				next:    time.Duration(period * random.Float64()),
+				period:  time.Duration(period),
+				tenant:  tenant,
+				request: &cfg.Mix.Requests[i],
 			})
 		}
 	}
@@ -48,8 +50,9 @@ func (s schedule) Swap(i, j int)      { s[i], s[j] = s[j], s[i] }
 func (s schedule) Push(any)           { panic("a schedule does not grow") }
 func (s schedule) Pop() any           { panic("a schedule does not shrink") }
 
-// pacer hands the requests that are due to the clients of their tenant. It never waits for one, so
-// a slow tenant delays no other.
+// pacer hands the requests that are due to the clients of their tenant. A client is a goroutine
+// that sends one request at a time. The pacer never waits for a client, so a slow tenant delays
+// no other.
 type pacer struct {
 	*round
 	backlogs     []backlog // by tenant
@@ -68,24 +71,26 @@ type dueRequest struct {
 	at time.Time
 }
 
+// paced plays one round by the schedule, at the rates of the mix.
 func (r *round) paced(ctx context.Context) Result {
 	p := pacer{round: r, backlogs: make([]backlog, len(r.tenants))}
 	var due int64
 	for ; len(r.schedule) > 0 && r.schedule[0].next < r.length; due++ {
-		b := &r.schedule[0]
-		at := r.began.Add(b.next)
+		first := &r.schedule[0]
+		at := r.began.Add(first.next)
 		if wait := time.Until(at); ctx.Err() != nil || wait > 0 && syncutil.Sleep(ctx, wait) != nil {
 			break
 		}
 		r.counts.lateness.add(time.Since(at))
-		p.offer(ctx, b.tenant, dueRequest{b.request, at})
-		b.next += b.period
+		p.offer(ctx, first.tenant, dueRequest{first.request, at})
+		first.next += first.period
 		heap.Fix(&r.schedule, 0)
 	}
 
 	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // Play checks ctx
 	played := min(time.Since(r.began), r.length)
 	open := p.open.Load()
+	// The next round goes on where this one ends.
 	for i := range r.schedule {
 		r.schedule[i].next -= played
 	}
@@ -93,12 +98,17 @@ func (r *round) paced(ctx context.Context) Result {
 	r.clients.Wait()
 	result := r.counts.result(time.Since(r.began))
 	result.Due, result.Missed = due, p.missed.Load()
-	// Some requests are always under way at the end, and one of them may be slow. A backlog is both
-	// large and slow to drain.
-	result.Saturated = result.Missed > 0 || open > max(due/50, 10) && result.Took-played > played/50
+	// Some requests are always under way at the end, and one of them may be slow. So a backlog
+	// counts only if it is both large (over 2% of the requests) and slow to drain (over 2% of
+	// the time).
+	largeBacklog := open > max(due/50, 10)
+	slowToDrain := result.Took-played > played/50
+	result.Saturated = result.Missed > 0 || (largeBacklog && slowToDrain)
 	return result
 }
 
+// offer queues a request for a tenant, and starts another client if the tenant may have one. If the
+// queue is full, the request counts as missed.
 func (p *pacer) offer(ctx context.Context, tenant int, request dueRequest) {
 	b := &p.backlogs[tenant]
 	b.mu.Lock()
@@ -115,6 +125,7 @@ func (p *pacer) offer(ctx context.Context, tenant int, request dueRequest) {
 	}
 }
 
+// drain is one client. It sends the tenant's waiting requests until there are none.
 func (p *pacer) drain(ctx context.Context, tenant int) {
 	for ctx.Err() == nil {
 		request, ok := p.backlogs[tenant].take()

@@ -27,10 +27,12 @@ func call[C, Q, R any](
 ) (R, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.load.cfg.Timeout)
 	defer cancel()
-	return method(stub(t.Conns[t.calls.Add(1)%int64(len(t.Conns))]), ctx, request, anySize...)
+	conn := t.Conns[t.calls.Add(1)%int64(len(t.Conns))]
+	return method(stub(conn), ctx, request, anySize...)
 }
 
-// send makes one request, and returns the kind that it turned out to be.
+// send makes one request, and returns the kind that was sent. That can differ from r.Kind: a Delete
+// becomes a Create if there is no key to delete, and a KeepAlive may become a Grant.
 func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	size := cmp.Or(r.Bytes, t.mix.ValueBytes)
 	switch r.Kind {
@@ -41,8 +43,10 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	case Update:
 		// A prime stride scatters the updates, and comes back to a key only after all others. So
 		// conflicts are rare.
+		const stride = 2654435761
 		keys := int64(t.mix.Keys)
-		err = t.write(ctx, Update, int(t.updates.Add(1)%keys*2654435761%keys), size)
+		n := t.updates.Add(1) % keys * stride % keys
+		err = t.write(ctx, Update, int(n), size)
 	case Delete:
 		if n, ok := t.takeDeletable(); ok {
 			return Delete, t.write(ctx, Delete, n, 0)
@@ -191,7 +195,8 @@ func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 	return err
 }
 
-// pages moves request through its range.
+// pages reads the range of request page by page, and calls visit for each page. It advances
+// request.Key.
 func pages(
 	ctx context.Context, read func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error),
 	request *pb.RangeRequest, visit func(*pb.RangeResponse) error,
@@ -215,7 +220,7 @@ func (t *tenant) compact(ctx context.Context) error {
 	t.mu.Unlock()
 	_, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Compact, &pb.CompactionRequest{Revision: revision})
 	if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
-		return nil // nothing was written since, or the server compacts by itself
+		return nil // nothing was written since, or the server compacts automatically
 	}
 	return err
 }

@@ -16,7 +16,7 @@ import (
 type Result struct {
 	// Took lasts until the last answer.
 	Took time.Duration
-	// All is of the requests of every kind but Progress, and Writes of Put, Update, Create
+	// All covers the requests of every kind but Progress. Writes covers Put, Update, Create
 	// and Delete.
 	All, Writes Latency
 	// Kinds has the kinds that were sent.
@@ -57,27 +57,27 @@ type counters struct {
 
 func newCounters() *counters { return &counters{causes: map[string]int64{}} }
 
-func (t *counters) succeed(kind Kind, took time.Duration) {
+func (c *counters) succeed(kind Kind, took time.Duration) {
 	switch kind {
 	case Progress:
-		t.kinds[kind].add(0)
+		c.kinds[kind].add(0)
 		return
 	case Put, Update, Create, Delete:
-		t.writes.add(took)
+		c.writes.add(took)
 	}
-	t.kinds[kind].add(took)
-	t.all.add(took)
-	t.succeeded.Add(1)
+	c.kinds[kind].add(took)
+	c.all.add(took)
+	c.succeeded.Add(1)
 }
 
-func (t *counters) fail(cause string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.causes[cause] == 0 && len(t.causes) >= maxCauses {
+func (c *counters) fail(cause string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.causes[cause] == 0 && len(c.causes) >= maxCauses {
 		cause = "other causes"
 	}
-	t.causes[cause]++
-	t.failed.Add(1)
+	c.causes[cause]++
+	c.failed.Add(1)
 }
 
 func causeOf(err error) string {
@@ -87,21 +87,21 @@ func causeOf(err error) string {
 	return status.Convert(err).Message()
 }
 
-func (t *counters) result(took time.Duration) Result {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (c *counters) result(took time.Duration) Result {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	r := Result{
 		Took:     took,
-		All:      t.all.latency(),
-		Writes:   t.writes.latency(),
+		All:      c.all.latency(),
+		Writes:   c.writes.latency(),
 		Kinds:    map[Kind]Latency{},
-		Events:   t.events.latency(),
-		Failed:   t.failed.Load(),
-		Causes:   maps.Clone(t.causes),
-		Lateness: t.lateness.latency(),
+		Events:   c.events.latency(),
+		Failed:   c.failed.Load(),
+		Causes:   maps.Clone(c.causes),
+		Lateness: c.lateness.latency(),
 	}
 	for kind := range kinds {
-		if l := t.kinds[kind].latency(); l.Count > 0 {
+		if l := c.kinds[kind].latency(); l.Count > 0 {
 			r.Kinds[kind] = l
 		}
 	}

@@ -13,7 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// stampBytes begin a value, and say when it was made.
+// stampBytes is the length of the timestamp that begins each value. It says when the value
+// was made.
 const stampBytes = 8
 
 // tenant remembers enough of the acknowledged writes to check reads and events, in memory that
@@ -59,10 +60,10 @@ type summary struct {
 	digest        uint64
 }
 
-func (h *summary) add(v version) {
-	h.count++
-	h.latest = max(h.latest, v.revision)
-	h.digest += uint64(v.revision) * (uint64(v.checksum) + 1)
+func (s *summary) add(v version) {
+	s.count++
+	s.latest = max(s.latest, v.revision)
+	s.digest += uint64(v.revision) * (uint64(v.checksum) + 1)
 }
 
 func versionOf(key, value []byte, revision int64) version {
@@ -84,6 +85,7 @@ func newTenant(l *Load, given Tenant) *tenant {
 	}
 }
 
+// prepare uses each connection once, stores the keys, and starts the watches.
 func (t *tenant) prepare(ctx context.Context) error {
 	for i := range t.Conns {
 		// Only the last revision is kept, so the other reads need no quorum.
@@ -175,7 +177,8 @@ func (t *tenant) acknowledge(kind Kind, n int, v version) {
 	t.written[n%t.mix.Resources].add(v)
 	switch {
 	case kind == Create:
-		t.created[n], t.deletable = v, append(t.deletable, n)
+		t.created[n] = v
+		t.deletable = append(t.deletable, n)
 	case kind == Delete:
 		delete(t.created, n)
 	case v.revision > t.stored[n].revision:

@@ -158,6 +158,7 @@ func (s *stream) requestProgress() error {
 	}
 }
 
+// receive records the events of a response, and how long each took from its write.
 func (s *stream) receive(r *pb.WatchResponse) {
 	if r.WatchId < 1 || r.WatchId > int64(len(s.watches)) {
 		return // the answer to a request for progress
@@ -171,13 +172,16 @@ func (s *stream) receive(r *pb.WatchResponse) {
 		value := e.Kv.GetValue()
 		revision := e.Kv.GetModRevision()
 		if revision <= w.seen.latest {
-			// Check reports it
+			// The tenant keeps the error, and Check reports it.
 			_ = s.tenant.wrong("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest)
 		}
 		w.seen.add(versionOf(key, value, revision))
-		w.next, s.lastEvent = revision+1, time.Now()
+		w.next = revision + 1
+		s.lastEvent = time.Now()
 		if len(value) >= stampBytes {
-			l.counters.Load().events.add(s.lastEvent.Sub(l.created) - time.Duration(binary.LittleEndian.Uint64(value)))
+			// The value begins with the time of its write, counted from the load's creation.
+			writtenAt := time.Duration(binary.LittleEndian.Uint64(value))
+			l.counters.Load().events.add(s.lastEvent.Sub(l.created) - writtenAt)
 		}
 	}
 }

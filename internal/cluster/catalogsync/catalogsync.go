@@ -115,9 +115,9 @@ func (s *Syncer) Run(ctx context.Context) {
 	}
 }
 
-func (r *Syncer) replica() multiraft.GroupStatus {
-	s, _ := r.cfg.Engine.GroupStatus(wire.MetadataGroup)
-	return s
+func (s *Syncer) replica() multiraft.GroupStatus {
+	status, _ := s.cfg.Engine.GroupStatus(wire.MetadataGroup)
+	return status
 }
 
 // within reports whether t is less than that many election timeouts ago.

@@ -56,7 +56,8 @@ func (l Level) Release() string { return table[l].release }
 // Summary says in words what l adds. It must be a level up to Top.
 func (l Level) Summary() string { return table[l].summary }
 
-// TooLowFor returns the words with which a cluster at l refuses what needs a higher level.
+// TooLowFor returns the message with which a cluster at level l refuses a feature, named by what,
+// that needs a higher level.
 func (l Level) TooLowFor(needed Level, what string) string {
 	return fmt.Sprintf("%s needs upgrade level %d, and the cluster is at level %d: once all nodes are upgraded, run `%s`",
 		what, needed, l, FinalizeCommand)

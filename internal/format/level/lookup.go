@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// find returns the lowest level for which has holds. If there is none, it returns Top, so that a
-// forgotten row harms no older node.
+// find returns the lowest level whose row of the table satisfies has. If there is none, it returns
+// Top, so that a feature whose entry was forgotten harms no older node.
 func find(has func(*additions) bool) (_ Level, listed bool) {
 	for l := Base; l <= Top; l++ {
 		if has(&table[l]) {
@@ -38,7 +38,8 @@ type opLevel struct {
 	listed bool
 }
 
-// keyspaceOps is that part of the table as an array, because every write to a keyspace looks it up.
+// keyspaceOps holds the level of each keyspace operation. It is an array, because every write to a
+// keyspace looks it up.
 var keyspaceOps = func() (ops [256]opLevel) {
 	for op := range ops {
 		ops[op].level, ops[op].listed = find(func(a *additions) bool {
@@ -48,8 +49,8 @@ var keyspaceOps = func() (ops [256]opLevel) {
 	return ops
 }()
 
-// OfField returns the level of a field of a record. Only optional fields have their own, since a
-// record grows by no others.
+// OfField returns the level of a field of a record. Only optional fields have a level of their own,
+// because every field that is added to a record is optional.
 func OfField(record reflect.Type, field reflect.StructField) (_ Level, listed bool) {
 	if !strings.Contains(field.Tag.Get("record"), "optional") {
 		return Base, true
@@ -87,8 +88,8 @@ func OfFormat(name string, number uint64) (_ Level, listed bool) {
 }
 
 // Format returns the highest number of a stored format that a cluster at l may write, or 0 if it
-// may not write that format at all. A writer has no other source for a number above LastAutomatic:
-// a test refuses it as a constant.
+// may not write that format at all. For levels above LastAutomatic, writers must get the number
+// from here: a test refuses it as a constant.
 func (l Level) Format(name string) (number uint64) {
 	for i := Base; i <= l; i++ {
 		number = max(number, table[i].formats[name])

@@ -1,5 +1,6 @@
 // Package property defines what makes up a tenant and a cluster besides their keys, and what each
-// path of recovery does to each part.
+// path of recovery does to each part. A property is one such part, like a quota, a setting or the
+// trusted CAs.
 //
 // table.go names every field of the catalog and of a keyspace's head. The paths copy fields only
 // through Table.Carry, and announce what Table.Dropped returns. To add a field, give it a row
@@ -63,17 +64,18 @@ type Rules [Paths]Rule
 
 // Property is one part of a tenant or a cluster.
 type Property struct {
-	// Name is what messages call it. That of a setting is the setting's name.
+	// Name is what messages call the property. For a setting, it is the setting's name.
 	Name string
-	// Fields hold it. Each is the name of a type, and the path of a field in it.
+	// Fields are the struct fields that hold the property. Each is the name of a type and the path
+	// of a field in it, such as "Group.Access.Open".
 	Fields []string
 	Rules  Rules
-	// Bookkeeping marks what no operator has chosen. A change of it is not announced, and the
-	// reference leaves it out.
+	// Bookkeeping marks a property that no operator has chosen. A change of it is not announced,
+	// and the reference leaves it out.
 	Bookkeeping bool
-	// Back is the command that brings the property back, and Dismiss the one that says it is not
-	// wanted. NAME stands for the keyspace. A property that has them is a finding while it is
-	// missing.
+	// Back is the command that brings the property back, and Dismiss the command that says it is
+	// not wanted. NAME stands for the keyspace. If a property has these commands, status reports a
+	// finding while it is missing.
 	Back, Dismiss string
 	// Remark explains the rules in the reference.
 	Remark string
@@ -90,9 +92,9 @@ func (t Table) Find(name string) *Property {
 	return nil
 }
 
-// Carry sets the fields of to by the rules of a path. All three arguments point to structs of one
+// Carry sets the fields of to by the rules of a path. to, saved and live point to structs of one
 // type. saved and live may be nil, and the fields that would come from them then stay as they are.
-// So do those whose rule is Adjusted or Own.
+// Fields whose rule is Adjusted or Own stay as they are too.
 func (t Table) Carry(path Path, to, saved, live any) {
 	for _, p := range t {
 		for _, name := range p.Fields {

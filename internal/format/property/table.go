@@ -18,23 +18,24 @@ const (
 	Revocations = "revocations"
 )
 
-// The rules that several properties share, in the order InPlace, FromBackup, OverLive, FreeName,
-// Copy, WholeCluster.
+// The rules that several properties share. A Rules value says, for each path of recovery, where a
+// property comes from. Throughout this file the paths are in the order InPlace, FromBackup,
+// OverLive, FreeName, Copy, WholeCluster.
 var (
-	// withTheData holds for what is part of a keyspace's state.
+	// withTheData is for properties that are part of a keyspace's state.
 	withTheData = Rules{Live, Saved, Saved, Saved, Saved, Saved}
-	// withTheName holds for what the catalog has of a tenant. The commands Swap and PrepareSwap of
-	// group 0 apply its rule for OverLive, so that rule must never change for a field that a
-	// release has.
+	// withTheName is for the properties of a tenant that the catalog stores. The commands Swap and
+	// PrepareSwap of group 0 apply its rule for OverLive, so that rule must never change for a
+	// field that a release has.
 	withTheName = Rules{Live, Newest, Live, Saved, Dropped, Saved}
-	// withTheCluster holds for what the catalog has of the cluster.
+	// withTheCluster is for the properties of the cluster that the catalog stores.
 	withTheCluster = Rules{Live, Live, Live, Live, Live, Saved}
-	// notInANewCluster holds for what belongs to one set of machines.
+	// notInANewCluster is for properties that belong to one set of machines.
 	notInANewCluster = Rules{Live, Live, Live, Live, Live, Dropped}
 	madeAnew         = Rules{Own, Own, Own, Own, Own, Own}
 )
 
-// setting returns the property of a keyspace's setting, which has the value unset by default.
+// setting returns the property for a keyspace's setting. unset is the setting's default value.
 func setting(name, unset string, fields ...string) *Property {
 	set := "flotilla keyspace set NAME " + name + " "
 	return &Property{
@@ -46,8 +47,9 @@ func setting(name, unset string, fields ...string) *Property {
 	}
 }
 
-// Tenant has the properties of a keyspace, and of any other data group. A restore gives those of
-// the catalog back in this order: first what restricts or records access, and last what widens it.
+// Tenant has the properties of a keyspace, and of any other data group. A restore brings back the
+// properties that the catalog stores in this order: first those that restrict or record access, and
+// last those that widen it.
 var Tenant = Table{
 	{
 		Name:    Keys,
@@ -82,7 +84,7 @@ var Tenant = Table{
 		Name:        "logins",
 		Fields:      []string{"Head.Auth.Revision", "Head.Auth.EnabledAt"},
 		Bookkeeping: true,
-		// a recovery in place raises the Auth revision, so clients log in again
+		// A recovery in place raises the Auth revision, so clients log in again.
 		Rules: Rules{Adjusted, Saved, Saved, Saved, Saved, Saved},
 	},
 	{
@@ -222,7 +224,7 @@ var Cluster = Table{
 		Remark: "It names nodes of the old cluster",
 	},
 	{
-		// a recovery removes those that are gone
+		// A recovery removes the nodes that are gone.
 		Name: "nodes", Rules: Rules{Adjusted, Live, Live, Live, Live, Own}, Bookkeeping: true,
 		Fields: []string{
 			"View.Topology.Nodes", "Node.ID", "Node.Addr", "Node.HTTP", "Node.Generation", "Node.State",
@@ -269,7 +271,7 @@ var Cluster = Table{
 		},
 	},
 	{
-		// a restored cluster has another id; epochs and versions only rise
+		// A restored cluster has another id. Epochs and versions only rise.
 		Name: "identity and counters", Rules: madeAnew, Bookkeeping: true,
 		Fields: []string{
 			"View.Format", "View.Born", "View.Identity.ClusterID", "View.Identity.ClusterName",

@@ -2,9 +2,10 @@ package record
 
 import "flotilla/raft/wire"
 
-// check is the walk over bytes from outside. It reads one value of shape s from r and appends it to
-// dst as the library needs it: with nil for each optional field that is missing, and for each empty
-// list. It also reports whether the value is zero.
+// check validates bytes from outside before the msgpack library decodes them. It reads one value of
+// shape s from r, and appends it to dst in the form that the library needs: with nil for each
+// missing optional field and for each empty list. It also reports whether the value is zero. Errors
+// are recorded in r.
 //
 // If r has not failed afterwards, every element that a count declares is there, has the right kind
 // and all its required fields, and is within its limits. So a short input cannot make the library
@@ -23,7 +24,8 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 	case kindBytes, kindFixedBytes, kindBinaryText:
 		v := r.Bytes()
 		n := uint64(len(v))
-		if n > s.limit || s.kind == kindFixedBytes && n < s.limit || s.kind == kindBinaryText && n == 0 {
+		tooShort := (s.kind == kindFixedBytes && n < s.limit) || (s.kind == kindBinaryText && n == 0)
+		if n > s.limit || tooShort {
 			r.Fail(s.name, wire.ErrInvalid)
 		}
 		return wire.AppendBytes(dst, v), len(v) == 0
@@ -40,7 +42,8 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 		dst = wire.AppendUint(wire.AppendArray(dst, len(s.fields)), uint64(m.Index))
 		zero = m.Index == 0
 		for _, set := range [][]wire.NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
-			dst, zero = appendNodeSet(dst, set), zero && set == nil
+			dst = appendNodeSet(dst, set)
+			zero = zero && set == nil
 		}
 		return dst, zero
 	}
@@ -58,8 +61,8 @@ func (s *shape) checkElements(dst []byte, r *wire.Reader, n int) (_ []byte, zero
 	return dst, false
 }
 
-// countFields reads the header of a struct's array and returns how many elements follow the first
-// head ones.
+// countFields reads the header of a struct's array, and returns the number of fields in it. head is
+// the number of elements, such as a version, that come before the fields.
 func (s *shape) countFields(r *wire.Reader, head int) int {
 	if s.open {
 		return r.ArrayLen(r.Len()) - head
@@ -71,16 +74,17 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 	return s.required
 }
 
-// checkFields checks the next n elements of r as the fields of a struct. It refuses an optional
-// field that should have been left out, so that a value has one encoding, and checksums of
-// it agree.
+// checkFields checks the next n elements of r as the fields of a struct. It refuses a last optional
+// field that is zero, because a writer must leave that out. So a value has only one encoding, and
+// checksums of it agree.
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
 	if n < s.required || n > len(s.fields) && !s.open {
 		r.Fail(s.name, wire.ErrInvalid)
 		return dst, true
 	}
 
-	dst, zero = wire.AppendArray(dst, len(s.fields)), true
+	dst = wire.AppendArray(dst, len(s.fields))
+	zero = true
 	var lastZero bool
 	for _, f := range s.fields[:min(n, len(s.fields))] {
 		dst, lastZero = f.check(dst, r)

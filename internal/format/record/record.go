@@ -1,6 +1,7 @@
 // Package record writes and reads Go structs as msgpack arrays, with
-// github.com/vmihailenco/msgpack/v5. It serves the records off the hot path. Messages, entries and
-// log blobs use package wire directly (docs/internals/adr/0001-dependencies.md).
+// github.com/vmihailenco/msgpack/v5 ("the library"). It serves the records off the hot path.
+// Messages, entries and log blobs use package wire directly
+// (docs/internals/adr/0001-dependencies.md).
 //
 //	var codec = record.Codec{Limits: record.Limits{"text": 512, "tags": 16}}
 //
@@ -13,10 +14,11 @@
 //	b := codec.Marshal(&node{ID: 1, Addr: "a:1"}) // [1, "a:1"]
 //	err := codec.Unmarshal(b, new(node))
 //
-// The library alone would not do. It allocates for any count that the input declares, cuts off a
-// number that its field cannot hold, and knows no arrays that have grown by a field. So the library
-// sees bytes from outside only after one walk has checked them against the struct (read.go), and
-// what it writes is brought into the form that all versions read (write.go).
+// The library alone would not do. It allocates for any count that the input declares, truncates a
+// number that its field cannot hold, and cannot read an array that has grown by a field. So the
+// library sees bytes from outside only after one walk has checked them against the struct
+// (read.go). A second walk brings the library's output into the form that all versions read
+// (write.go).
 //
 // The exported fields of a struct are the elements of its array, in order. So reordering them
 // changes the format. The fields of an embedded struct count as the outer one's, and a pointer,
@@ -24,16 +26,18 @@
 //
 //	max:"name"          a reader refuses a number, a text or a list above Limits[name]
 //	cut:"name"          the same, and a writer cuts the text or list short to fit
-//	binary:"name"       a list of strings that are written as binary, each of 1 to Limits[name] bytes
+//	binary:"name"       a list of strings that are written as binary, each of 1 to
+//	                    Limits[name] bytes
 //	record:"-"          the field is not part of the record
-//	record:",optional"  the field is left out if it and all later ones are zero, which is how a record grows
+//	record:",optional"  the field is left out if it and all later ones are zero, which is
+//	                    how a record grows
 //
 // Without a limit, a text or a list is bounded by the bytes at hand, and a number by its type. Ids,
 // terms and indexes end at wire.MaxNumber, and max:"number" asks that of any other field. A
 // negative number is written as its 64 bits, and read only with max:"any". A wire.Membership must
 // be well formed, and a []wire.NodeID without a limit must be a set as wire.ReadNodes wants it. An
 // array with more elements than the struct has fields is refused, unless Codec.SkipUnknown is set:
-// a writer sends a new field only to those that know it.
+// a writer sends a new field only to readers that know it.
 package record
 
 import (

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// tagKey is the key of the struct tag that the library reads too.
+// tagKey is the key of the struct tag that both this package and the msgpack library read.
 const tagKey = "record"
 
 // kind says how a value is encoded.
@@ -27,14 +27,15 @@ const (
 	kindMembership
 )
 
-// shape describes the encoding of a Go type in one place of a record. Shapes are finite trees,
-// since a record does not contain its own type. That bounds the depth of what is read.
+// shape describes how one value in a record is encoded. It is derived from the value's Go type and
+// struct tags, and guides the checks of read.go and the rewriting of write.go. Shapes are finite
+// trees, since a record does not contain its own type. That bounds the depth of what is read.
 type shape struct {
 	kind kind
 	name string // of the type, for errors
 	// limit is the largest number or length, or the exact length of a fixed kind.
 	limit uint64
-	cut   bool
+	cut   bool // whether a writer truncates a text or a list to limit
 
 	element  *shape   // of a list
 	fields   []*shape // of a struct
@@ -66,12 +67,14 @@ func (c *Codec) describe(t reflect.Type, tag reflect.StructTag) *shape {
 	s := c.describeType(t)
 	s.name = t.String()
 	if name := tag.Get("max") + tag.Get("cut"); name != "" {
-		s.limit, s.cut = c.limit(name), tag.Get("cut") != ""
+		s.limit = c.limit(name)
+		s.cut = tag.Get("cut") != ""
 	} else if t == reflect.TypeFor[[]wire.NodeID]() {
 		s.kind = kindNodeSet
 	}
 	if name := tag.Get("binary"); name != "" {
-		s.element.kind, s.element.limit = kindBinaryText, c.limit(name)
+		s.element.kind = kindBinaryText
+		s.element.limit = c.limit(name)
 	}
 	return s
 }
@@ -125,7 +128,7 @@ func (c *Codec) addFields(s *shape, t reflect.Type) *shape {
 			s.fields = append(s.fields, c.describe(f.Type, f.Tag))
 		case option == "" && s.required == len(s.fields):
 			s.fields = append(s.fields, c.describe(f.Type, f.Tag))
-			s.required = s.required + 1
+			s.required++
 		default:
 			panic("record: " + t.String() + "." + f.Name + " follows an optional field, or has an unknown option")
 		}

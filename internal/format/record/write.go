@@ -10,12 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// encoded holds what the library has written for one record. Its methods consume that and append it
-// as all versions read it. The library writes nil for a nil list, signed numbers, every optional
-// field, and texts and lists of any length, which readers refuse.
+// encoded holds the msgpack library's output for one record. Its methods consume that output, and
+// append it in the form that all versions of flotilla read. That is needed because the library
+// writes things that readers refuse: nil for a nil list, signed numbers, optional fields that are
+// zero, and texts and lists of any length.
 type encoded struct {
 	bytes   bytes.Buffer
-	decoder msgpack.Decoder // reads bytes, and never ahead
+	decoder msgpack.Decoder // reads from bytes, without buffering
 }
 
 var encodings = sync.Pool{New: func() any { return new(encoded) }}
@@ -78,14 +79,21 @@ func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, ze
 		dst = wire.AppendUint(dst, v)
 	}
 
-	kept, end, zero := 0, len(dst), true
+	// Write all fields, and note where the last one ends that must be kept.
+	kept := 0
+	end := len(dst)
+	zero = true
 	for i, f := range s.fields {
 		var fieldZero bool
 		dst, fieldZero = e.write(dst, f)
 		if i < s.required || !fieldZero {
-			kept, end, zero = i+1, len(dst), zero && fieldZero
+			kept = i + 1
+			end = len(dst)
+			zero = zero && fieldZero
 		}
 	}
+
+	// Cut off the other fields, and correct the length in the array's header.
 	if kept < len(s.fields) {
 		var header [5]byte
 		dst = slices.Replace(dst[:end], start, body, wire.AppendArray(header[:0], len(head)+kept)...)

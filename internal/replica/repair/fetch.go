@@ -115,7 +115,8 @@ func adviceAfterFailedFetch(disk error, peerHasState bool) string {
 // fetchStateFrom asks one peer for its state, and waits until the snapshot has arrived.
 func (r *Repairer) fetchStateFrom(ctx context.Context, transfer *stateTransfer) error {
 	defer r.stateTransfers.add(transfer)()
-	if _, err := stateService.Call(ctx, r.cfg.Peers, transfer.peer, stateRequest{transfer.group, transfer.minIndex}); err != nil {
+	request := stateRequest{transfer.group, transfer.minIndex}
+	if _, err := stateService.Call(ctx, r.cfg.Peers, transfer.peer, request); err != nil {
 		return err
 	}
 	// The courier reports the end of a transfer to the sender first, so the reply can come just
@@ -153,7 +154,8 @@ func (r *Repairer) ledElsewhere(ctx context.Context, id wire.GroupID) bool {
 // node is fetching for a replica without a state, and leaves all others to the engine. It
 // implements courier.Config.Offer.
 func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
-	if transfer, _ := r.stateTransfers.of(m.Group); transfer != nil && transfer.peer == m.From && m.Index >= transfer.minIndex {
+	transfer, _ := r.stateTransfers.of(m.Group)
+	if transfer != nil && transfer.peer == m.From && m.Index >= transfer.minIndex {
 		if s, _ := r.cfg.Replicas.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
 			r.stateTransfers.expect(m.Group)
 			return nil

@@ -22,14 +22,14 @@ func (c *Client) AddNode(ctx context.Context, id wire.NodeID, addr string) error
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
 }
 
-// RemoveNode takes a node out of the cluster for good, once its replicas have moved away. Refused
-// as unsafe when a group would lose its majority.
+// RemoveNode takes a node out of the cluster permanently, once its replicas have moved away. It is
+// refused as unsafe if a group would lose its majority.
 func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
 }
 
-// ForceRemoveNode takes a node out of the cluster at once. A group that loses its majority this way
-// does not regain it.
+// ForceRemoveNode takes a node out of the cluster immediately. A group that loses its majority this
+// way does not regain it.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 }
@@ -62,12 +62,8 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 
 	for _, addr := range c.routes.Load().allAddrs {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
-		r, uncertain, refused := c.try(
-			attempt,
-			c.peer(addr),
-			wire.MetadataGroup,
-			&protocol.Request{Kind: protocol.KindAdmin, Admin: request},
-		)
+		q := &protocol.Request{Kind: protocol.KindAdmin, Admin: request}
+		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, q)
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {
 			return r.Text, nil
@@ -90,7 +86,7 @@ func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.Nod
 	return r.Group, err
 }
 
-// DeleteGroup deletes a group for good. It fails while keys are routed to the group.
+// DeleteGroup deletes a group permanently. It fails while keys are routed to the group.
 func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
 }
@@ -123,7 +119,8 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 
 // change sends q by the rules of Administer, and expects a reply of the kind want.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
-	operation, p := requestop.Of(q), newBackoff()
+	operation := requestop.Of(q)
+	delay := newBackoff()
 	op := operation.Action
 	reads := q.Kind == protocol.KindCommand && operation.Retry == ops.Read
 	var uncertain error // the error of the first try that may have been carried out
@@ -150,21 +147,23 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			uncertain = err
 		}
 
-		end := c.awaitRetry(ctx, wire.MetadataGroup, &p, err)
+		// Wait before the next try. Do not begin one that the deadline would cut off, because
+		// that would turn a clear refusal into an unknown outcome.
+		giveUp := c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
 		deadline, ok := ctx.Deadline()
-		if ok && end == nil && uncertain == nil && time.Until(deadline) < minTryTime {
+		if ok && giveUp == nil && uncertain == nil && time.Until(deadline) < minTryTime {
 			<-ctx.Done()
-			end = wrapEnd(ctx, context.Cause(ctx), err)
+			giveUp = wrapEnd(ctx, context.Cause(ctx), err)
 		}
 
 		switch {
-		case end == nil:
+		case giveUp == nil:
 		case uncertain == nil:
-			return protocol.Reply{}, noEffectError(op, nil, end)
-		case errors.Is(end, uncertain):
-			return protocol.Reply{}, uncertainChange(op, end)
+			return protocol.Reply{}, noEffectError(op, nil, giveUp)
+		case errors.Is(giveUp, uncertain):
+			return protocol.Reply{}, uncertainChange(op, giveUp)
 		default:
-			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", uncertain, end))
+			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", uncertain, giveUp))
 		}
 	}
 }

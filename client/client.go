@@ -40,7 +40,7 @@ type Client struct {
 
 	routes atomic.Pointer[routes]
 	cursor atomic.Uint64 // where anyPeer begins to look, so that equally good peers share the load
-	stale  chan struct{}
+	stale  chan struct{} // asks refreshRoutesLoop for fresh routes
 	// changedAt is the node that confirmed the last change to the cluster. The next Status asks it,
 	// because others may not have applied that yet.
 	changedAt atomic.Pointer[peer]
@@ -75,9 +75,9 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Direct returns a client for administrative requests that only its endpoints are to answer. Unlike
-// Dial it learns no routes, and so needs no node that serves. It connects with its first request,
-// and cannot read or write keys.
+// Direct returns a client for administrative requests that must be answered by the given endpoints
+// and no other node. Unlike Dial it learns no routes, and so needs no node that serves. It connects
+// with its first request, and cannot read or write keys.
 func Direct(cfg Config) (*Client, error) { return newClient(cfg) }
 
 // newClient makes a client that knows only its endpoints.
@@ -122,18 +122,18 @@ func newClient(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// withRefusal adds an endpoint's refusal to the timeout w, because that explains more than the
-// silence of the other endpoints. If w holds a node's answer, it is returned unchanged.
-func (c *Client) withRefusal(w error) error {
-	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || isOverloaded(w) || wire.CodeOf(w) != 0 {
-		return w
+// withRefusal adds an endpoint's refusal to a timeout error, because the refusal explains more than
+// the silence of the other endpoints. If err holds a node's answer, it is returned unchanged.
+func (c *Client) withRefusal(err error) error {
+	if !errors.Is(err, context.DeadlineExceeded) || isAuth(err) || isOverloaded(err) || wire.CodeOf(err) != 0 {
+		return err
 	}
 	for _, addr := range c.endpoints {
 		if why := c.failureAt(addr); isAuth(why) || isOverloaded(why) {
-			return fmt.Errorf("%w; %s refused: %w", w, addr, why)
+			return fmt.Errorf("%w; %s refused: %w", err, addr, why)
 		}
 	}
-	return w
+	return err
 }
 
 // refusedByAll reports whether the last attempt at every endpoint failed because of certificates.
@@ -170,7 +170,7 @@ func (c *Client) Close() error {
 				cn.fail(ErrClosed)
 			}
 		}
-		// a pending dial is cancelled by c.ctx, and cannot start a connection once closed is set
+		// c.ctx cancels a pending dial, and no dial can start a connection once closed is set.
 		c.tasks.Wait()
 		c.names.Close()
 		c.err = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))

@@ -41,8 +41,8 @@ func (c *Client) checkCluster(addr, cluster string) error {
 		ErrOtherCluster, addr, cluster, c.clusterID())
 }
 
-// checkSameCluster fails an operation of several requests that began in a cluster which the client
-// has left.
+// checkSameCluster returns an error if the client has moved to another cluster since an operation
+// of several requests began. began is the cluster's id at that time.
 func (c *Client) checkSameCluster(began string) error {
 	if now := c.clusterID(); began != "" && now != began {
 		return fmt.Errorf("%w: %s was replaced by %s meanwhile", ErrOtherCluster, began, now)
@@ -50,7 +50,8 @@ func (c *Client) checkSameCluster(began string) error {
 	return nil
 }
 
-// withConflict adds to err, unless it is nil, that a known address belongs to another cluster.
+// withConflict adds to a non-nil err that one of the known addresses belongs to another cluster, if
+// one does.
 func (c *Client) withConflict(err error) error {
 	if err == nil || errors.Is(err, ErrOtherCluster) {
 		return err
@@ -85,9 +86,10 @@ type probeResult struct {
 	routes  *protocol.Routes
 }
 
-// successor asks all known addresses. If exactly one cluster answers, and that is a later restore
-// than the client's, it returns it. So a client never goes back to nodes that have outlived a
-// restore.
+// successor looks for a restored cluster that has replaced the client's own. Unless the client is
+// still connected to a node, it asks all known addresses. If exactly one cluster answers, and that
+// is a later restore than the client's, successor returns it. So a client never goes back to old
+// nodes that have outlived a restore.
 func (c *Client) successor() (next probeResult) {
 	known := c.routes.Load()
 	if slices.ContainsFunc(known.allAddrs, func(addr string) bool { return c.peer(addr).connected() != nil }) {
@@ -122,7 +124,7 @@ func (c *Client) probe(addr string) probeResult {
 		return probeResult{}
 	}
 	defer l.close()
-	// a node that gives no routes still shows that its cluster runs
+	// Ignore an error: a node that gives no routes still shows that its cluster runs.
 	r, _ := l.roundTrip(ctx, protocol.KindRoutes)
 	return probeResult{l.cluster, r.Routes}
 }

@@ -28,11 +28,8 @@ func (c *Client) Command(ctx context.Context, name string, request []byte) ([]by
 		return m.reply.Value, err
 	}
 
-	r, err := c.change(
-		ctx,
-		&protocol.Request{Kind: protocol.KindCommand, Command: name, Value: request},
-		protocol.ReplyCommand,
-	)
+	q := &protocol.Request{Kind: protocol.KindCommand, Command: name, Value: request}
+	r, err := c.change(ctx, q, protocol.ReplyCommand)
 	if err != nil {
 		return nil, plainUsage(err)
 	}
@@ -44,10 +41,10 @@ func lacksCommand(r *protocol.Reply) bool {
 	return r.Kind == protocol.ReplyCommand && r.Outcome == protocol.OutcomeInvalid
 }
 
-// tryNewerNodes continues a try of the command q after the node old has turned out to lack it. It
-// returns the first node that does not lack it, with the results of Client.try there. All nodes are
-// dialled at once, so that a dead one delays no other. They are asked one at a time, so that at
-// most one carries the command out.
+// tryNewerNodes sends the command q to the other nodes, after the node old has turned out to be too
+// old for it. It returns the first node that knows the command, with the results of Client.try
+// there. All nodes are dialled in parallel, so that a dead one delays no other. They are asked one
+// at a time, so that at most one carries the command out.
 func (c *Client) tryNewerNodes(
 	ctx context.Context,
 	old *peer,
@@ -58,7 +55,8 @@ func (c *Client) tryNewerNodes(
 	dialling, stop := context.WithCancel(ctx)
 	defer stop()
 
-	allAddrs, pending := c.routes.Load().allAddrs, 0
+	allAddrs := c.routes.Load().allAddrs
+	pending := 0
 	dialled := make(chan *peer, len(allAddrs))
 	for _, addr := range allAddrs {
 		if p := c.peer(addr); p != nil && p != old {

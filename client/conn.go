@@ -38,8 +38,8 @@ func (c *call) release() {
 	callPool.Put(c)
 }
 
-// conn is one connection to one node. Its reader goroutine owns what is read, its Writer what is
-// written.
+// conn is one connection to one node, which many calls share. A reader goroutine hands each reply
+// to its call, and a protocol.Writer sends the requests.
 type conn struct {
 	*link
 	addr string
@@ -53,8 +53,8 @@ type conn struct {
 		calls map[uint64]*call
 		last  uint64
 		err   error
-		// replies counts the replies received. The watch goroutine last saw it at the value seen,
-		// at the time quietSince.
+		// replies counts the replies received. seen is its value at quietSince, when the watch
+		// goroutine last found the connection making progress.
 		replies, seen uint64
 		quietSince    time.Time
 	}
@@ -130,23 +130,23 @@ func (c *conn) read() {
 // deliver hands a reply to its call, unless the caller has given up.
 func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 	c.mu.Lock()
-	w := c.mu.calls[reply.ID]
+	pending := c.mu.calls[reply.ID]
 	delete(c.mu.calls, reply.ID)
 	c.mu.replies++
 	c.mu.Unlock()
-	if w == nil {
+	if pending == nil {
 		return
 	}
 
-	// copy what aliases the frame: the next frame overwrites it
+	// Copy the bytes that alias the frame, because the next frame overwrites them.
 	if reply.Kind == protocol.ReplyPage {
-		w.err = protocol.DecodeReply(bytes.Clone(body), &w.reply)
+		pending.err = protocol.DecodeReply(bytes.Clone(body), &pending.reply)
 	} else {
-		w.reply = *reply
-		w.reply.Items = nil
-		w.reply.Value = bytes.Clone(reply.Value)
+		pending.reply = *reply
+		pending.reply.Items = nil
+		pending.reply.Value = bytes.Clone(reply.Value)
 	}
-	w.done <- struct{}{} // from here on the caller owns w
+	pending.done <- struct{}{} // from here on the caller owns w
 }
 
 // fail ends the connection and fails all pending calls with errLost.
@@ -157,7 +157,7 @@ func (c *conn) fail(err error) {
 		return
 	}
 
-	// the connection knows the reason better than the stream
+	// Prefer the QUIC connection's error, which says more than the stream's.
 	err = cmp.Or(context.Cause(c.qc.Context()), err)
 	c.mu.err = err
 	calls := c.mu.calls
@@ -166,18 +166,18 @@ func (c *conn) fail(err error) {
 	c.failed.Store(true)
 	c.out.Close()
 	c.close()
-	for _, w := range calls {
-		w.err = fmt.Errorf("%w: %w", errLost, err)
-		w.done <- struct{}{}
+	for _, pending := range calls {
+		pending.err = fmt.Errorf("%w: %w", errLost, err)
+		pending.done <- struct{}{}
 	}
 }
 
 // call sends q and waits for the reply. g is the call's group. sent says whether q may have left
 // the client.
 func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_ protocol.Reply, sent bool, _ error) {
-	w := callPool.Get().(*call)
-	defer w.release()
-	w.group, w.since = g, time.Now()
+	pending := callPool.Get().(*call)
+	defer pending.release()
+	pending.group, pending.since = g, time.Now()
 	c.mu.Lock()
 	if err := c.mu.err; err != nil {
 		c.mu.Unlock()
@@ -186,32 +186,32 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 
 	c.mu.last++
 	q.ID = c.mu.last
-	c.mu.calls[q.ID] = w
+	c.mu.calls[q.ID] = pending
 	c.mu.Unlock()
 	if err := c.out.Request(q); err != nil {
-		c.abandon(q.ID, w)
+		c.abandon(q.ID, pending)
 		return protocol.Reply{}, false, err
 	}
 
 	select {
-	case <-w.done:
+	case <-pending.done:
 	case <-ctx.Done():
-		if answered := c.abandon(q.ID, w); !answered {
+		if answered := c.abandon(q.ID, pending); !answered {
 			return protocol.Reply{}, true, context.Cause(ctx)
 		}
 	}
-	return w.reply, true, w.err
+	return pending.reply, true, pending.err
 }
 
 // abandon removes w from the table and reports whether it was answered first. Afterwards no other
 // goroutine touches w.
-func (c *conn) abandon(id uint64, w *call) (answered bool) {
+func (c *conn) abandon(id uint64, pending *call) (answered bool) {
 	c.mu.Lock()
 	_, waiting := c.mu.calls[id]
 	delete(c.mu.calls, id)
 	c.mu.Unlock()
 	if !waiting {
-		<-w.done // the goroutine that removed w is about to send
+		<-pending.done // the goroutine that removed w is about to send
 	}
 	return !waiting
 }

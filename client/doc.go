@@ -15,7 +15,8 @@
 // concurrent requests to a node are sent together. Close waits for all goroutines of the client.
 // Example:
 //
-//	c, err := client.Dial(ctx, client.Config{Endpoints: []string{"127.0.0.1:7400"}, TLS: tlsConfig})
+//	cfg := client.Config{Endpoints: []string{"127.0.0.1:7400"}, TLS: tlsConfig}
+//	c, err := client.Dial(ctx, cfg)
 //	defer c.Close()
 //	result, err := c.Put(ctx, []byte("key"), []byte("value"))
 //
@@ -25,7 +26,8 @@
 //
 //	client.go, config.go  Client, Dial and Close; limits.go has the timeouts and bounds
 //	peer.go, conn.go      dialling one address; the calls on one connection
-//	routes.go, view.go    the map of shards and leaders; a node's routes or status, and survey.go for the reports of all
+//	routes.go             the map of shards and leaders
+//	view.go, survey.go    one node's routes or status; the reports of all nodes
 //	retry.go, watch.go    retrying a request; moving calls away from a leader that does not answer
 //	cluster.go            keeping to one cluster, and following its restore
 //	errors.go             Error and its sentinels
@@ -41,5 +43,6 @@
 //	keyspace.go, keyspaceshow.go       creating, listing, showing and deleting keyspaces
 //	access.go, revoke.go               a keyspace's trusted CAs; revocation and suspension
 //	keyspacefile.go, restore.go        importing, exporting, restoring and copying a keyspace
-//	export.go, save.go, fetch.go       the snapshot of one group; an archive of all groups, with prefetching
+//	export.go                          the snapshot of one group
+//	save.go, fetch.go                  an archive of all groups, with prefetching
 package client

@@ -58,8 +58,8 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %q: %s", e.Op, e.Key, e.Message)
 }
 
-// Unwrap returns the cause. It hides the results of other calls and, if the outcome is unknown,
-// those of single tries.
+// Unwrap returns the cause. It hides sentinels in the cause that would mislead errors.Is: those of
+// another call, and, if the outcome is unknown, those of single tries.
 func (e *Error) Unwrap() error {
 	if e.Ambiguous() || ofOtherCall(e.Err) {
 		return wire.WithoutVerdicts(e.Err)
@@ -67,8 +67,8 @@ func (e *Error) Unwrap() error {
 	return e.Err
 }
 
-// ofOtherCall reports whether cause holds the failure of another call, with which the context was
-// cancelled.
+// ofOtherCall reports whether cause holds the *Error of another call. That happens when a context
+// is cancelled with such an error, as errgroup does.
 func ofOtherCall(cause error) bool { return errors.As(cause, new(*Error)) }
 
 // Is matches the sentinels of this package.
@@ -142,7 +142,9 @@ func noEffectError(op string, key []byte, err error) *Error {
 			"if several nodes were each restored alone, keep one, and let the others join it with empty data directories"
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
-		if w.Ambiguous() { // harmless: this was a read, or opened a session that will not be used
+		// The unknown outcome is harmless: this was a read, or opened a session that will not
+		// be used.
+		if w.Ambiguous() {
 			e.Class = protocol.ClassUnavailable
 		}
 		if w.Code != wire.CodeForbidden {

@@ -57,9 +57,10 @@ func (c *Client) export(
 	}
 	defer end()
 
-	p := newBackoff()
-	for begun := 0; ; {
-		gotData, at := false, c.exporter(g, likely, err)
+	delay := newBackoff()
+	for interrupted := 0; ; {
+		at := c.exporter(g, likely, err)
+		gotData := false
 		var final bool
 		final, err = c.exportOnce(ctx, links, at, g, func() {
 			gotData = true
@@ -72,22 +73,23 @@ func (c *Client) export(
 			at.avoid()
 		}
 		if gotData {
-			begun++
-			p = newBackoff()
+			interrupted++
+			delay = newBackoff()
 		}
 
-		if begun >= exportTries {
+		if interrupted >= exportTries {
 			return noEffectError(op, nil, fmt.Errorf("%d snapshot transfers were interrupted, the last one: %w",
-				begun, err))
+				interrupted, err))
 		}
-		if err := c.awaitRetry(ctx, g, &p, err); err != nil {
+		if err := c.awaitRetry(ctx, g, &delay, err); err != nil {
 			return noEffectError(op, nil, err)
 		}
 	}
 }
 
-// exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the
-// leader exports, so a hint is followed even if no connection to that node is open.
+// exporter chooses the node to ask for g's snapshot. last is the error of the previous try, or nil.
+// Only the leader exports, so a hint at the leader is followed even if no connection to that node
+// is open.
 func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
 	refused, ok := errors.AsType[*wire.Error](last)
 	if ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
@@ -120,8 +122,8 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 }
 
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no
-// other request. It calls onData for each chunk. final says that err is consume's own, which ends
-// the export.
+// other request. It calls onData for each chunk. final says that err comes from consume and not
+// from a broken stream, so the export must not be retried.
 func (c *Client) exportOnce(
 	ctx context.Context,
 	links exportLinks,
@@ -139,12 +141,10 @@ func (c *Client) exportOnce(
 		}
 	}
 
-	chunks, detach := &chunkReader{
-		ctx:    ctx,
-		link:   l,
-		onData: onData,
-	}, context.AfterFunc(ctx, l.close)
+	chunks := &chunkReader{ctx: ctx, link: l, onData: onData}
+	detach := context.AfterFunc(ctx, l.close)
 	defer func() {
+		// Keep the connection for the next export only if the node has finished its reply.
 		if detach() && chunks.last {
 			links[p] = l
 		} else {
@@ -161,7 +161,7 @@ func (c *Client) exportOnce(
 	} else if chunks.err == nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
 		return true, err
 	}
-	// if the stream failed, consume's error is only a consequence
+	// If the stream failed, the error of consume is only a consequence.
 	return false, cmp.Or(chunks.err, err)
 }
 
@@ -173,7 +173,8 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	c.hintFromEndpoints()
 	l, err := c.connect(ctx, p.addr)
 	if err != nil {
-		for _, addr := range c.endpoints { // for the hints of the next try
+		// Connect to the endpoints, so that hintFromEndpoints can help the next try.
+		for _, addr := range c.endpoints {
 			c.ensureDialing(c.peer(addr))
 		}
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, err)
@@ -204,31 +205,32 @@ type chunkReader struct {
 }
 
 // Read implements io.Reader.
-func (p *chunkReader) Read(b []byte) (int, error) {
-	for len(p.rest) == 0 && p.err == nil && !p.last {
-		p.err = p.next()
+func (r *chunkReader) Read(b []byte) (int, error) {
+	for len(r.rest) == 0 && r.err == nil && !r.last {
+		r.err = r.next()
 	}
-	if len(p.rest) == 0 {
-		return 0, cmp.Or(p.err, io.EOF)
+	if len(r.rest) == 0 {
+		return 0, cmp.Or(r.err, io.EOF)
 	}
-	n := copy(b, p.rest)
-	p.rest = p.rest[n:]
+	n := copy(b, r.rest)
+	r.rest = r.rest[n:]
 	return n, nil
 }
 
 // next waits for the next chunk.
-func (p *chunkReader) next() error {
-	reply, err := p.link.receive(p.ctx)
+func (r *chunkReader) next() error {
+	reply, err := r.link.receive(r.ctx)
 	switch {
 	case err != nil:
 		return err
 	case reply.Kind == protocol.ReplyError:
-		p.last = true
+		r.last = true
 		return reply.Err
 	case reply.Kind != protocol.ReplyExport:
 		return errUnexpected
 	}
-	p.onData()
-	p.rest, p.last = reply.Value, !reply.More
+	r.onData()
+	r.rest = reply.Value
+	r.last = !reply.More
 	return nil
 }

@@ -27,9 +27,9 @@ const (
 	prefetchLeaders = 8
 )
 
-// fetcher exports the groups of a Save in order of id. Small snapshots take their time in round
-// trips and syncs, so it prefetches them from several leaders at once. Others are streamed when the
-// archive reaches them.
+// fetcher exports the groups of a Save in order of id. The time for a small snapshot goes into
+// round trips and syncs, so the fetcher prefetches small ones from several leaders in parallel.
+// Large ones are streamed when the archive reaches them.
 type fetcher struct {
 	c          *Client
 	workers    [prefetchWorkers]exportLinks
@@ -52,7 +52,8 @@ func (f *fetcher) close() {
 	}
 }
 
-// export is Client.Export. v is the catalog that is being saved, nil for group 0.
+// export is Client.Export, but uses a prefetched snapshot if there is one. v is the catalog that is
+// being saved, or nil while group 0 itself is exported.
 func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, consume func(io.Reader) error) error {
 	if v == nil {
 		return f.c.export(ctx, f.workers[0], id, wire.NoNode, consume)
@@ -69,9 +70,10 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 	return f.c.export(ctx, f.workers[0], id, v.Groups[at].Leader, consume)
 }
 
-// prefetch fetches the small snapshots of groups. A worker stops at its first large one, which has
-// to be made a second time. It also stops at an error, which the other workers may have caused by
-// keeping a node busy. The group is then streamed later.
+// prefetch fetches the small snapshots of groups. A worker stops at its first large snapshot,
+// because the node will have to make that one a second time. It also stops at an error, which the
+// other workers may have caused by keeping a node busy. The groups that are left over are
+// streamed later.
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
 	started := make([]atomic.Bool, len(groups))
@@ -81,10 +83,9 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
 				g := &groups[i]
-				if !g.Deleted &&
-					g.ID != f.skipped &&
-					int(g.Leader%prefetchLeaders) == worker%prefetchLeaders &&
-					!started[i].Swap(true) {
+				wanted := !g.Deleted && g.ID != f.skipped
+				ownLeader := int(g.Leader%prefetchLeaders) == worker%prefetchLeaders
+				if wanted && ownLeader && !started[i].Swap(true) {
 					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error {
 						return f.cache(g.ID, r)
 					})
@@ -95,6 +96,7 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	running.Wait()
 }
 
+// cache verifies a snapshot and keeps it in memory. It fails if the snapshot is too large.
 func (f *fetcher) cache(id wire.GroupID, r io.Reader) error {
 	b, err := io.ReadAll(io.LimitReader(r, prefetchBytes+1))
 	if err != nil {

@@ -34,8 +34,8 @@ func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, erro
 	return r.Status.Keyspaces, nil
 }
 
-// DeleteKeyspace deletes a keyspace and its data for good. If there is none of that name, the error
-// is ErrNotFound.
+// DeleteKeyspace deletes a keyspace and its data permanently. If there is none of that name, the
+// error is ErrNotFound.
 func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})
 	return err

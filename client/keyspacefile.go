@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -31,20 +30,20 @@ type Imported struct {
 // ErrPrecondition, a damaged or foreign file ErrBadFile, and data beyond the quota ErrUsage. An
 // error of r is returned unchanged.
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
-	m := &longOp{
+	op := &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota},
 		from:       r,
 		to:         io.Discard,
 	}
-	return c.makeKeyspace(ctx, m)
+	return c.makeKeyspace(ctx, op)
 }
 
-func (c *Client) makeKeyspace(ctx context.Context, m *longOp) (Imported, error) {
-	if err := c.runLongOp(ctx, m); err != nil {
+func (c *Client) makeKeyspace(ctx context.Context, op *longOp) (Imported, error) {
+	if err := c.runLongOp(ctx, op); err != nil {
 		return Imported{}, err
 	}
-	notes := strings.FieldsFunc(m.reply.Text, func(r rune) bool { return r == '\n' })
-	return Imported{m.reply.Group, int64(m.reply.Revision), notes}, nil
+	notes := strings.FieldsFunc(op.reply.Text, func(r rune) bool { return r == '\n' })
+	return Imported{op.reply.Group, int64(op.reply.Revision), notes}, nil
 }
 
 // ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
@@ -54,78 +53,85 @@ func (c *Client) makeKeyspace(ctx context.Context, m *longOp) (Imported, error) 
 // After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned
 // unchanged.
 func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
-	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
-	err = c.runLongOp(ctx, m)
-	return int64(m.reply.Revision), err
+	op := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
+	err = c.runLongOp(ctx, op)
+	return int64(op.reply.Revision), err
 }
 
-// longOp is an import or an export of a keyspace, or another operation that may take long.
+// longOp is an import or an export of a keyspace, or another operation that may take long. It runs
+// on a connection of its own. The client sends one request. For an import, the node then asks for
+// the file, and the client uploads from. For an export, the node sends chunks, which the client
+// writes to to. A last reply has the outcome.
 type longOp struct {
 	keyspaceOp protocol.Keyspace
-	// command names an ops.Untimed command, which is sent in place of ask.
+	// command names an ops.Untimed command, which is sent in place of keyspaceOp.
 	command  string
-	value    []byte // of the request
+	value    []byte // the request's Value
 	from     io.Reader
 	to       io.Writer
-	reply    protocol.Reply // the latest
-	begun    bool           // from or to was used, so there is no other try
-	sent     bool           // the node may have all of from
+	reply    protocol.Reply // the latest reply
+	begun    bool           // from or to was used, so the operation cannot be retried
+	sent     bool           // the node may have all that it needs to make the change
 	localErr error          // an error of from or to
 }
 
-func (m *longOp) request() *protocol.Request {
-	if m.command != "" {
+func (op *longOp) request() *protocol.Request {
+	if op.command != "" {
 		return &protocol.Request{
 			Kind:    protocol.KindCommand,
 			ID:      1,
-			Command: m.command,
-			Value:   m.value,
+			Command: op.command,
+			Value:   op.value,
 		}
 	}
 	return &protocol.Request{
 		Kind:     protocol.KindKeyspace,
 		ID:       1,
-		Keyspace: m.keyspaceOp,
-		Value:    m.value,
+		Keyspace: op.keyspaceOp,
+		Value:    op.value,
 	}
 }
 
-func (m *longOp) operation() *ops.Op { return requestop.Of(m.request()) }
+func (op *longOp) operation() *ops.Op { return requestop.Of(op.request()) }
 
 // isFinal reports whether a command was refused for a reason other than the state of the node that
 // was asked. Such a command has waited and retried at the node already, so another try would only
 // delay the message.
-func (m *longOp) isFinal(refusal *wire.Error) bool {
-	return m.command != "" && refusal != nil &&
-		!slices.Contains(
-			[]wire.Code{wire.CodeNoLeader, wire.CodeStopped, wire.CodeStaleEpoch, wire.CodeOverloaded},
-			refusal.Code,
-		)
+func (op *longOp) isFinal(refusal *wire.Error) bool {
+	if op.command == "" || refusal == nil {
+		return false
+	}
+	switch refusal.Code {
+	case wire.CodeNoLeader, wire.CodeStopped, wire.CodeStaleEpoch, wire.CodeOverloaded:
+		return false
+	}
+	return true
 }
 
-// runLongOp tries nodes until one begins m.
-func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
-	op := m.operation().Action
+// runLongOp carries out op. It tries one node after another until one begins the operation.
+func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
+	action := op.operation().Action
 	ctx, onData, end, err := c.beginTransfer(ctx)
 	if err != nil {
-		return noEffectError(op, nil, err)
+		return noEffectError(action, nil, err)
 	}
 	defer end()
 
 	diskFaults := map[*peer]int{}
-	for p, began := newBackoff(), time.Now(); ; {
+	for delay, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
-		m.sent = false
-		err := c.tryLongOp(ctx, at, m, onData)
-		// not taken from err: the cause of ctx may be the refusal of another call
-		refusal := m.reply.Err
+		op.sent = false
+		err := c.tryLongOp(ctx, at, op, onData)
+		// Take the refusal from the reply and not from err, because the cause of ctx may be the
+		// refusal of another call.
+		refusal := op.reply.Err
 		switch {
-		case m.localErr != nil:
-			return m.localErr
+		case op.localErr != nil:
+			return op.localErr
 		case err == nil:
-			return keyspaceOutcome(op, m.keyspaceOp.Name, &m.reply)
-		case m.sent && (refusal == nil || refusal.Ambiguous()):
-			return aboutKeyspace(m.keyspaceOp.Name, uncertainChange(op, err))
+			return keyspaceOutcome(action, op.keyspaceOp.Name, &op.reply)
+		case op.sent && (refusal == nil || refusal.Ambiguous()):
+			return aboutKeyspace(op.keyspaceOp.Name, uncertainChange(action, err))
 		case at != nil:
 			at.avoid()
 		}
@@ -133,17 +139,18 @@ func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
 		if refusal != nil && refusal.Code == wire.CodeStorage {
 			diskFaults[at]++
 		}
-		if !m.begun && !m.isFinal(refusal) && diskFaults[at] < maxDiskFaults && time.Since(began) < exportTimeout {
-			err = c.awaitRetry(ctx, wire.MetadataGroup, &p, err)
+		mayRetry := !op.begun && !op.isFinal(refusal) && diskFaults[at] < maxDiskFaults
+		if mayRetry && time.Since(began) < exportTimeout {
+			err = c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
 		}
 		if err != nil {
-			return aboutKeyspace(m.keyspaceOp.Name, noEffectError(op, nil, err))
+			return aboutKeyspace(op.keyspaceOp.Name, noEffectError(action, nil, err))
 		}
 	}
 }
 
 // tryLongOp makes one attempt at p, on a connection of its own. It calls onData for each reply.
-func (c *Client) tryLongOp(ctx context.Context, p *peer, m *longOp, onData func()) error {
+func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func()) error {
 	l, err := c.connectExport(ctx, p)
 	if err != nil {
 		return err
@@ -153,57 +160,59 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, m *longOp, onData func(
 	defer sending.Wait()
 	defer l.close()
 	defer context.AfterFunc(ctx, l.close)()
-	if !m.operation().AllowedIn(uint16(l.version)) {
+	if !op.operation().AllowedIn(uint16(l.version)) {
 		return tooOld(p, 0)
 	}
 
-	m.sent = m.operation().Retry == ops.Once // the request alone makes the change
-	if err := l.send(ctx, m.request()); err != nil {
+	op.sent = op.operation().Retry == ops.Once // the request alone makes the change
+	if err := l.send(ctx, op.request()); err != nil {
 		return err
 	}
 
 	for ; ; onData() {
-		m.reply, err = l.receive(ctx)
-		switch r := &m.reply; {
+		op.reply, err = l.receive(ctx)
+		switch r := &op.reply; {
 		case err != nil:
 			return err
 		case r.Kind == protocol.ReplyError:
 			return r.Err
 		case lacksCommand(r):
-			m.sent = false
+			op.sent = false
 			return tooOld(p, 0)
-		case r.Kind == protocol.ReplyKeyspace && !r.More, r.Kind == protocol.ReplyCommand && m.command != "":
+		case r.Kind == protocol.ReplyKeyspace && !r.More, r.Kind == protocol.ReplyCommand && op.command != "":
 			return nil
-		case r.Kind == protocol.ReplyKeyspace && m.from != nil && !m.begun:
-			m.begun = true
-			sending.Go(func() { m.upload(ctx, l) })
+		case r.Kind == protocol.ReplyKeyspace && op.from != nil && !op.begun:
+			// The node is ready for the file.
+			op.begun = true
+			sending.Go(func() { op.upload(ctx, l) })
 		case r.Kind != protocol.ReplyExport:
 			return errUnexpected
 		case len(r.Value) > 0:
-			m.begun = true
-			if _, err := m.to.Write(r.Value); err != nil {
-				m.localErr = err
+			op.begun = true
+			if _, err := op.to.Write(r.Value); err != nil {
+				op.localErr = err
 				return err
 			}
 		}
 	}
 }
 
-// upload sends the file. If the connection fails, its reader reports that.
-func (m *longOp) upload(ctx context.Context, l *link) {
+// upload sends the file in chunks, and then an empty chunk to end it. It ignores a failure of the
+// connection, which tryLongOp meets when it reads the next reply.
+func (op *longOp) upload(ctx context.Context, l *link) {
 	send := func(chunk []byte) error {
 		return l.send(ctx, &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: chunk})
 	}
 	for chunk := make([]byte, protocol.MaxPieceBytes); ; {
-		switch n, err := m.from.Read(chunk); {
+		switch n, err := op.from.Read(chunk); {
 		case n > 0 && send(chunk[:n]) != nil:
 			return
 		case err == io.EOF:
-			m.sent = true
+			op.sent = true
 			_ = send(nil)
 			return
 		case err != nil:
-			m.localErr = err
+			op.localErr = err
 			l.close()
 			return
 		}

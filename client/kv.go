@@ -95,12 +95,14 @@ func checkKey(op string, key []byte) error {
 }
 
 func tooLarge(op string, key []byte, detail string) *Error {
-	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeTooLarge})
-	p.Message = detail
-	return &Error{Op: op, Key: string(key[:min(len(key), 64)]), Problem: p}
+	delay := protocol.ProblemOf(&wire.Error{Code: wire.CodeTooLarge})
+	delay.Message = detail
+	return &Error{Op: op, Key: string(key[:min(len(key), 64)]), Problem: delay}
 }
 
-// write applies q exactly once, or returns an error that says whether it may have been applied.
+// write applies q exactly once, or returns an error that says whether it may have been applied. It
+// takes a ticket, which is a sequence number in the client's session with the key's group, and
+// sends all tries under that ticket.
 func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Result, error) {
 	if err := checkKey(op, q.Key); err != nil {
 		return Result{}, err
@@ -109,7 +111,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 		return Result{}, tooLarge(op, q.Key, fmt.Sprintf("value of %d bytes", len(q.Value)))
 	}
 
-	p := newBackoff()
+	delay := newBackoff()
 	for {
 		q.Group = c.groupOf(q.Key)
 		s := c.session(q.Group)
@@ -117,12 +119,12 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 		if err != nil {
 			return Result{}, noEffectError(op, q.Key, err) // a write not sent had no effect
 		}
-		result, err := c.writeOnce(ctx, op, s, t, &p, &q)
+		result, err := c.writeOnce(ctx, op, s, t, &delay, &q)
 		s.finish(t)
 		if err != errNewTicket {
 			return result, err
 		}
-		p.refusal = nil
+		delay.refusal = nil
 	}
 }
 
@@ -138,12 +140,14 @@ func (c *Client) writeOnce(
 	op string,
 	s *session,
 	t ticket,
-	p *backoff,
+	delay *backoff,
 	q *protocol.Request,
 ) (Result, error) {
 	unknown := false // some try may have been applied
 	for {
-		q.Session, q.Sequence, q.Acked = t.id, t.seq, s.ackedBelow(t)
+		q.Session = t.id
+		q.Sequence = t.seq
+		q.Acked = s.ackedBelow(t)
 		r, uncertain, err := c.try(ctx, c.target(q.Group), q.Group, q)
 		switch {
 		case err != nil:
@@ -169,7 +173,7 @@ func (c *Client) writeOnce(
 			}
 		}
 
-		if err := c.awaitRetry(ctx, q.Group, p, err); err != nil {
+		if err := c.awaitRetry(ctx, q.Group, delay, err); err != nil {
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, err)
 			}

@@ -40,29 +40,29 @@ const (
 	rankIdle                // to be dialled
 	rankDialing             // being dialled
 	rankSilent              // connected, and does not answer
-	rankBackingOff          // asking would fail at once
+	rankBackingOff          // asking would fail immediately
 )
 
 // rank returns the rank of p, and for rankAvoided since when.
-func (p *peer) rank(now time.Time) (s peerRank, since time.Time) {
+func (p *peer) rank(now time.Time) (rank peerRank, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	cn := p.live()
 	switch {
 	case cn != nil && cn.silent.Load():
-		s = rankSilent
+		rank = rankSilent
 	case cn != nil && now.Sub(p.mu.avoided) < avoidDuration:
-		s, since = rankAvoided, p.mu.avoided
+		rank, since = rankAvoided, p.mu.avoided
 	case cn != nil:
-		s = rankConnected
+		rank = rankConnected
 	case p.mu.dialing != nil:
-		s = rankDialing
+		rank = rankDialing
 	case now.Before(p.mu.nextDial):
-		s = rankBackingOff
+		rank = rankBackingOff
 	default:
-		s = rankIdle
+		rank = rankIdle
 	}
-	return s, since
+	return rank, since
 }
 
 // avoid records that p could not help. It may be cut off from its cluster, so other nodes are asked
@@ -293,7 +293,8 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 		err = l.identify(ctx)
 	}
 	if err != nil {
-		// a refused certificate shows only now: TLS 1.3 clients finish first
+		// A refused certificate shows only now, because a TLS 1.3 client finishes its
+		// handshake first.
 		err = cmp.Or(context.Cause(qc.Context()), err)
 		l.close()
 		return nil, err

@@ -13,19 +13,19 @@ import (
 
 // RestoreOptions say how RestoreKeyspace reads its input, and what it does to the name.
 type RestoreOptions struct {
-	// State says that the input is a stream of package mvcc/state, as package server/backup and
-	// archives have it, and no snapshot of etcd.
+	// State says that the input is not a snapshot of etcd but a stream of package mvcc/state, as
+	// found in archives and in package server/backup.
 	State bool
 	// Quota is in bytes. With 0, a state keeps its own, and a snapshot of etcd gets that of the
 	// keyspace which it replaces, or the default.
 	Quota int64
 	// Bump is added to the revision, and the history is then compacted there.
 	Bump int64
-	// Replace lets the result take the place of the keyspace with that name, whether that has a
-	// majority, or exists at all. The revision rises above all that the name has had, so every
-	// watcher is told to list again. The old keyspace is kept for a day, suspended, under a name
-	// that Imported.Notes gives. If its majority cannot be notified, it is kept until it is
-	// deleted: see docs/reference/recovery.md.
+	// Replace lets the result take the place of the keyspace with that name. It works even if that
+	// keyspace has no majority, or does not exist. The revision rises above all that the name has
+	// had, so every watcher is told to list again. The old keyspace is kept for a day, suspended,
+	// under a name that Imported.Notes gives. If its majority cannot be notified, it is kept until
+	// it is deleted: see docs/reference/recovery.md.
 	Replace bool
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter
 	// ones in the same order. The revision then falls even with Replace, so all clients of the
@@ -94,8 +94,9 @@ func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err erro
 }
 
 // ConfigureBackup starts or changes the continuous backup, or ends it if b is zero. It is refused
-// unless every node that is up can write there. With a Series of 0, the backup goes on if its place
-// and keys stay; with any other, every keyspace gets a new base.
+// unless every node that is up can write to the backup's location. If b.Series is 0 and the
+// location and keys are unchanged, the present backup continues. With any other Series, every
+// keyspace gets a new full copy to start from.
 func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
 	value, _ := json.Marshal(b) // it has only texts and numbers
 	return c.runLongOp(ctx, &longOp{

@@ -32,13 +32,13 @@ func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries
 
 // wait sleeps after a try that ended with failed. The delay is jittered, and the next one is twice
 // as long. It returns nil to try again, or the error to give up with once ctx has ended.
-func (p *backoff) wait(ctx context.Context, failed error) error {
-	if p.refusal != nil && endedBy(ctx, failed) {
-		return wrapEnd(ctx, failed, p.refusal)
+func (b *backoff) wait(ctx context.Context, failed error) error {
+	if b.refusal != nil && endedBy(ctx, failed) {
+		return wrapEnd(ctx, failed, b.refusal)
 	}
-	p.refusal = asRefusal(failed)
-	d := p.next
-	p.next = min(2*d, maxBackoff)
+	b.refusal = asRefusal(failed)
+	d := b.next
+	b.next = min(2*d, maxBackoff)
 	return wrapEnd(ctx, syncutil.Sleep(ctx, jitter(d)), failed)
 }
 
@@ -47,8 +47,9 @@ func endedBy(ctx context.Context, err error) bool {
 	return ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
 }
 
-// asRefusal returns err if it is a node's answer of the same class as silence, and nil otherwise.
-// Other answers must not stand in for a later silence, because callers act on the class.
+// asRefusal returns err if it is a node's answer of the class "unavailable", and nil otherwise.
+// Only such an answer may be reported in place of a later timeout, which has the same class,
+// because callers act on the class.
 func asRefusal(err error) error {
 	if protocol.ClassOf(wire.CodeOf(err)) != protocol.ClassUnavailable {
 		return nil
@@ -77,7 +78,7 @@ func (c *Client) try(
 		return r, false, err
 	}
 
-	// the client may have moved since the dial
+	// The client may have moved to a restored cluster since it dialled this node.
 	if err := c.checkCluster(p.addr, cn.cluster); err != nil {
 		cn.fail(err)
 		return r, false, err
@@ -87,7 +88,8 @@ func (c *Client) try(
 	switch op := requestop.Of(q); {
 	case op == nil:
 	case !op.AllowedIn(uint16(cn.version)):
-		// stands for the answer of a newer node that lacks the command
+		// Answer as a newer node would that lacks the command, so that the caller tries
+		// other nodes.
 		if q.Kind == protocol.KindCommand {
 			return protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeInvalid}, false, nil
 		}
@@ -106,7 +108,7 @@ func (c *Client) try(
 	if isTransient(r.Err) {
 		p.avoid()
 	}
-	// an internal error may have come after the effect
+	// An internal error may have occurred after the request took effect.
 	return r, r.Err.Ambiguous() || r.Err.Code == wire.CodeInternal, r.Err
 }
 
@@ -132,12 +134,12 @@ func (c *Client) target(g wire.GroupID) *peer {
 
 // awaitRetry decides whether to retry after err, and waits for the back-off. It returns nil to
 // retry, or the error to give up with.
-func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
+func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, delay *backoff, err error) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
 	if errors.Is(err, errMoved) {
-		p.refusal = nil
+		delay.refusal = nil
 		return nil // the new leader is known, and the call has waited already
 	}
 
@@ -146,9 +148,9 @@ func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, p *backoff, err
 		if !isTransient(w) {
 			return err
 		}
-		if w.Code == wire.CodeNotLeader && c.knowsAddr(w.Leader) && p.quick > 0 {
-			p.quick--
-			p.refusal = nil
+		if w.Code == wire.CodeNotLeader && c.knowsAddr(w.Leader) && delay.quick > 0 {
+			delay.quick--
+			delay.refusal = nil
 			c.learnLeader(g, w.Leader)
 			return nil
 		}
@@ -157,7 +159,7 @@ func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, p *backoff, err
 		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
 		c.requestRefresh()
 	}
-	return c.withConflict(p.wait(ctx, err))
+	return c.withConflict(delay.wait(ctx, err))
 }
 
 // wrapEnd combines ended, the reason why ctx ended, with the last failure. It returns nil if ended
@@ -186,7 +188,7 @@ func (c *Client) readObserved(
 	q *protocol.Request,
 	tried func(error),
 ) (protocol.Reply, error) {
-	p := newBackoff()
+	delay := newBackoff()
 	for tries := 0; ; tries++ {
 		g := q.Group
 		if key != nil {
@@ -205,7 +207,7 @@ func (c *Client) readObserved(
 		if err == nil {
 			return r, nil
 		}
-		if err := c.awaitRetry(ctx, g, &p, err); err != nil {
+		if err := c.awaitRetry(ctx, g, &delay, err); err != nil {
 			return r, err
 		}
 	}

@@ -28,10 +28,10 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 	return c.Revoke(ctx, certauth.RevocationOf(cert))
 }
 
-// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got
-// so far. Give r.Kind and r.Name. The certificate of this client and that of a node which is not
-// removed are refused as unsafe. It needs every node to run a version after 0.2, and older ones
-// cannot take part afterwards.
+// Revoke is RevokeCertificate for a serial number, or for all certificates issued for a keyspace's
+// name so far. Give r.Kind and r.Name. Revoking the certificate of this client, or of a node that
+// is not removed, is refused as unsafe. It needs every node to run a version after 0.2, and older
+// ones cannot take part afterwards.
 func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return c.changeRevocation(ctx, protocol.OpRevoke, r)
 }
@@ -62,14 +62,15 @@ func badRevocation(op protocol.AdminOp, why error) error {
 	}
 }
 
-// Revocations lists those of unexpired certificates, sorted. It sees every change that was
-// acknowledged before the call.
+// Revocations lists the revocations of unexpired certificates, sorted. It sees every change that
+// was acknowledged before the call.
 func (c *Client) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	return c.revocations(ctx, "")
 }
 
-// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the
-// named ones. Its cost does not grow with past tenants, unless the names take more than 500 bytes.
+// RevocationsInUse is Revocations, but may leave out the revocations of deleted keyspaces other
+// than the named ones. Its cost does not grow with the number of past tenants, unless the names
+// take more than 500 bytes.
 func (c *Client) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
 	if filter := "only " + strings.Join(deleted, " "); len(filter) <= protocol.MaxTextBytes {
 		return c.revocations(ctx, filter)
@@ -87,12 +88,14 @@ func (c *Client) revocations(ctx context.Context, filter string) (list []catalog
 	}
 	if err != nil {
 		return nil, noEffectError(protocol.OpRevocations.Action(), nil, err)
-	} else if len(list) < catalog.MaxRevocations {
+	}
+	if len(list) < catalog.MaxRevocations {
 		return list, nil
 	}
 
+	// A full reply may have left out revocations of keyspaces. Fetch those, and merge them in.
 	names, err := c.revokedNames(ctx)
-	// nodes that lack the command have sent all that they have
+	// ErrUsage means that the nodes lack the command. Their first reply was then complete.
 	if err != nil && !errors.Is(err, ErrUsage) {
 		return nil, err
 	}

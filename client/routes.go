@@ -103,15 +103,15 @@ func (c *Client) anyPeer() *peer {
 		if p == nil {
 			continue
 		}
-		s, since := p.rank(now)
-		if s == rankConnected {
+		rank, since := p.rank(now)
+		if rank == rankConnected {
 			return p
 		}
-		if s == rankIdle && fallback == nil {
+		if rank == rankIdle && fallback == nil {
 			fallback = p
 		}
-		if s < bestRank || s == bestRank && since.Before(bestSince) {
-			best, bestRank, bestSince = p, s, since
+		if rank < bestRank || rank == bestRank && since.Before(bestSince) {
+			best, bestRank, bestSince = p, rank, since
 		}
 	}
 

@@ -36,11 +36,15 @@ func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving
 	return c.SaveWithout(ctx, f, nil, progress)
 }
 
-// SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they
-// are deleted, with two exceptions. For group 0, the archive gets the newest catalog that a node
-// can reach, which may lack the last changes. And the keys of kv must be routed somewhere, so if
-// all their groups are among ids, one of those stays as an empty group of package kv. It fails if
-// ids has every data group.
+// SaveWithout is Save for a cluster in which the groups ids cannot be saved. The archive has them
+// as deleted, with two exceptions:
+//
+//   - For group 0, the archive gets the newest catalog that a node can reach, which may lack the
+//     last changes.
+//   - The keys of kv must be routed somewhere. So if all their groups are among ids, one of those
+//     stays as an empty group of package kv.
+//
+// SaveWithout fails if ids has every data group.
 func (c *Client) SaveWithout(
 	ctx context.Context,
 	f *archive.File,
@@ -48,16 +52,19 @@ func (c *Client) SaveWithout(
 	progress func(Saving),
 ) ([]snapshotstream.Header, error) {
 	s := &saveRun{file: f, progress: progress, current: Saving{Of: 1}, without: ids}
+	// If all groups of kv are left out, one of them is saved empty. 0 stands for none.
 	emptied := wire.MetadataGroup
 	routed := c.routes.Load().groups
-	if len(routed) > 0 && !slices.ContainsFunc(routed, func(g wire.GroupID) bool { return !slices.Contains(ids, g) }) {
+	isSaved := func(g wire.GroupID) bool { return !slices.Contains(ids, g) }
+	if len(routed) > 0 && !slices.ContainsFunc(routed, isSaved) {
 		emptied = routed[0]
 		s.without = slices.DeleteFunc(slices.Clone(ids), func(g wire.GroupID) bool {
 			return g == emptied
 		})
 	}
 
-	cluster, fetch := c.clusterID(), newFetcher(c)
+	cluster := c.clusterID()
+	fetch := newFetcher(c)
 	defer fetch.close()
 	fetch.skipped = emptied
 	hasData := false
@@ -122,14 +129,15 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	current := &s.current
 	current.Header, current.Done = d.Header(), s.done
 	size := current.Header.FileSize()
-	// assumes groups of similar size
+	// The estimate assumes groups of similar size.
 	current.Total = (s.done + size) * int64(current.Of) / int64(current.Nth)
 	h, err := s.file.Add(io.TeeReader(io.MultiReader(&headerBytes, r), s))
 	if err != nil {
 		return err
 	}
 
-	s.groups, s.done = append(s.groups, h), s.done+size
+	s.groups = append(s.groups, h)
+	s.done += size
 	if h.Group == wire.MetadataGroup {
 		current.Of = len(slices.Collect(s.file.Catalog().Live()))
 	}
@@ -140,7 +148,8 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 
 // addEmpty adds g to the file as a group of kv without keys.
 func (s *saveRun) addEmpty(g wire.GroupID) error {
-	meta := s.groups[0] // a restore replaces the members
+	// Take the members from group 0. Any will do, because a restore replaces them.
+	meta := s.groups[0]
 	at := snapshotstream.State{
 		Group:      g,
 		Index:      1,

@@ -69,7 +69,7 @@ type cursor struct {
 func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*cursor, error) {
 	cluster, groups := c.clusterID(), c.routes.Load().groups
 	cursors := make([]*cursor, len(groups))
-	// after an error, the remaining groups do not each wait for a timeout of their own
+	// The first error cancels the other fetches, so that they do not each wait for a timeout.
 	asking, ctx := errgroup.WithContext(ctx)
 	asking.SetLimit(firstPages)
 	for i, g := range groups {
@@ -92,42 +92,43 @@ func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*
 }
 
 // fetch gets the page after request.After.
-func (k *cursor) fetch(ctx context.Context) error {
-	if k.timeout > 0 {
+func (cur *cursor) fetch(ctx context.Context) error {
+	if cur.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, k.timeout, protocol.NoAnswer(k.timeout))
+		ctx, cancel = context.WithTimeoutCause(ctx, cur.timeout, protocol.NoAnswer(cur.timeout))
 		defer cancel()
 	}
 
-	r, err := k.client.read(ctx, nil, &k.request)
+	r, err := cur.client.read(ctx, nil, &cur.request)
 	if err != nil {
 		return err
 	}
-	if err := k.client.checkSameCluster(k.cluster); err != nil {
+	if err := cur.client.checkSameCluster(cur.cluster); err != nil {
 		return err
 	}
 	if r.Kind != protocol.ReplyPage || r.More && len(r.Items) == 0 {
 		return errUnexpected
 	}
-	k.items, k.more = r.Items, r.More
+	cur.items, cur.more = r.Items, r.More
 	return nil
 }
 
 // advance moves to the next item, fetching the next page at the end of one.
-func (k *cursor) advance(ctx context.Context) error {
-	k.request.After, k.items = k.items[0].Key, k.items[1:]
-	if len(k.items) > 0 || !k.more {
+func (cur *cursor) advance(ctx context.Context) error {
+	cur.request.After = cur.items[0].Key
+	cur.items = cur.items[1:]
+	if len(cur.items) > 0 || !cur.more {
 		return nil
 	}
-	return k.fetch(ctx)
+	return cur.fetch(ctx)
 }
 
 // minCursor returns the cursor with the smallest key, nil at the end of all.
 func minCursor(cursors []*cursor) *cursor {
 	var smallest *cursor
-	for _, k := range cursors {
-		if len(k.items) > 0 && (smallest == nil || bytes.Compare(k.items[0].Key, smallest.items[0].Key) < 0) {
-			smallest = k
+	for _, cur := range cursors {
+		if len(cur.items) > 0 && (smallest == nil || bytes.Compare(cur.items[0].Key, smallest.items[0].Key) < 0) {
+			smallest = cur
 		}
 	}
 	return smallest

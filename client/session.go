@@ -10,8 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// session is the client's session in one group. Many writes share it: each takes a sequence, and
-// the watermark below which all are finished rises as they finish, in whatever order.
+// session is the client's session in one group. The group remembers the result of each write by
+// session and sequence number, so a retried write is applied only once. Many writes share a
+// session. Each takes the next sequence, and they may finish in any order. The watermark low, below
+// which all are finished, tells the group which results it may forget.
 type session struct {
 	group wire.GroupID
 	mu    struct {
@@ -63,7 +65,8 @@ func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) 
 		}
 		if s.mu.id == protocol.NoSession && !s.mu.opening {
 			s.mu.opening = true
-			if first { // otherwise this write takes over from one that has just given up
+			// Forget an old refusal, unless this write takes over from one that has just given up.
+			if first {
 				s.mu.refusal = nil
 			}
 			s.mu.Unlock()
@@ -105,16 +108,12 @@ func (s *session) timeoutError(ctx context.Context) error {
 // stored results of the other's writes. With random starts they are far apart, and the group
 // refuses the lower one, which then opens a new session.
 func (c *Client) open(ctx context.Context, s *session) error {
-	r, err := c.readObserved(
-		ctx,
-		nil,
-		&protocol.Request{Kind: protocol.KindOpenSession, Group: s.group},
-		func(err error) {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.mu.refusal = asRefusal(err)
-		},
-	)
+	q := &protocol.Request{Kind: protocol.KindOpenSession, Group: s.group}
+	r, err := c.readObserved(ctx, nil, q, func(err error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.mu.refusal = asRefusal(err)
+	})
 	if err == nil && (r.Outcome != protocol.OutcomeOK || r.Session == protocol.NoSession) {
 		err = fmt.Errorf("open a session in group %d: %w", s.group, errUnexpected)
 	}
@@ -123,7 +122,8 @@ func (c *Client) open(ctx context.Context, s *session) error {
 	defer s.mu.Unlock()
 	if err == nil {
 		first := 1 + protocol.Sequence(rand.Uint64N(maxFirstSequence))
-		s.mu.id, s.mu.low, s.mu.next = r.Session, first, first
+		s.mu.id = r.Session
+		s.mu.low, s.mu.next = first, first
 		s.mu.finished = [window]bool{}
 	}
 	s.mu.opening = false
@@ -169,7 +169,7 @@ func (s *session) expire(t ticket) {
 	}
 }
 
-// broadcast wakes the writes that wait in enter; s.mu is held.
+// broadcast wakes the writes that wait in acquireTicket. The caller holds s.mu.
 func (s *session) broadcast() {
 	close(s.mu.changed)
 	s.mu.changed = make(chan struct{})

@@ -66,7 +66,8 @@ func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) 
 	return err
 }
 
-// settingText refuses what would arrive as another name or value.
+// settingText encodes a setting as NAME=VALUE. It refuses a name or a value that would not arrive
+// unchanged.
 func settingText(op, name, value string) (string, error) {
 	text := name + "=" + value
 	if len(text) > protocol.MaxTextBytes || strings.Contains(name, "=") {

@@ -14,9 +14,9 @@ type Report struct {
 	Err    error
 }
 
-// Reports connects to all endpoints at once, asks each for what it knows by itself, and
-// disconnects. It tries once and needs no quorum. The reports follow the order of the endpoints.
-// Nodes merge them into a survey of their cluster; programs want StatusOf.
+// Reports connects to all endpoints in parallel, asks each for what it knows without asking its
+// peers, and disconnects. It tries once and needs no quorum. The reports follow the order of the
+// endpoints. Nodes merge them into a survey of their cluster; programs want StatusOf.
 func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	c, err := newClient(cfg)
 	if err != nil {
@@ -36,8 +36,9 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	return reports, nil
 }
 
-// trySurvey asks the node that gave the status own, which need not be an endpoint, for a survey. If
-// that fails, it returns own.
+// trySurvey turns own, the status of one node, into a survey, which merges the reports of all
+// nodes. It asks the node that gave own, which need not be an endpoint. If that fails, it
+// returns own.
 func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()

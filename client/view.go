@@ -82,7 +82,8 @@ func hasLeader(view *protocol.Reply) bool {
 	})
 }
 
-// firstView asks the endpoints until one gives a view. Refused certificates end it once all refuse.
+// firstView asks the endpoints until one gives a view. It gives up early if all endpoints refuse
+// the certificates, or if one forbids the request.
 func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	delay := newBackoff()
 	for timeout := firstTimeout; ; timeout = min(2*timeout, attemptTimeout) {
@@ -98,7 +99,8 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		}
 
 		p.avoid()
-		// all at once: waiting for each dead one in turn would use up the caller's time
+		// Dial all endpoints in parallel. Waiting for each dead one in turn would use up the
+		// caller's time.
 		for _, addr := range c.endpoints {
 			c.ensureDialing(c.peer(addr))
 		}

@@ -71,17 +71,19 @@ func (c *Client) slowConns(now time.Time) []*conn {
 // connected node. If cn is silent, all its calls count as slow.
 func (c *Client) moveCalls(cn *conn) {
 	limit := time.Now().Add(-slowAfter)
-	cn.mu.Lock() // before the locks in leaderPeer; their holders never lock a conn
+	// cn.mu is taken before the locks in leaderPeer. That is safe, because their holders never lock
+	// a conn.
+	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	for id, w := range cn.mu.calls {
-		slow := cn.silent.Load() || w.since.Before(limit)
-		if !slow || w.group == wire.MetadataGroup { // any node can answer for group 0
+	for id, pending := range cn.mu.calls {
+		slow := cn.silent.Load() || pending.since.Before(limit)
+		if !slow || pending.group == wire.MetadataGroup { // any node can answer for group 0
 			continue
 		}
-		if p := c.leaderPeer(w.group); p != nil && p.addr != cn.addr {
+		if p := c.leaderPeer(pending.group); p != nil && p.addr != cn.addr {
 			delete(cn.mu.calls, id)
-			w.err = errMoved
-			w.done <- struct{}{} // never blocks
+			pending.err = errMoved
+			pending.done <- struct{}{} // never blocks
 		}
 	}
 }
@@ -92,8 +94,8 @@ func (c *conn) slow(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	slow := false
-	for _, w := range c.mu.calls {
-		slow = slow || now.Sub(w.since) >= slowAfter
+	for _, pending := range c.mu.calls {
+		slow = slow || now.Sub(pending.since) >= slowAfter
 	}
 	if c.mu.replies != c.mu.seen || !slow {
 		c.mu.seen, c.mu.quietSince = c.mu.replies, now

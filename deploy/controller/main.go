@@ -32,7 +32,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// A leader that is stopped hands its Lease over at once. One that is killed is replaced after
+// A leader that is stopped hands its Lease over immediately. One that is killed is replaced after
 // leaseDuration.
 const (
 	leaseDuration = 12 * time.Second
@@ -80,7 +80,8 @@ func run(ctx context.Context, o *options) error {
 
 	o.Credentials, err = pki.OpenClient(o.tlsDir, o.cluster)
 	if err != nil {
-		// if the controller's own certificate has expired, a later start finds the new one
+		// The controller's own certificate may have expired. Renew it, so that a later start finds
+		// the new one.
 		o.renewal.renewDue(ctx)
 		return err
 	}
@@ -88,7 +89,9 @@ func run(ctx context.Context, o *options) error {
 	access := tenancy.NewAccess(o.API, o.Namespaces)
 	o.Namespaces, err = access.Served(ctx)
 	if err != nil {
-		o.renewal.renewDue(ctx) // the nodes' certificates must not expire over a tenant's namespace
+		// Renew anyway: a problem with a tenant's namespace must not let the nodes'
+		// certificates expire.
+		o.renewal.renewDue(ctx)
 		return err
 	}
 
@@ -118,9 +121,8 @@ func run(ctx context.Context, o *options) error {
 	o.renewal.release.Revoked = c.Revocations
 	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod
 	// while the nodes still start.
-	if err := errors.Join(
-		c.AddTo(m), access.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping),
-	); err != nil {
+	err = errors.Join(c.AddTo(m), access.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping))
+	if err != nil {
 		return err
 	}
 	return m.Start(ctx)
@@ -135,7 +137,8 @@ func cacheOptions(o *options) cache.Options {
 		all.DefaultNamespaces = map[string]cache.Config{}
 		secrets.Namespaces = map[string]cache.Config{o.Release.Namespace: {}}
 		for _, namespace := range o.Namespaces {
-			all.DefaultNamespaces[namespace], secrets.Namespaces[namespace] = cache.Config{}, cache.Config{}
+			all.DefaultNamespaces[namespace] = cache.Config{}
+			secrets.Namespaces[namespace] = cache.Config{}
 		}
 	}
 	services := cache.ByObject{Label: secrets.Label, Namespaces: map[string]cache.Config{o.Release.Namespace: {}}}

@@ -39,7 +39,8 @@ func (r *renewal) addFlags(f *flag.FlagSet) {
 		listInto(&r.release.Keyspaces))
 }
 
-// open does nothing unless --renew-validity is given, and then neither do the other methods.
+// open prepares the renewal. Without --renew-validity it does nothing, and then neither do the
+// other methods.
 func (r *renewal) open(o *options) (err error) {
 	if r.release.Validity > 0 {
 		r.release.Name = o.Release.Name
@@ -63,7 +64,8 @@ func (r *renewal) Start(ctx context.Context) error {
 	return nil
 }
 
-// renewDue only logs a failure. If it lasts, the nodes warn of their certificates' expiry.
+// renewDue replaces the certificates that are due. It only logs a failure. If the failure lasts,
+// the nodes warn of their certificates' expiry.
 func (r *renewal) renewDue(ctx context.Context) {
 	if r.release.API == nil {
 		return

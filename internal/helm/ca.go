@@ -8,8 +8,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// caIssuer is the certificate issuer of a release without cert-manager. Its Secret has the files of
-// "flotilla cert init", and no node mounts it.
+// caIssuer issues the certificates of a release that does not use cert-manager. It keeps the CA in
+// a Secret, with the files of "flotilla cert init". No node mounts that Secret.
 type caIssuer struct {
 	release *Release
 	signer  *pki.Authority
@@ -19,7 +19,8 @@ type caIssuer struct {
 
 func (r *Release) caSecretName() string { return r.Name + "-ca" }
 
-// createCA makes a CA, unless the operator has.
+// createCA creates a CA and its Secret, unless the Secret exists, as when the operator has
+// supplied one.
 func (r *Release) createCA(ctx context.Context) error {
 	if _, err := r.readSecret(ctx, r.caSecretName()); !errors.Is(err, ErrNotFound) {
 		return err
@@ -72,7 +73,8 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	return a, nil
 }
 
-// ensure keeps a certificate that has the right names and is not due.
+// ensure issues the certificate c, unless its Secret has one with the right names that is not due
+// for renewal.
 func (a *caIssuer) ensure(ctx context.Context, c certificate) error {
 	data, err := a.release.readSecret(ctx, c.secret)
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -103,7 +105,8 @@ func (a *caIssuer) issue(ctx context.Context, c certificate) error {
 	return nil
 }
 
-// sign also returns the names under which the bundle writes itself.
+// sign creates the certificate c and its key. It also returns the names of the files in which
+// bundle.WriteDir stores the two.
 func (a *caIssuer) sign(c certificate) (bundle *pki.Bundle, certFile, keyFile string, err error) {
 	if c.name.Role == pki.RoleNode {
 		bundle, err = a.signer.IssueNode(c.name.Cluster, c.name.Node, c.hosts, a.release.Validity)

@@ -25,7 +25,7 @@ const (
 // files is the data of a Secret, or the content of a directory.
 type files map[string][]byte
 
-// certificate is one that the release needs.
+// certificate describes a certificate that the release needs, and names the Secret that holds it.
 type certificate struct {
 	secret string
 	name   pki.Name
@@ -35,13 +35,14 @@ type certificate struct {
 
 // issuer fills the Secrets of certificates. One goroutine calls it.
 type issuer interface {
-	// ensure sees to it that the Secret has such a certificate, now or soon.
+	// ensure makes sure that the Secret has such a certificate, now or soon.
 	ensure(context.Context, certificate) error
 	// remove deletes the Secret, if it is there, and whatever would make it again.
 	remove(context.Context, certificate) error
 }
 
-// openIssuer makes a CA only for a fresh release. The nodes of any other would not trust it.
+// openIssuer returns the release's issuer: cert-manager, or else its own CA. It creates a CA only
+// for a fresh release, because existing nodes would not trust a new one.
 func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
 	if r.Issuer.Name != "" {
 		return certManager{r}, nil
@@ -64,15 +65,16 @@ func (r *Release) client(suffix string, rights pki.Rights) certificate {
 
 func (r *Release) admin() certificate { return r.client("admin", pki.AllRights()) }
 
-// node has loopback among its hosts for "kubectl port-forward".
-func (r *Release) node(l *roster, ordinal int) certificate {
+// node describes the certificate of a pod's node. Its hosts include loopback, for "kubectl
+// port-forward".
+func (r *Release) node(list *roster, ordinal int) certificate {
 	service := r.Name + "." + r.API.Namespace
 	hosts := []string{
 		r.host(ordinal), r.Name, service, service + ".svc", service + ".svc." + r.Domain, "localhost", "127.0.0.1",
 	}
 	return certificate{
 		secret: r.nodeSecret(ordinal),
-		name:   pki.NodeName(r.Cluster, l.IDs[ordinal]),
+		name:   pki.NodeName(r.Cluster, list.IDs[ordinal]),
 		rights: pki.AllRights(),
 		hosts:  append(hosts, r.Hosts...),
 	}
@@ -99,17 +101,17 @@ func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certi
 	return nil, pki.Name{}, nil
 }
 
-// certificates returns those of the metrics and the nodes.
-func (r *Release) certificates(l *roster) []certificate {
-	list := []certificate{r.client("metrics", pki.Rights{Scope: pki.ScopeMetrics})}
-	for ordinal := range l.Replicas {
-		list = append(list, r.node(l, ordinal))
+// certificates returns the certificates for reading metrics and for the nodes.
+func (r *Release) certificates(list *roster) []certificate {
+	all := []certificate{r.client("metrics", pki.Rights{Scope: pki.ScopeMetrics})}
+	for ordinal := range list.Replicas {
+		all = append(all, r.node(list, ordinal))
 	}
-	return list
+	return all
 }
 
-func (r *Release) allCertificates(l *roster) []certificate {
-	return append(slices.Concat(r.certificates(l), r.keyspaceCertificates()), r.admin())
+func (r *Release) allCertificates(list *roster) []certificate {
+	return append(slices.Concat(r.certificates(list), r.keyspaceCertificates()), r.admin())
 }
 
 // ensureCertificates requests the certificates, and waits until their Secrets have them.
@@ -135,8 +137,8 @@ func (r *Release) ensureCertificates(ctx context.Context, certIssuer issuer, lis
 	return nil
 }
 
-// leafIn returns the certificate in a Secret's data. It fails unless that is one for c, with a CA
-// beside it.
+// leafIn returns the certificate in a Secret's data. It fails unless the certificate matches c, and
+// the Secret also has a key and a CA.
 func (c certificate) leafIn(data files) (*x509.Certificate, error) {
 	block, _ := pem.Decode(data[certKey])
 	if block == nil || len(data[pki.CAFile]) == 0 || len(data[privateKey]) == 0 {
@@ -170,8 +172,8 @@ func (r *Release) adminCredentials(ctx context.Context) (*pki.Credentials, error
 	return r.admin().load(data, data)
 }
 
-// load checks the certificate and key of one Secret as their holder would, against the ca.crt of
-// the same Secret or of another.
+// load checks the certificate and key in data as their holder would. It verifies them against the
+// ca.crt in trust, which may be the same Secret or another.
 func (c certificate) load(data, trust files) (credentials *pki.Credentials, err error) {
 	given := files{
 		pki.CAFile:        trust[pki.CAFile],
@@ -194,7 +196,7 @@ func (c certificate) load(data, trust files) (credentials *pki.Credentials, err 
 
 	_, err = inDirectory(given, func(dir string) (err error) {
 		credentials, err = load(dir)
-		// the temporary directory means nothing to the operator
+		// Leave out the temporary directory, which means nothing to the operator.
 		if fault, ok := errors.AsType[*pki.Error](err); ok {
 			fault.Path = filepath.Base(fault.Path)
 		}

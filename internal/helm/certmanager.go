@@ -39,16 +39,17 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 		"uris":           []string{c.uri()}, "usages": []string{"digital signature", "client auth"},
 		"subject":    map[string]any{"organizationalUnits": []string{"flotilla"}},
 		"privateKey": map[string]any{"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
-		// By default cert-manager renews 90 days at 30, just when the nodes begin to warn.
+		// Renew at half of the validity. By default, cert-manager renews a certificate of 90 days
+		// with 30 days left, which is just when the nodes begin to warn.
 		"duration": r.Validity.String(), "renewBefore": (r.Validity / 2).String(),
 	}
 	if c.name.Role == pki.RoleNode {
-		spec["dnsNames"], spec["ipAddresses"], spec["usages"] = names, addresses, []string{
-			"digital signature", "client auth", "server auth",
-		}
+		spec["dnsNames"] = names
+		spec["ipAddresses"] = addresses
+		spec["usages"] = []string{"digital signature", "client auth", "server auth"}
 	} else {
-		// without a common name, etcd grpc-proxy would take the certificate and grant its rights to
-		// every caller
+		// Without a common name, etcd grpc-proxy would take the certificate and grant its rights to
+		// every caller.
 		spec["commonName"] = "flotilla-client"
 	}
 

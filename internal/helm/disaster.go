@@ -16,15 +16,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the two steps that the chart's value "disaster" orders: Recover and Restore. Their
-// job runs after Prepare.
+// This file has the two steps that the chart's value "disaster" orders. Recover is for the loss of
+// some volumes, and Restore for the loss of all. Their job runs after Prepare. Both give new node
+// ids to pods, and record those in the roster, the ConfigMap that says which node each pod is.
 //
-// A value outlives the upgrade that it was set for, and may outlive the roster. So a step is
-// confirmed by a time, which counts once and only for confirmationLife. Without a confirmation, a
-// step only shows its plan.
+// A Helm value stays set after the upgrade that it was meant for, and may even outlive the roster.
+// So the operator confirms a step with the current time. A confirmation counts once, and only for
+// confirmationLife. Without a confirmation, a step only shows its plan.
 
 const (
-	// confirmationLife leaves time for a review and a sync of GitOps.
+	// confirmationLife is how long a confirmation counts. It leaves time for a review and a sync
+	// of GitOps.
 	confirmationLife = time.Hour
 	// clockSlack is how far the operator's clock may be ahead of the job's.
 	clockSlack = 5 * time.Minute
@@ -50,15 +52,15 @@ type disasterRecord struct {
 	// Gone are the nodes that a recovery has begun to shut out. Once they are removed, their pods
 	// no longer answer under these ids.
 	Gone []wire.NodeID `json:"gone,omitzero"`
-	// Backup is the one that Finish is to start again.
+	// Backup is the continuous backup that Finish is to start again.
 	Backup catalog.Backup `json:"backup,omitzero"`
 }
 
 // Recovery is the work of "flotilla cluster recover" that Recover asks for.
 type Recovery struct {
 	Client client.Config
-	// Gone is empty if the pods that lost their volumes were taken in again, because group 0 has
-	// kept its quorum.
+	// Gone are the nodes to recover without. It is empty if group 0 has kept its quorum, and has
+	// already taken the pods that lost their volumes back in.
 	Gone   []wire.NodeID
 	DryRun bool
 }
@@ -75,30 +77,31 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 		return err
 	}
 
-	q := Recovery{DryRun: confirmed.IsZero()}
+	request := Recovery{DryRun: confirmed.IsZero()}
 	err = r.awaitEvidence(ctx, func() (err error) {
-		q.Gone, err = r.findGone(ctx, list)
+		request.Gone, err = r.findGone(ctx, list)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 
-	q.Client, err = r.clientConfig(ctx, list.Replicas)
+	request.Client, err = r.clientConfig(ctx, list.Replicas)
 	if err != nil {
 		return err
 	}
-	if q.DryRun {
-		return refusePlan(run(ctx, q))
+	if request.DryRun {
+		return refusePlan(run(ctx, request))
 	}
 
-	list.Disaster.Gone = q.Gone
+	list.Disaster.Gone = request.Gone
 	if err := r.writeRoster(ctx, list); err != nil {
 		return err
 	}
 
-	failed := run(ctx, q)
-	// If only some groups have not come back, the others need their replicas all the same.
+	failed := run(ctx, request)
+	// Renumber the pods even if run has failed. If only some groups have not come back, the others
+	// still need their replicas.
 	before := slices.Clone(list.IDs)
 	if err := r.retireRemoved(ctx, list, failed == nil); err != nil {
 		return cmp.Or(failed, err)
@@ -152,6 +155,7 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 	return gone, nil
 }
 
+// refuseUnproven returns the refusal for a pod that has not shown that its volume is empty.
 func (r *Release) refuseUnproven(ordinal int, prefix string) error {
 	return &RefusalError{
 		fmt.Sprintf("%s pod %s does not say that its volume is empty, so it may have data: nothing was changed",
@@ -162,8 +166,8 @@ func (r *Release) refuseUnproven(ordinal int, prefix string) error {
 	}
 }
 
-// retireRemoved gives new ids to the pods whose nodes are removed. After a recovery it waits for
-// all of those; otherwise it asks once.
+// retireRemoved gives new ids to the pods whose nodes are removed. If the recovery has succeeded,
+// it waits until all nodes in Disaster.Gone are removed. Otherwise it asks the cluster only once.
 func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered bool) error {
 	ask := func() error {
 		nodes, st, err := r.connect(ctx, list.Replicas)
@@ -226,22 +230,24 @@ func (r *Release) Restore(
 		return err
 	}
 
-	q := Restoration{Node: list.IDs[0] + idStep, Address: r.address(0), DryRun: confirmed.IsZero()}
-	for hasCatalog(volume, q.Node) { // an attempt has ended before it wrote the roster
-		q.Node += idStep
+	request := Restoration{Node: list.IDs[0] + idStep, Address: r.address(0), DryRun: confirmed.IsZero()}
+	// Skip the directories of earlier attempts that ended before they wrote the roster.
+	for hasCatalog(volume, request.Node) {
+		request.Node += idStep
 	}
 
-	q.Dir = filepath.Join(volume, nodeDir(q.Node))
-	backup, err := run(ctx, q)
-	if err != nil || q.DryRun {
+	request.Dir = filepath.Join(volume, nodeDir(request.Node))
+	backup, err := run(ctx, request)
+	if err != nil || request.DryRun {
 		return refusePlan(err)
 	}
 
-	// a restore takes long enough for a volume to come back
+	// Check again, because a restore takes long enough for a volume to come back.
 	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
 		return err
 	}
-	list.Founding, list.IDs[0] = false, q.Node
+	list.Founding = false
+	list.IDs[0] = request.Node
 	list.Disaster = disasterRecord{Confirmed: confirmed, Unfinished: stepRestore, Backup: backup}
 	return r.renumber(ctx, list, before)
 }
@@ -273,8 +279,8 @@ func refusePlan(err error) error {
 	})
 }
 
-// isDue reports whether a step is to be planned or carried out. If not, the error is the
-// job's result.
+// isDue reports whether a step is to be planned or carried out. If not, the job ends, and the error
+// is its result.
 func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) (bool, error) {
 	last, age := list.Disaster, time.Since(confirmed)
 	switch {
@@ -287,11 +293,13 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 			"give the current time",
 		}
 	case last.Unfinished != "" && confirmed.Equal(last.Confirmed):
+		// The step was carried out, but its job may have ended before all pods had their ids.
 		return false, r.renumber(ctx, list, list.IDs)
 	case confirmed.After(last.Confirmed) && age < confirmationLife:
 		return true, nil
 	}
 
+	// The confirmation is used or too old. Ignore it, unless there are signs of a disaster.
 	if nodes, _, err := r.connect(ctx, list.Replicas); err == nil {
 		_ = nodes.Close() // it has answered
 	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) ||
@@ -305,9 +313,10 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 	return false, nil
 }
 
-// renumber makes the ids in list those of the pods. It restarts the pods that had other ids before,
-// or still wait under another. They would get their new files only after a minute or more, and a
-// node that waits does not read them again.
+// renumber gives the pods the ids in list: it stores the roster and issues their certificates. It
+// then restarts the pods that had another id before, or still wait to join under another id.
+// Without a restart they would get their new files only after a minute or more, and a waiting node
+// does not read them again.
 func (r *Release) renumber(ctx context.Context, list *roster, before []wire.NodeID) error {
 	if err := r.writeRoster(ctx, list); err != nil {
 		return err
@@ -326,7 +335,9 @@ func (r *Release) renumber(ctx context.Context, list *roster, before []wire.Node
 	empty, err := r.askEmpty(ctx, list.Replicas)
 	for ordinal, waiting := range empty {
 		id := list.IDs[ordinal]
-		if ordinal < len(before) && before[ordinal] != id || isNode(waiting) && waiting != id {
+		renumbered := ordinal < len(before) && before[ordinal] != id
+		waitsUnderOldID := isNode(waiting) && waiting != id
+		if renumbered || waitsUnderOldID {
 			r.Log.Info("restarting a pod under its new id", "pod", r.pod(ordinal), "node", id)
 			err = errors.Join(err, r.API.Delete(ctx, podKind, r.pod(ordinal)))
 		}
@@ -405,7 +416,8 @@ func (r *Release) checkServing(ctx context.Context, list *roster) error {
 	return nil
 }
 
-// resumeBackup leaves a backup alone that an earlier attempt or the operator has configured.
+// resumeBackup starts the backup b again, unless an earlier attempt or the operator has
+// configured one.
 func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) error {
 	nodes, _, err := r.connect(ctx, pods)
 	if err != nil {
@@ -415,7 +427,9 @@ func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) 
 	if present, err := nodes.BackupSettings(ctx); err != nil || !present.IsZero() {
 		return err
 	}
-	b.Series, b.Life = 0, "" // they are the lost cluster's, whose objects must stay as they are
+	// Start a new life. The old one belongs to the lost cluster, whose objects must stay as
+	// they are.
+	b.Series, b.Life = 0, ""
 	err = nodes.ConfigureBackup(ctx, b)
 	if err == nil {
 		r.Log.Info("started the backup again", "to", b.To)

@@ -13,6 +13,12 @@ import (
 	"flotilla/quictransport/pki"
 )
 
+// keyspace describes the client certificate for one of the keyspaces that the chart's value
+// "keyspaces" lists.
+//
+// The jobs create each listed keyspace once, with a Secret for its clients. They never create it a
+// second time, because its clients would take an empty keyspace for their data. So roster.Keyspaces
+// remembers each name: false while the keyspace is new, and true once it has existed.
 func (r *Release) keyspace(name string) certificate {
 	return r.client("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
 }
@@ -24,30 +30,33 @@ func (r *Release) keyspaceCertificates() (list []certificate) {
 	return list
 }
 
-// noteKeyspaces adds the names that l lacks. A name that has a Secret already counts as used,
-// because it is from a roster that was lost or written by version 0.4. So a new name gets its
-// Secret only after l is stored.
-func (r *Release) noteKeyspaces(ctx context.Context, l *roster) error {
+// noteKeyspaces adds the listed keyspaces that the roster does not know yet.
+//
+// If a name has a Secret already, its keyspace counts as having existed: the Secret was made under
+// a roster that was lost, or by version 0.4. So the caller must store the roster before it creates
+// the Secret of a new name.
+func (r *Release) noteKeyspaces(ctx context.Context, list *roster) error {
 	for _, name := range r.Keyspaces {
-		if _, noted := l.Keyspaces[name]; noted {
+		if _, noted := list.Keyspaces[name]; noted {
 			continue
 		}
 		_, err := r.readSecret(ctx, r.keyspace(name).secret)
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}
-		if l.Keyspaces == nil {
-			l.Keyspaces = map[string]bool{}
+		if list.Keyspaces == nil {
+			list.Keyspaces = map[string]bool{}
 		}
-		l.Keyspaces[name] = err == nil && !l.Founding
+		hasSecret := err == nil
+		list.Keyspaces[name] = hasSecret && !list.Founding
 	}
 	return nil
 }
 
-// provideKeyspaces creates the keyspaces that are new. It then refuses if a Secret does not open
-// its keyspace, because that is lost or suspended. A client would take an empty keyspace in the
-// place of a lost one for the truth.
-func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, l *roster) error {
+// provideKeyspaces creates the listed keyspaces that are new, and records in the roster which ones
+// exist. It then returns a refusal if the clients of a listed keyspace cannot use it, because it is
+// lost or suspended.
+func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, list *roster) error {
 	if len(r.Keyspaces) == 0 {
 		return nil
 	}
@@ -56,7 +65,8 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, l *roster) 
 		return err
 	}
 
-	var existing, missing, faults []string
+	// Sort the keyspaces into those that exist, those to create, and those that are lost.
+	var existing, toCreate, faults []string
 	for _, name := range r.Keyspaces {
 		switch actual, exists := state.Keyspaces[name]; {
 		case exists:
@@ -67,33 +77,39 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, l *roster) 
 					name,
 				))
 			}
-		case l.Keyspaces[name]:
+		case list.Keyspaces[name]:
 			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
 				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`",
 				name))
 		default:
-			missing = append(missing, name)
+			toCreate = append(toCreate, name)
 		}
 	}
 
-	err = r.createKeyspaces(ctx, nodes, missing)
+	// The cluster may know that a name had data although the roster does not. Report those
+	// names, and create the other keyspaces.
+	err = r.createKeyspaces(ctx, nodes, toCreate)
 	if past, ok := errors.AsType[*declared.HadDataError](err); ok {
 		faults = append(faults, past.Error())
-		missing = slices.DeleteFunc(missing, func(name string) bool {
+		toCreate = slices.DeleteFunc(toCreate, func(name string) bool {
 			return slices.ContainsFunc(past.Keyspaces, func(k ops.PastKeyspace) bool {
 				return k.Name == name
 			})
 		})
-		err = r.createKeyspaces(ctx, nodes, missing)
+		err = r.createKeyspaces(ctx, nodes, toCreate)
 	}
 	if errors.Is(err, declared.ErrInvalid) {
-		faults, missing = append(faults, err.Error()), nil
+		faults = append(faults, err.Error())
+		toCreate = nil // none was created
 	} else if err != nil {
 		return err
 	}
 
-	if err := r.recordKeyspaces(ctx, append(existing, missing...)); err != nil || len(faults) == 0 {
+	if err := r.recordKeyspaces(ctx, append(existing, toCreate...)); err != nil {
 		return err
+	}
+	if len(faults) == 0 {
+		return nil
 	}
 	return &RefusalError{
 		strings.Join(faults, "\n"),
@@ -123,18 +139,22 @@ func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, names []stri
 	})
 }
 
-// recordKeyspaces notes that these keyspaces exist. It reads the roster again, because the job may
-// have waited through a later upgrade.
+// recordKeyspaces notes in the roster that these keyspaces exist. It reads the roster again,
+// because a later upgrade may have changed it while this job waited.
 func (r *Release) recordKeyspaces(ctx context.Context, names []string) error {
-	l, err := r.existingRoster(ctx)
-	if err != nil || !slices.ContainsFunc(names, func(name string) bool { return !l.Keyspaces[name] }) {
+	list, err := r.existingRoster(ctx)
+	if err != nil {
 		return err
 	}
+	unrecorded := func(name string) bool { return !list.Keyspaces[name] }
+	if !slices.ContainsFunc(names, unrecorded) {
+		return nil
+	}
 	used := map[string]bool{}
-	maps.Copy(used, l.Keyspaces)
+	maps.Copy(used, list.Keyspaces)
 	for _, name := range names {
 		used[name] = true
 	}
-	l.Keyspaces = used
-	return r.writeRoster(ctx, l)
+	list.Keyspaces = used
+	return r.writeRoster(ctx, list)
 }

@@ -159,7 +159,7 @@ func (c *KubeClient) Delete(ctx context.Context, kind Kind, name string) error {
 }
 
 func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string, body []byte) ([]byte, error) {
-	// for each call, because the kubelet renews it
+	// Read the token for each call, because the kubelet renews it.
 	token, err := os.ReadFile(filepath.Join(c.dir, "token"))
 	if err != nil {
 		return nil, err

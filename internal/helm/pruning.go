@@ -9,15 +9,15 @@ import (
 // InstanceLabel has the name of the release.
 const InstanceLabel = "app.kubernetes.io/instance"
 
-// Labels returns those of every object in a release's namespace. The manual's uninstall deletes
-// by them.
+// Labels returns the labels of every object in a release's namespace. The manual's uninstall
+// deletes objects by these labels.
 func Labels(release string) map[string]string {
 	return map[string]string{"app.kubernetes.io/name": "flotilla", InstanceLabel: release}
 }
 
-// KeepAnnotations returns those of an object that has Labels and is not in the chart's templates.
-// If Argo CD tracks by label, it takes such an object for a leftover of the release. Without them
-// it would prune the object, and delete it with the Application.
+// KeepAnnotations returns the annotations for an object that has Labels but is not in the chart's
+// templates. If Argo CD tracks by label, it takes such an object for a leftover of the release.
+// Without the annotations it would prune the object, and delete it with the Application.
 func KeepAnnotations() map[string]string {
 	return map[string]string{
 		"argocd.argoproj.io/sync-options":    "Prune=false,Delete=false",
@@ -25,24 +25,24 @@ func KeepAnnotations() map[string]string {
 	}
 }
 
-// keepSecrets annotates the Secrets that an earlier version has written. cert-manager annotates
-// its own.
-func (r *Release) keepSecrets(ctx context.Context, l *roster) error {
+// keepSecrets adds the KeepAnnotations to the Secrets that an earlier version has written.
+// cert-manager annotates its own Secrets.
+func (r *Release) keepSecrets(ctx context.Context, list *roster) error {
 	if r.Issuer.Name != "" {
 		return nil
 	}
 	err := r.keep(ctx, secretKind, r.caSecretName())
-	for _, c := range r.allCertificates(l) {
+	for _, c := range r.allCertificates(list) {
 		err = errors.Join(err, r.keep(ctx, secretKind, c.secret))
 	}
 	return err
 }
 
-// keepClaims annotates the claims of the volumes. Their template cannot do that, because Kubernetes
-// allows no change of it. A failure is only logged, because the Role of an earlier chart has no
-// rights to claims.
-func (r *Release) keepClaims(ctx context.Context, l *roster) {
-	for ordinal := range l.IDs {
+// keepClaims adds the KeepAnnotations to the claims of the volumes. Their template cannot do that,
+// because Kubernetes allows no change of it. A failure is only logged, because the Role of an
+// earlier chart has no rights to claims.
+func (r *Release) keepClaims(ctx context.Context, list *roster) {
+	for ordinal := range list.IDs {
 		if err := r.keep(ctx, claimKind, r.claim(ordinal)); err != nil {
 			r.Log.Warn("Argo CD may delete this volume with the Application", "error", err)
 		}

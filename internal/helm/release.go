@@ -69,7 +69,7 @@ type Release struct {
 	Keyspaces []string
 	// Validity is the lifetime of a certificate.
 	Validity time.Duration
-	// Issuer is the one of cert-manager that makes the certificates. If it has no name, the jobs
+	// Issuer is the cert-manager issuer that makes the certificates. If it has no name, the jobs
 	// make them.
 	Issuer Issuer
 	// UpgradeLevel is the level that Finish raises the cluster to. With 0 it leaves the
@@ -97,9 +97,9 @@ type RefusalError struct{ What, Next string }
 // Error returns what is refused.
 func (e *RefusalError) Error() string { return e.What }
 
-// Prepare makes ready for a StatefulSet of this many pods. It removes the nodes of pods that are to
-// go, and gives each of the others its id and certificate. If the number of pods stays, the cluster
-// need not answer, because an upgrade may be what repairs it.
+// Prepare makes everything ready for a StatefulSet of this many pods. It removes the nodes of pods
+// that are to go, and gives each of the others its id and certificate. If the number of pods stays
+// the same, the cluster need not answer, because an upgrade may be what repairs it.
 func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	return r.repeatIfOvertaken(func() error { return r.prepare(ctx, replicas) })
 }
@@ -117,7 +117,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
-	// the tenants of a restored cluster trust only its old CA
+	// Create no CA before a restore: the tenants of a restored cluster trust only its old CA.
 	certIssuer, err := r.openIssuer(ctx, fresh && r.RestoreClaim == nil)
 	if err != nil {
 		return err
@@ -149,8 +149,8 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 
 	first := list.Replicas == 0
 	list.setReplicas(replicas)
-	// before any node has a certificate, or recoverRoster would take an installation that was cut
-	// short for an old cluster
+	// Store the first roster before any node has a certificate. Otherwise recoverRoster would take
+	// an installation that was cut short for an old cluster.
 	if first {
 		list.Founding = r.RestoreClaim == nil
 		if err := r.writeRoster(ctx, list); err != nil {
@@ -158,6 +158,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 		}
 	}
 
+	// Give the pods their certificates, and delete those of the pods that go.
 	if err := r.ensureCertificates(ctx, certIssuer, r.certificates(list)...); err != nil {
 		return err
 	}
@@ -180,7 +181,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 // after an upgrade without its values.
 func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 	leaf, name, err := r.nodeCertificate(ctx, 0)
-	if leaf == nil || name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0)) {
+	if leaf == nil || (name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0))) {
 		return err
 	}
 	if list.Founding {
@@ -203,8 +204,8 @@ func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 	}
 }
 
-// resize brings list up to date with the cluster, and removes the nodes of the pods from ordinal
-// replicas on.
+// resize brings list up to date with the cluster. It removes the nodes of the pods whose ordinal is
+// replicas or higher, and waits until they are gone.
 func (r *Release) resize(ctx context.Context, list *roster, replicas int) error {
 	nodes, st, err := r.connect(ctx, max(list.Replicas, replicas))
 	switch {
@@ -243,7 +244,8 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 		}
 	}
 
-	for _, n := range leave { // all at once, so that no replica moves to a node that is about to go
+	// Remove all before waiting, so that no replica moves to a node that is about to go.
+	for _, n := range leave {
 		if err := nodes.RemoveNode(ctx, n.ID); err != nil {
 			return err
 		}
@@ -263,9 +265,9 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	})
 }
 
-// refuseTooFewNodes fails if nodes are to leave, and a data group wants more voters than the nodes
-// that stay can take. Placement would go on with fewer. A pod whose node is drained, removed or has
-// never started takes none.
+// refuseTooFewNodes fails if nodes are to leave, and a data group wants more voters than the
+// remaining nodes can hold. Placement would go on with fewer voters. A pod whose node is drained,
+// removed or has never started holds no replicas.
 func refuseTooFewNodes(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
 	eligible := 0
 	for _, n := range stay {
@@ -413,8 +415,9 @@ func (r *Release) awaitOrRefuse(ctx context.Context, check func() error) error {
 	return cmp.Or(err, last)
 }
 
-// reinstallAdvice names the namespace and both labels. Another namespace may have a release of this
-// name, and other charts this instance.
+// reinstallAdvice tells the operator how to start from scratch. The command names the namespace and
+// both labels, because another namespace may have a release of this name, and other charts may use
+// this instance label.
 func (r *Release) reinstallAdvice() string {
 	return fmt.Sprintf("uninstall, run 'kubectl -n %s delete pvc,secret,configmap,service -l %s', and install again",
 		r.API.Namespace, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance="+r.Name)

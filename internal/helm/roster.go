@@ -30,14 +30,15 @@ var errRosterChanged = &RefusalError{"another job has changed the roster while t
 
 func ordinalOf(id wire.NodeID) int { return int((id - 1) % idStep) }
 
-// roster says which node each pod is. It is the zero value before the first installation.
+// roster says which node each pod is. The jobs keep it in a ConfigMap, and derive the pods'
+// configuration files from it. It is the zero value before the first installation.
 type roster struct {
 	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty
 	// volume bootstrap it.
 	Founding bool `json:"founding"`
 	Replicas int  `json:"replicas"`
-	// IDs are by ordinal. From Replicas on, they are those that the pods will have if they are
-	// added again.
+	// IDs holds the node id of each pod, by ordinal. The entries from Replicas on are the ids that
+	// removed pods will have if they are added again.
 	IDs []wire.NodeID `json:"ids"`
 	// Disaster is about the last recovery or restore.
 	Disaster disasterRecord `json:"disaster,omitzero"`
@@ -57,8 +58,8 @@ func (l *roster) setReplicas(n int) {
 	}
 }
 
-// updateFromStatus corrects l by the status of a cluster that has a leader. Members that are no
-// pods of this release play no part.
+// updateFromStatus corrects the roster by the status of a cluster that has a leader. A pod whose
+// node is removed gets its next id. Members that are not pods of this release are ignored.
 func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) string) {
 	l.Founding = false
 	for _, n := range st.Nodes {
@@ -71,7 +72,8 @@ func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) st
 			id, replicas = id+idStep, l.Replicas
 		}
 		l.setReplicas(ordinal + 1)
-		l.IDs[ordinal], l.Replicas = max(l.IDs[ordinal], id), replicas
+		l.IDs[ordinal] = max(l.IDs[ordinal], id)
+		l.Replicas = replicas
 	}
 }
 
@@ -92,16 +94,17 @@ func (l *roster) split(st client.Status, replicas int) (stay, leave []client.Nod
 // settings returns the configuration file of a pod. Each id has its own directory, so a volume that
 // is left from a removed node does no harm.
 func (r *Release) settings(l *roster, ordinal int) string {
-	key, list := "join", []string{}
+	key, peers := "join", []string{}
 	for other := range l.Replicas {
 		if l.Founding {
-			key, list = "initial-cluster", append(list, fmt.Sprintf("%d=%s", l.IDs[other], r.address(other)))
+			key = "initial-cluster"
+			peers = append(peers, fmt.Sprintf("%d=%s", l.IDs[other], r.address(other)))
 		} else {
-			list = append(list, r.address(other))
+			peers = append(peers, r.address(other))
 		}
 	}
 	return fmt.Sprintf("node-id: %d\ndata: /data/%s\nadvertise: %s\netcd-advertise: %s:2379\n%s: %s\n",
-		l.IDs[ordinal], nodeDir(l.IDs[ordinal]), r.address(ordinal), r.host(ordinal), key, strings.Join(list, ","))
+		l.IDs[ordinal], nodeDir(l.IDs[ordinal]), r.address(ordinal), r.host(ordinal), key, strings.Join(peers, ","))
 }
 
 func (r *Release) rosterName() string { return r.Name + "-roster" }
@@ -135,8 +138,8 @@ func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	return l, nil
 }
 
-// recoverRoster fills an empty roster from the nodes' certificates. If there are any, a roster has
-// been lost, and the cluster may hold data.
+// recoverRoster fills an empty roster from the nodes' certificates. If such certificates exist, a
+// roster has been lost, and the cluster may hold data.
 func (r *Release) recoverRoster(ctx context.Context, l *roster) error {
 	for ordinal := range MaxReplicas {
 		leaf, name, err := r.nodeCertificate(ctx, ordinal)

@@ -11,13 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// revocationsTimeout is short, because a job that mends a cluster should not wait long for it.
-// Finish checks in any case.
+// revocationsTimeout is short, because a job that repairs a cluster should not wait long for that
+// cluster to answer. Finish checks the revocations in any case.
 const revocationsTimeout = 5 * time.Second
 
-// verifyCertificates refuses unless each Secret of the release has what the nodes accept. The
-// administrator's has just been used, so its ca.crt stands for the CAs that the nodes trust.
-func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster) error {
+// verifyCertificates returns a refusal unless each Secret of the release has a certificate that the
+// nodes accept. The administrator's Secret has just been used to connect, so its ca.crt stands for
+// the CAs that the nodes trust.
+func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *roster) error {
 	revoked, err := nodes.Revocations(ctx)
 	if err != nil {
 		return err
@@ -29,7 +30,7 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster
 	}
 
 	var faults error
-	for _, c := range r.allCertificates(l) {
+	for _, c := range r.allCertificates(list) {
 		data, err := r.readSecret(ctx, c.secret)
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
@@ -53,16 +54,16 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster
 	return nil
 }
 
-// replaceRevoked issues the certificates again that the cluster has revoked. That gives nobody more
-// than the next renewal would. It does nothing while the cluster does not answer.
-func (a *caIssuer) replaceRevoked(ctx context.Context, l *roster) error {
+// replaceRevoked reissues the release's certificates that the cluster has revoked. That grants
+// nobody more than the next renewal would. It does nothing while the cluster does not answer.
+func (a *caIssuer) replaceRevoked(ctx context.Context, list *roster) error {
 	r := a.release
-	revoked, err := a.revocations(ctx, l)
+	revoked, err := a.revocations(ctx, list)
 	if len(revoked) == 0 {
 		return err
 	}
 	var failures error
-	for _, c := range r.allCertificates(l) {
+	for _, c := range r.allCertificates(list) {
 		data, err := r.readSecret(ctx, c.secret)
 		if pair, ok := keyPairIn(data); ok && certauth.IsRevoked(revoked, pair.Leaf) {
 			err = a.issue(ctx, c)
@@ -74,9 +75,9 @@ func (a *caIssuer) replaceRevoked(ctx context.Context, l *roster) error {
 	return failures
 }
 
-// revocations returns those of the cluster, or none if it does not answer. If the administrator's
-// certificate is refused, it replaces that first.
-func (a *caIssuer) revocations(ctx context.Context, l *roster) ([]catalog.Revocation, error) {
+// revocations returns the cluster's revocations, or none if the cluster does not answer. If the
+// nodes refuse the administrator's certificate, it replaces that first.
+func (a *caIssuer) revocations(ctx context.Context, list *roster) ([]catalog.Revocation, error) {
 	r := a.release
 	if r.Revoked != nil {
 		if revoked, known := r.Revoked(); known {
@@ -86,12 +87,12 @@ func (a *caIssuer) revocations(ctx context.Context, l *roster) ([]catalog.Revoca
 
 	brief, cancel := context.WithTimeout(ctx, revocationsTimeout)
 	defer cancel()
-	nodes, _, err := r.connect(brief, l.Replicas)
+	nodes, _, err := r.connect(brief, list.Replicas)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeForbidden {
 		if err := a.issue(ctx, r.admin()); err != nil {
 			return nil, err
 		}
-		nodes, _, err = r.connect(brief, l.Replicas)
+		nodes, _, err = r.connect(brief, list.Replicas)
 	}
 	if err != nil {
 		r.Log.Warn("the cluster does not answer, so its revocations are not checked", "error", err)

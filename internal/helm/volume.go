@@ -22,9 +22,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the evidence that a volume is lost. Silence is none, because a node may be slow or
-// cut off. But a StatefulSet runs each pod only once, so if the pod itself says that it has no
-// data, its old node runs nowhere.
+// This file gathers the evidence that a pod's volume is lost. Silence proves nothing, because a
+// node may be slow or cut off. But a StatefulSet runs each pod only once, so if the pod itself says
+// that it has no data, its old node runs nowhere.
 
 const (
 	// emptyHeader is in each answer of a pod that has no data and waits to be taken in.
@@ -44,8 +44,8 @@ var (
 func (r *Release) claim(ordinal int) string { return "data-" + r.pod(ordinal) }
 
 // HoldsData reports whether a volume may have data of node id, or of a later node of the same pod,
-// which an outdated roster does not know. Earlier nodes were removed. What cannot be read counts as
-// data. No node may run on the volume.
+// which an outdated roster does not know. Earlier nodes do not count, because they were removed.
+// Anything that cannot be read counts as data. No node may be running on the volume.
 func HoldsData(volume string, id wire.NodeID) bool {
 	entries, err := os.ReadDir(volume)
 	if err != nil {
@@ -57,7 +57,8 @@ func HoldsData(volume string, id wire.NodeID) bool {
 		if !isNode || err != nil || wire.NodeID(n) < id || !hasCatalog(volume, wire.NodeID(n)) {
 			continue
 		}
-		// A node that waits to join has made a catalog already.
+		// A catalog alone is no data, because a node that waits to join has one already. It counts
+		// once it is bootstrapped.
 		if view, err := catalog.Inspect(catalogPath(volume, e.Name()), time.Second); err != nil || view.Born {
 			return true
 		}
@@ -89,11 +90,11 @@ func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logge
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		// it ends with an error that says so
+		// Serve returns an error when the server is closed, which is expected.
 		_ = server.Serve(tls.NewListener(borrowedListener{l}, identity.HTTPConfig()))
 	}()
 	return &returnedListener{l, sync.OnceFunc(func() {
-		// it only reports the listener's error, and the node's next call gets that too
+		// Close only reports the listener's error, and the node's next call gets that too.
 		_ = server.Close()
 		<-done
 		_ = l.SetDeadline(time.Time{})
@@ -106,7 +107,8 @@ type borrowedListener struct{ *net.TCPListener }
 // Close interrupts Accept.
 func (l borrowedListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }
 
-// returnedListener calls takeBack before each use.
+// returnedListener is the node's listener. Before each use it calls takeBack, which stops the
+// server of AnnounceEmpty.
 type returnedListener struct {
 	net.Listener
 	takeBack func()
@@ -124,8 +126,8 @@ func (l *returnedListener) Close() error {
 	return l.Listener.Close()
 }
 
-// askEmpty returns, by ordinal, the node that each pod is if it says that it has no data, and
-// NoNode for the other pods.
+// askEmpty asks each pod whether it has no data. The result has, by ordinal, the node id of each
+// pod that says so, and NoNode for the other pods.
 func (r *Release) askEmpty(ctx context.Context, pods int) ([]wire.NodeID, error) {
 	return r.askPods(ctx, pods, func(h http.Header) bool { return h.Get(emptyHeader) != "" })
 }
@@ -138,8 +140,8 @@ func (r *Release) anyPodAnswers(ctx context.Context, pods int) bool {
 
 func isNode(id wire.NodeID) bool { return id != wire.NoNode }
 
-// askPods returns, by ordinal, the node that answers at each pod's HTTPS port if the answer counts,
-// and otherwise NoNode.
+// askPods sends a request to each pod's HTTPS port. The result has, by ordinal, the id of the node
+// that answered if counts accepts the answer's headers, and otherwise NoNode.
 func (r *Release) askPods(ctx context.Context, pods int, counts func(http.Header) bool) ([]wire.NodeID, error) {
 	credentials, err := r.adminCredentials(ctx)
 	if err != nil {

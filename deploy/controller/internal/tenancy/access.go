@@ -20,9 +20,9 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Access knows in which of its namespaces the controller may list resources. The controller's Role
-// goes with a namespace that is deleted, and a watch that cannot begin there would keep the
-// controller from serving any other.
+// Access knows in which of its namespaces the controller may list resources. When a namespace is
+// deleted, the controller's Role there is deleted with it. A watch that cannot begin in that
+// namespace would keep the controller from serving any other, so such namespaces are left out.
 type Access struct {
 	api kube.Client
 	// watched has only metav1.NamespaceAll if the controller serves all namespaces.
@@ -81,8 +81,8 @@ func (a *Access) Start(ctx context.Context) error {
 	return nil
 }
 
-// recheck fails once a namespace that was left out is back, because only a new process can
-// watch it.
+// recheck returns an error once a namespace that was left out is allowed again. That restarts the
+// controller, because only a new process can watch the namespace.
 func (a *Access) recheck(ctx context.Context) error {
 	allowed, _ := a.check(ctx)
 	for _, namespace := range a.leftOut {
@@ -93,7 +93,8 @@ func (a *Access) recheck(ctx context.Context) error {
 	return nil
 }
 
-// check leaves a namespace out of both lists if the API server gives no clear answer.
+// check tries to list the resources of each watched namespace. A namespace is in neither result if
+// the API server gives no clear answer.
 func (a *Access) check(ctx context.Context) (allowed, forbidden []string) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()

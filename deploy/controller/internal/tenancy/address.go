@@ -9,9 +9,10 @@ import (
 	"net"
 )
 
-// verifyServers checks the certificate that the nodes show to a client that dials address and has
-// the CAs in a tenant's Secret. It returns why that client would refuse it, or "". One node that
-// passes is enough, because clients try again. If no node answers, the result is last.
+// verifyServers checks the nodes' certificate as a tenant's client would that dials address and
+// trusts serverCAs. It returns why that client would refuse the certificate, or "". One node that
+// passes is enough, because clients try again. If no node answers, it returns last, the
+// previous result.
 //
 // The nodes are dialled directly, because the address may be that of a load balancer which pods
 // cannot reach.
@@ -19,7 +20,7 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 	host, _, _ := net.SplitHostPort(address)
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout}, Config: &tls.Config{
 		ServerName: host, RootCAs: x509.NewCertPool(), NextProtos: []string{"h2"},
-		// a node would count a stranger as refused
+		// Show the controller's own certificate, or the node would count a refused client.
 		Certificates: []tls.Certificate{o.cfg.Credentials.Current().Certificate},
 	}}
 	dialer.Config.RootCAs.AppendCertsFromPEM([]byte(serverCAs))
@@ -30,7 +31,8 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 			_ = conn.Close() // the handshake was all that was needed
 			return ""
 		}
-		// The text of the error may have the time, which would change every status at each poll.
+		// Do not quote err. Its text may contain the time, which would change every resource's
+		// status at each poll.
 		if _, wrongHost := errors.AsType[x509.HostnameError](err); wrongHost {
 			fault = fmt.Sprintf("the nodes' certificates do not cover %s: the operator must add it to the chart's certificates.hosts",
 				host)
@@ -42,8 +44,8 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 	return fault
 }
 
-// readAddresses verifies the nodes for the main address, and for a made-up one of a shard. One
-// wildcard covers all shards.
+// readAddresses verifies the nodes' certificates for the main address, and for the address of a
+// made-up shard. That stands for all shards, because one wildcard covers them.
 func (o *observer) readAddresses(ctx context.Context, into *observation) {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()

@@ -98,7 +98,7 @@ func (p *keyPair) hasKeyOf(c *x509.Certificate) bool { return p.key.PublicKey.Eq
 
 // keyPEM returns the key in SEC 1, which more hosts read than PKCS #8.
 func (p *keyPair) keyPEM() []byte {
-	// fails only for a curve that x509 could not have parsed
+	// This fails only for a curve that x509 could not have parsed.
 	der, _ := x509.MarshalECPrivateKey(p.key)
 	return pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})
 }
@@ -114,6 +114,6 @@ func fingerprint(c *x509.Certificate) string { return fmt.Sprintf("%x", sha256.S
 
 func validityOf(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore) - backdate }
 
-// renewalOf returns when a third of the validity has passed. The rest is for hosts that copy the
-// Secret or read it only at a restart.
+// renewalOf returns when c is due for renewal, which is after a third of its validity. The rest of
+// the time is for hosts that copy the Secret or read it only at a restart.
 func renewalOf(c *x509.Certificate) time.Time { return c.NotBefore.Add(backdate + validityOf(c)/3) }

@@ -11,16 +11,19 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// getsDefaultRetention reports whether a keyspace that has no retention gets that of the release.
+// getsDefaultRetention reports whether a keyspace that has no retention of history gets the
+// release's default. A keyspace that the controller has created always does.
 //
-// The clients of an adopted keyspace may rely on its history, which cannot be brought back. It gets
-// the retention only for Kamaji, whose API servers need little history and never compact, and only
-// as it is adopted. An upgrade of the controller therefore discards nothing.
+// An adopted keyspace is one that existed before its resource. Its clients may rely on its history,
+// which cannot be brought back. It gets the default only for Kamaji, whose API servers need little
+// history and never compact, and only at the moment of adoption. An upgrade of the controller
+// therefore discards nothing.
 func (p *reconciliation) getsDefaultRetention(c *claim) bool {
 	forKamaji := slices.ContainsFunc(p.resource.Spec.Secrets, func(s v1alpha1.Secret) bool {
 		return s.Format == v1alpha1.FormatKamaji
 	})
-	return !c.Adopted || c.Group == 0 && forKamaji
+	beingAdopted := c.Group == 0
+	return !c.Adopted || (beingAdopted && forKamaji)
 }
 
 // describeCompaction sets the condition Compaction while a keyspace lacks its retention.

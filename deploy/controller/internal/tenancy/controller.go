@@ -51,7 +51,9 @@ type Config struct {
 	ServerCAFile   string
 }
 
-// Controller reconciles the Keyspace resources of one release.
+// Controller reconciles the Keyspace resources of one release. A reconcile is triggered by a change
+// of a resource, of one of its Secrets or Services, or by a poll of the flotilla cluster. What each
+// resource owns is stored in its record, a Secret in the release's namespace.
 type Controller struct {
 	Config
 	records      recordStore
@@ -80,8 +82,8 @@ func New(cfg Config) (*Controller, error) {
 	return c, nil
 }
 
-// Revocations returns those of the last poll, which may lack deleted keyspaces. known is false if
-// the cluster is out of reach.
+// Revocations returns the cluster's revocations as of the last poll. Those of deleted keyspaces may
+// be missing. known is false if the cluster is out of reach.
 func (c *Controller) Revocations() (_ []catalog.Revocation, known bool) {
 	o := c.observer.latest.Load()
 	return o.revoked, o.reachable
@@ -137,9 +139,12 @@ func (c *Controller) AddTo(m manager.Manager) error {
 		Complete(c)
 }
 
-// secretChanged leaves out most of the controller's own writes. It creates a tenant's Secret with
-// an owner, so one without is a record or comes from a restore. It also updates records, which the
-// operator only annotates.
+// secretChanged filters out most of the events that the controller's own writes cause.
+//
+//   - The controller creates a tenant's Secret with an owner. So only a new Secret without an owner
+//     matters: it is a record, or comes from a restore.
+//   - The controller updates records. So such an update matters only if it has the operator's
+//     annotation to revoke.
 var secretChanged = predicate.Funcs{
 	CreateFunc: func(e event.CreateEvent) bool { return len(e.Object.GetOwnerReferences()) == 0 },
 	UpdateFunc: func(e event.UpdateEvent) bool {
@@ -147,8 +152,9 @@ var secretChanged = predicate.Funcs{
 	},
 }
 
-// enqueueLast puts what a poll has found behind what tenants have changed. A new leader's first
-// poll names every resource, and a new resource should not wait for those.
+// enqueueLast queues a resource that a poll has found with low priority, behind those that tenants
+// have changed. A new leader's first poll names every resource, and a new resource should not wait
+// for all of them.
 func enqueueLast(
 	_ context.Context,
 	e event.TypedGenericEvent[types.NamespacedName],
@@ -166,9 +172,10 @@ func enqueueLast(
 // written for.
 func (c *Controller) resourceOf(_ context.Context, s kube.Object) []reconcile.Request {
 	namespace, name, _ := strings.Cut(s.GetAnnotations()[resourceAnnotation], "/")
-	if name == "" ||
-		strings.ContainsAny(name, "/%") ||
-		s.GetNamespace() != namespace && s.GetNamespace() != c.Release.Namespace {
+	// A tenant can write the annotation, so do not let it point into another namespace.
+	validName := name != "" && !strings.ContainsAny(name, "/%")
+	rightNamespace := s.GetNamespace() == namespace || s.GetNamespace() == c.Release.Namespace
+	if !validName || !rightNamespace {
 		return nil
 	}
 	return []reconcile.Request{{NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}}}
@@ -178,8 +185,8 @@ func (c *Controller) watches(namespace string) bool {
 	return len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, namespace)
 }
 
-// follow polls until ctx ends, and sends the resources that need a reconcile. After the first poll
-// those are all that have a record, whether their resources exist or not.
+// follow polls until ctx ends, and sends the names of the resources that need a reconcile. After
+// the first poll it sends every name that has a record, whether or not the resource exists.
 func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGenericEvent[types.NamespacedName]) {
 	defer c.observer.close()
 	for err := c.records.load(ctx); err != nil; err = c.records.load(ctx) {
@@ -208,8 +215,8 @@ func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGener
 func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName) {
 	before := c.observer.latest.Load()
 	var claimed []string
-	for _, h := range c.records.all() {
-		claimed = append(claimed, h.keyspaces...)
+	for _, usage := range c.records.all() {
+		claimed = append(claimed, usage.keyspaces...)
 	}
 	if err := c.observer.poll(ctx, claimed); err == nil {
 		c.gauges.lastPoll.SetToCurrentTime()
@@ -224,8 +231,8 @@ func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName
 	}
 
 	changed := c.observer.latest.Load().changedSince(before)
-	for resource, h := range c.records.all() {
-		if changed(h) {
+	for resource, usage := range c.records.all() {
+		if changed(usage) {
 			resources = append(resources, resource)
 		}
 	}

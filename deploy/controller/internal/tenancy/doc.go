@@ -1,8 +1,11 @@
 // Package tenancy reconciles Keyspace resources with a flotilla cluster (ADR 0038).
 //
 // A tenant controls its resource and its Secrets, so neither proves anything. What a resource owns
-// is in its record, which is a Secret in the controller's namespace. The controller may be killed
-// between any two writes, and these rules make that safe:
+// is in its record, which is a Secret in the controller's namespace. The record has a claim on each
+// of the resource's keyspaces. The resource itself carries a mark, an annotation that lists the
+// keyspaces it has had.
+//
+// The controller may be killed between any two writes, and these rules make that safe:
 //
 //  1. A keyspace is claimed in the record, and its storage is reserved, before it is created
 //     or grows.
@@ -14,17 +17,18 @@
 //  5. The finalizer is added before the first claim. A deletion is recorded, then access is
 //     revoked, and then the finalizer is removed.
 //  6. A keyspace's group is recorded, and the resource is marked with its name, before a Secret
-//     reaches it. From then on, the keyspace is not created again if it goes missing.
+//     gives access to it. From then on, the keyspace is not created again if it goes missing.
 //
 // A restore brings resources, records, Secrets and keyspaces back in any order, and skips an object
 // that exists. These rules make that safe:
 //
-//  7. Absence is no order. Only a deletionTimestamp or the operator's annotation ends a resource's
-//     access, and a claim on retained data ends only with a deletion of that data.
+//  7. A missing object is not taken as deleted. Only a deletionTimestamp or the operator's
+//     annotation ends a resource's access, and a claim on retained data ends only with a deletion
+//     of that data.
 //  8. A resource that has had a keyspace gets no new record unless the operator sets reclaim. It
-//     waits for its own.
+//     waits for its own record to be restored.
 //  9. A mark or an old Secret shows that a resource with a new UID is the same tenant. Without
-//     either, it waits too.
+//     either, the resource waits too.
 //
 // # Files
 //
@@ -37,7 +41,8 @@
 //	secrets.go     the tenant's Secrets; formats.go has their keys
 //	services.go    the addresses of shards
 //	retire.go      revoking access and deleting data
-//	health.go      whether clients can read and write; address.go checks the certificates that they are shown
+//	health.go      whether clients can read and write
+//	address.go     whether clients accept the nodes' certificates
 //	compaction.go  which keyspaces get the release's retention
 //	status.go      conditions and events; metrics.go exports them
 //	record.go      what one resource owns; store.go stores all records and enforces the limits

@@ -27,7 +27,8 @@ const (
 	endpointURL
 )
 
-// formats has the Secrets of each format, by the suffix of their names.
+// formats describes the Secrets of each format. It maps a format to the suffixes of its Secrets'
+// names, and each suffix to that Secret's keys by their content.
 var formats = map[string]map[string]map[content]string{
 	v1alpha1.FormatTLS: {
 		"": {
@@ -68,7 +69,7 @@ type layout struct {
 	name   string
 	keys   map[content]string
 	labels map[string]string
-	// validity is 0 for that of the release.
+	// validity is the validity of the client certificate, or 0 for the release's default.
 	validity time.Duration
 }
 
@@ -93,6 +94,7 @@ func layoutsOf(k *v1alpha1.Keyspace) (all []layout, firstErr error) {
 	return all, firstErr
 }
 
+// expand returns the Secrets for one entry of spec.secrets, with the keys renamed as it asks.
 func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 	format, known := formats[cmp.Or(s.Format, v1alpha1.FormatTLS)]
 	if !known {
@@ -114,7 +116,8 @@ func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 		}
 
 		for what, key := range format[suffix] {
-			l.keys[what], original = cmp.Or(s.Keys[key], key), append(original, key)
+			l.keys[what] = cmp.Or(s.Keys[key], key)
+			original = append(original, key)
 		}
 		if len(union(slices.Collect(maps.Values(l.keys)))) < len(l.keys) {
 			return nil, refuse(reasonInvalid, "spec.secrets: two keys of %s would have the same name", l.name)

@@ -29,7 +29,7 @@ const (
 	inherited           = "default"
 )
 
-// want is a keyspace that the spec asks for.
+// want is a keyspace that the spec asks for: the main one, or a shard.
 type want struct {
 	keyspace, shard, quota string
 	// existing says that the name comes from spec.existingKeyspace.
@@ -60,10 +60,12 @@ func (p *reconciliation) namespaceLimits() namespaceLimits {
 	return p.observed.policy.of(p.record.Resource.Namespace)
 }
 
-// syncKeyspaces claims the keyspaces of the spec, gives them their quota and settings, and makes
-// the claims active.
+// syncKeyspaces brings the resource's keyspaces in line with its spec. It claims them in the
+// resource's record, which reserves their storage within the namespace's limits. It then creates
+// them, gives them their quota and settings, and makes the claims active.
 func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	p.recount()
+	// Decide whether the resource may have each keyspace, and plan the changes.
 	file := declared.File{FromResource: true}
 	var wanted []*claim
 	for _, w := range p.wanted() {
@@ -87,7 +89,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	}
 
 	names := usageOf(wanted).keyspaces
-	// admit has checked p.state, and the plan is made from a later read
+	// admit has decided by the state that this reconcile read, and the plan is made from a later
+	// read. Stop if a keyspace was replaced in between.
 	for _, name := range names {
 		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
 			return fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
@@ -97,11 +100,11 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
 		return slices.Contains(names, c.Keyspace)
 	})
-	isNew, has, claims := len(p.record.Claims) == 0, slices.Concat(
-		p.record.Claims, p.reclaimed(),
-	), slices.Concat(wanted, others)
-	// before the backup is searched, which costs more
-	if err := p.records.check(p.record.Resource, has, claims, p.namespaceLimits()); err != nil {
+	isNew := len(p.record.Claims) == 0
+	held := slices.Concat(p.record.Claims, p.reclaimed())
+	claims := slices.Concat(wanted, others)
+	// Check the limits before searching the backup, which costs more.
+	if err := p.records.check(p.record.Resource, held, claims, p.namespaceLimits()); err != nil {
 		return err
 	}
 
@@ -110,6 +113,7 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 
+	// If the record was lost, clients still have certificates of its CAs. Keep those trusted.
 	var earlier []string
 	if p.hasLostRecord() {
 		revokedAt, err := p.readLastRevoked(ctx, wanted)
@@ -119,7 +123,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		earlier = p.unrevokedCAs(wanted[0], time.Time{}, revokedAt)
 	}
 
-	if err := p.records.reserve(p.record, has, claims, p.namespaceLimits()); err != nil {
+	// Store the claims before any keyspace is created or grows.
+	if err := p.records.reserve(p.record, held, claims, p.namespaceLimits()); err != nil {
 		return err
 	}
 	if isNew {
@@ -134,7 +139,7 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 
-	// one Event for all, because the recorder would keep only the first message of several
+	// Send one Event for all, because the recorder would keep only the first message of several.
 	if len(deleted) > 0 {
 		p.event(corev1.EventTypeWarning, "StartedEmpty", "starting without data, although %s",
 			strings.Join(deleted, "; "))
@@ -144,18 +149,22 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	}
 
 	for _, c := range wanted {
-		c.Phase, c.Suspended, c.Settings = active, false, slices.Sorted(maps.Keys(p.resource.Spec.Settings))
+		c.Phase = active
+		c.Suspended = false
+		c.Settings = slices.Sorted(maps.Keys(p.resource.Spec.Settings))
 		actual := p.state.Keyspaces[c.Keyspace]
 		c.Group = cmp.Or(actual.Group, c.Group)
 		if actual.Quota > 0 {
-			c.Bytes, c.Replicas = max(actual.Quota, actual.Size), p.replicas(actual.Settings)
+			c.Bytes = max(actual.Quota, actual.Size)
+			c.Replicas = p.replicas(actual.Settings)
 		}
 	}
 	return nil
 }
 
 // reclaimed returns claims on the keyspaces that the resource takes back after its record was lost,
-// as they are now. They are not growth.
+// with their present sizes. These count as held already, so the limits do not refuse them
+// as growth.
 func (p *reconciliation) reclaimed() (claims []*claim) {
 	for _, w := range p.wanted() {
 		actual, exists := p.state.Keyspaces[w.keyspace]
@@ -171,15 +180,16 @@ func (p *reconciliation) reclaimed() (claims []*claim) {
 	return claims
 }
 
-// recount brings the claims up to what the operator has done, such as raising the cluster's
-// replication. That is not the tenant's growth.
+// recount updates the claims for changes that the operator has made, such as raising the cluster's
+// replication. So those changes do not count as the tenant's growth.
 func (p *reconciliation) recount() {
 	p.dropDeleted()
 	for _, c := range p.record.Claims {
 		if actual, exists := p.state.Keyspaces[c.Keyspace]; !exists && c.Phase == active {
 			c.Phase = pending
 		} else if exists && c.Phase != pending {
-			c.Bytes, c.Replicas = max(c.Bytes, actual.Quota, actual.Size), max(c.Replicas, p.replicas(actual.Settings))
+			c.Bytes = max(c.Bytes, actual.Quota, actual.Size)
+			c.Replicas = max(c.Replicas, p.replicas(actual.Settings))
 		}
 	}
 }
@@ -188,7 +198,8 @@ func (p *reconciliation) recount() {
 // recorded one.
 func (p *reconciliation) admit(w want) (*claim, error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
-	c, recorded := claim{Keyspace: w.keyspace, Adopted: exists}, p.record.claim(w.keyspace)
+	c := claim{Keyspace: w.keyspace, Adopted: exists}
+	recorded := p.record.claim(w.keyspace)
 	if recorded != nil {
 		c = *recorded
 	}
@@ -212,8 +223,10 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 			w.keyspace,
 		)
 	case !exists || recorded != nil || p.namespaceLimits().reclaim:
+		// The keyspace is new, or claimed already, or the operator lets the resource take it back.
 	case !w.existing || p.isMarked(w.keyspace) || slices.ContainsFunc(actual.Trust, certauth.MadeByController):
-		// A new record would take the place of one that a restore is about to bring back.
+		// The keyspace seems to have belonged to a resource before. A new record would take the
+		// place of the one that a restore is about to bring back.
 		return nil, refuse(
 			reasonKeyspaceTaken,
 			"keyspace %s exists, but the controller has no record that it belongs to this resource: "+
@@ -236,8 +249,9 @@ func (p *reconciliation) hasLostRecord() bool {
 	})
 }
 
-// refuseMissing is for a keyspace that has had data. A control plane would take an empty one for
-// the truth, and its kubelets would stop all pods.
+// refuseMissing returns the refusal for a keyspace that has had data and is gone. It must not be
+// created again: a Kubernetes control plane would take the empty keyspace for the truth, and its
+// kubelets would stop all pods.
 func refuseMissing(keyspace string) error {
 	return refuse(
 		reasonKeyspaceMissing,
@@ -247,7 +261,8 @@ func refuseMissing(keyspace string) error {
 	)
 }
 
-// declare returns a keyspace as `flotilla apply` takes it, and raises c to what it needs.
+// declare returns a keyspace in the form that `flotilla apply` takes. It also raises the claim c to
+// cover the keyspace's quota, replicas and settings.
 func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
 	k = declared.Keyspace{Name: w.keyspace, Quota: w.quota}
@@ -275,13 +290,14 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 		}
 		k.Quota = ""
 	}
-	c.Bytes, c.Replicas = max(c.Bytes, quota, actual.Size), max(c.Replicas, p.replicas(actual.Settings, k.Settings))
+	c.Bytes = max(c.Bytes, quota, actual.Size)
+	c.Replicas = max(c.Replicas, p.replicas(actual.Settings, k.Settings))
 	c.Settings = union(c.Settings, slices.Collect(maps.Keys(p.resource.Spec.Settings)))
 	return k, nil
 }
 
-// settingsFor returns the settings of the spec, and the defaults of those that have left it. Any
-// other setting is the operator's.
+// settingsFor returns the settings to apply: those in the spec, and the defaults of those that were
+// removed from the spec. Any other setting belongs to the operator, and is left alone.
 func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	settings := map[string]string{}
 	defaults := declared.Keyspace{}.WithDefaults().Settings
@@ -291,11 +307,11 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 		}
 	}
 
-	has := p.state.Keyspaces[c.Keyspace].Settings
-	unset := cmp.Or(settings[settingCompaction], has[settingCompaction], inherited) == inherited
-	if unset &&
-		isRetention(p.Compaction) &&
-		retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited)) {
+	// The release's retention applies if neither the keyspace nor the cluster has one.
+	current := p.state.Keyspaces[c.Keyspace].Settings
+	unset := cmp.Or(settings[settingCompaction], current[settingCompaction], inherited) == inherited
+	unsetInCluster := retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited))
+	if unset && unsetInCluster && isRetention(p.Compaction) {
 		if p.getsDefaultRetention(c) {
 			settings[settingCompaction] = p.Compaction
 		} else if _, decided := p.resource.Spec.Settings[settingCompaction]; !decided {
@@ -306,7 +322,7 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	for name, value := range p.resource.Spec.Settings {
 		settings[name] = strings.TrimSpace(string(value))
 	}
-	if value, set := settings[settingAuditWrites]; set && value != "on" && has[settingAuditWrites] == "on" {
+	if value, set := settings[settingAuditWrites]; set && value != "on" && current[settingAuditWrites] == "on" {
 		return nil, refuse(
 			reasonNotAllowed,
 			"only the operator can switch audit-writes off, with `flotilla keyspace set %s audit-writes off`",
@@ -344,6 +360,7 @@ func (p *reconciliation) replicas(layers ...map[string]string) int64 {
 		number(settings[settingReadReplicas])
 }
 
+// apply carries out the plan's changes to keyspaces, and reads the cluster's state again.
 func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 	if len(plan.Changes) == 0 {
 		return nil

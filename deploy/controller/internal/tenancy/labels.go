@@ -24,8 +24,8 @@ func (r Release) labelAsOwn(o kube.Object) {
 	o.SetAnnotations(labels.Merge(helm.KeepAnnotations(), o.GetAnnotations()))
 }
 
-// keepLabelling runs until ctx ends, because a restore can bring unlabelled objects back at
-// any time.
+// keepLabelling calls labelOlderObjects again and again until ctx ends, because a restore can bring
+// unlabelled objects back at any time.
 func (c *Controller) keepLabelling(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := c.labelOlderObjects(ctx); err != nil && ctx.Err() == nil {

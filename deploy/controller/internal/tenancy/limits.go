@@ -12,9 +12,11 @@ const (
 	// pollInterval is how often the cluster and the mounted files are read. The number of requests
 	// does not depend on the resources.
 	pollInterval = 10 * time.Second
-	// pollsPerSize makes a growing keyspace cause one status update a minute at most.
+	// pollsPerSize is how many polls pass between two readings of a keyspace's size. So a growing
+	// keyspace causes at most one status update a minute.
 	pollsPerSize = 6
-	// pollsUntilUnreachable keeps an election from changing the status of every resource.
+	// pollsUntilUnreachable is how many polls in a row must fail before the cluster counts as
+	// unreachable. It keeps an election from changing the status of every resource.
 	pollsUntilUnreachable = 3
 	// startTimeout is how long a reconcile waits for a keyspace to get its leader. That takes one
 	// election.

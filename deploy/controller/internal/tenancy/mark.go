@@ -13,20 +13,23 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// A restored resource has a new UID and no status, and its record may come back after it. Only its
-// mark, an annotation, then says that it has had data. A tenant can forge the mark, and gains
-// nothing: any resource of this name may have the record's data.
+// A resource's "mark" is an annotation that lists the keyspaces it has had. A resource that is
+// restored from a backup has a new UID and no status, and the controller's record of what it owns
+// may come back later. Until then, only the mark says that the resource has had data, and must not
+// get an empty keyspace. A tenant can forge the mark, but gains nothing: any resource of this name
+// may have the record's data.
 
 // syncMark adds the finalizer, and marks the resource with those keyspaces of its spec that it is
-// known to have had. The first write has both, even if the mark is empty. So a finalizer without a
-// mark is from version 0.4.
+// known to have had. The first write sets both, even if the mark is empty. So a finalizer without a
+// mark was written by version 0.4.
 func (p *reconciliation) syncMark(ctx context.Context) error {
 	var had []string
 	for _, w := range p.wanted() {
 		known, err := p.hasHad(ctx, w)
 		if err != nil {
 			return err
-		} else if known {
+		}
+		if known {
 			had = append(had, w.keyspace)
 		}
 	}
@@ -52,7 +55,8 @@ func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Key
 	return nil
 }
 
-// hasHad reports whether anything shows that the resource has had a keyspace.
+// hasHad reports whether anything shows that the resource has had the keyspace w: its mark, its
+// status, its record or an old Secret.
 func (p *reconciliation) hasHad(ctx context.Context, w want) (bool, error) {
 	_, marked := p.resource.Annotations[markAnnotation]
 	switch c := p.record.claim(w.keyspace); {
@@ -105,14 +109,17 @@ func (p *reconciliation) secretNames() (names []string) {
 }
 
 // isStranger reports whether an earlier resource of this name still has access, and nothing shows
-// that this one is the same tenant. It may be, so that access is not revoked. It may be another
-// team, so it gets no keyspace that the earlier certificates open.
+// that the present resource is the same tenant. It may be the same, so the earlier access is not
+// revoked. It may also be another team, so it gets no keyspace that the earlier certificates open.
 func (p *reconciliation) isStranger() bool {
 	_, main := p.record.given()
 	if main == nil || p.record.UID == p.resource.UID {
 		return false
 	}
-	return main.Keyspace != p.wanted()[0].keyspace || !p.isMarked(main.Keyspace) && !p.namespaceLimits().reclaim
+	if main.Keyspace != p.wanted()[0].keyspace {
+		return true
+	}
+	return !p.isMarked(main.Keyspace) && !p.namespaceLimits().reclaim
 }
 
 func (p *reconciliation) refuseStranger() error {

@@ -17,7 +17,7 @@ type gauges struct {
 }
 
 func newGauges() *gauges {
-	// Prometheus uses "namespace" for that of the pod
+	// The label is not called "namespace", because Prometheus uses that for the pod's namespace.
 	resource := []string{"resource_namespace", "resource"}
 	return &gauges{
 		ready: prometheus.NewGaugeVec(prometheus.GaugeOpts{

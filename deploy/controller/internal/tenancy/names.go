@@ -54,7 +54,7 @@ type Release struct{ Namespace, Name string }
 // String returns the value of spec.cluster that selects r.
 func (r Release) String() string { return r.Namespace + "/" + r.Name }
 
-// Labels returns those of every object that the controller writes.
+// Labels returns the labels of every object that the controller writes.
 func (r Release) Labels() map[string]string {
 	return map[string]string{releaseLabel: r.Name + "-" + digest(r.Namespace, r.Name)[:12]}
 }

@@ -66,8 +66,8 @@ func lastRevoked(all certauth.Revocations, claims []*claim) (at uint64) {
 	return at
 }
 
-// poll replaces the latest observation. What it cannot read keeps its previous value. claimed are
-// the keyspaces of all records.
+// poll replaces the latest observation. Whatever it cannot read keeps its previous value. claimed
+// lists the keyspaces that any resource owns.
 func (o *observer) poll(ctx context.Context, claimed []string) error {
 	reading, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
@@ -75,13 +75,15 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 	filesErr := o.readFiles(&next)
 	err := o.readCluster(reading, claimed, &next)
 	if err == nil {
-		o.failures, next.reachable = 0, true
+		o.failures = 0
+		next.reachable = true
 		o.readAddresses(ctx, &next)
 	} else {
 		o.failures++
 		if o.readOutage(ctx, &next) || o.failures >= pollsUntilUnreachable {
 			next.reachable = false
-			// a new client starts from the endpoints again, and accepts a restored cluster
+			// Drop the client. A new one starts from the endpoints again, and accepts a restored
+			// cluster.
 			o.close()
 		}
 	}
@@ -89,9 +91,10 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 	return errors.Join(filesErr, err)
 }
 
-// readOutage follows a failed poll, and reports whether group 0 has no quorum. It asks for the
-// survey of `flotilla status`, which needs none, and keeps only the obstacles that this shows. The
-// next poll that succeeds restores the other facts.
+// readOutage is called after a failed poll, and reports whether group 0 has no quorum. It asks for
+// the survey of `flotilla status`, which works without a quorum. If group 0 has none, or too many
+// polls have failed, it replaces the facts about the keyspaces by the obstacles that the survey
+// shows. The next poll that succeeds restores the other facts.
 func (o *observer) readOutage(ctx context.Context, into *observation) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()
@@ -157,15 +160,17 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 	o.polls++
 	keyspaces := make(map[string]keyspaceFacts, len(list))
 	for _, k := range list {
-		v := into.keyspaces[k.Name]
-		v.group, v.caCount, v.obstacle = k.Group, k.Authorities, serving.Check(k)
+		facts := into.keyspaces[k.Name]
+		facts.group = k.Group
+		facts.caCount = k.Authorities
+		facts.obstacle = serving.Check(k)
 		if k.Measured {
-			v.quotaBytes = k.QuotaBytes
-			if v.size == "" || o.polls%pollsPerSize == 0 {
-				v.size = roundedQuantity(k.SizeBytes)
+			facts.quotaBytes = k.QuotaBytes
+			if facts.size == "" || o.polls%pollsPerSize == 0 {
+				facts.size = roundedQuantity(k.SizeBytes)
 			}
 		}
-		keyspaces[k.Name] = v
+		keyspaces[k.Name] = facts
 	}
 
 	missing := slices.DeleteFunc(slices.Clone(claimed), func(name string) bool {
@@ -211,13 +216,13 @@ func (o *observer) close() {
 	}
 }
 
-// changedSince returns a function that reports whether anything has changed for the holder of some
-// keyspaces.
+// changedSince returns a function that reports whether anything has changed that concerns a
+// resource with the given keyspaces.
 func (o *observation) changedSince(before *observation) func(recordUsage) bool {
 	forAll := !reflect.DeepEqual(o.conditions, before.conditions)
-	return func(h recordUsage) bool {
+	return func(usage recordUsage) bool {
 		return forAll ||
-			slices.ContainsFunc(h.keyspaces, func(name string) bool {
+			slices.ContainsFunc(usage.keyspaces, func(name string) bool {
 				return o.keyspaces[name] != before.keyspaces[name]
 			})
 	}

@@ -15,9 +15,10 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// checkPast refuses to create a keyspace that the backup knows, unless an earlier resource had
-// given that up before it was deleted. Even that deletion may have been a mistake, so each gets a
-// warning that names its restore.
+// checkPast refuses to create an empty keyspace under a name that has had data according to the
+// backup. The exception is a keyspace that an earlier resource had given up before the keyspace was
+// deleted. Even that deletion may have been a mistake, so checkPast returns a warning for each,
+// which says how to restore it.
 func (p *reconciliation) checkPast(
 	ctx context.Context,
 	plan *declared.Plan,
@@ -49,8 +50,9 @@ func (p *reconciliation) checkPast(
 	return warnings, err
 }
 
-// pastQuestion is a resource and those of its keyspaces that are missing. So restoring or creating
-// one makes it another question.
+// pastQuestion is the key under which a refusal of checkPast is remembered: a resource, and the
+// names of its missing keyspaces. Restoring or creating one of them changes the key, and so causes
+// a new check.
 type pastQuestion struct {
 	resource types.UID
 	missing  string

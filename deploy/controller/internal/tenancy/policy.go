@@ -1,7 +1,6 @@
 package tenancy
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -91,45 +90,48 @@ func parsePolicy(text string) (p policy, err error) {
 	return p, nil
 }
 
-// over returns a with the fields that e sets.
-func (e policyEntry) over(a namespaceLimits) (namespaceLimits, error) {
-	a.adopt, a.reclaim = e.Adopt, *cmp.Or(e.Reclaim, &a.reclaim)
+// over returns base, overridden by the fields that e sets.
+func (e policyEntry) over(base namespaceLimits) (namespaceLimits, error) {
+	base.adopt = e.Adopt
+	if e.Reclaim != nil {
+		base.reclaim = *e.Reclaim
+	}
 	if e.Keyspaces != nil {
-		a.keyspaces = int(*e.Keyspaces)
+		base.keyspaces = int(*e.Keyspaces)
 	}
 	if e.Storage != "" {
 		size, err := resource.ParseQuantity(strings.TrimSuffix(string(e.Storage), "B"))
 		if err != nil || size.Sign() < 0 {
-			return a, fmt.Errorf("storage %q: want a size such as 64Gi", e.Storage)
+			return base, fmt.Errorf("storage %q: want a size such as 64Gi", e.Storage)
 		}
-		a.storageBytes = math.MaxInt64
+		base.storageBytes = math.MaxInt64
 		if size.CmpInt64(math.MaxInt64) < 0 { // a huge size stands for no limit
-			a.storageBytes = size.Value()
+			base.storageBytes = size.Value()
 		}
-		a.quotaBytes = 0 // the inherited quota was chosen for other storage
+		base.quotaBytes = 0 // the inherited quota was chosen for other storage
 	}
 
 	if e.Quota != "" {
 		var err error
-		a.quotaBytes, err = declared.ParseQuota(string(e.Quota))
+		base.quotaBytes, err = declared.ParseQuota(string(e.Quota))
 		if err != nil {
-			return a, fmt.Errorf("quota %w", err)
+			return base, fmt.Errorf("quota %w", err)
 		}
 	}
 
 	for _, text := range e.Trust {
 		sum, err := hex.DecodeString(strings.ReplaceAll(text, ":", ""))
 		if err != nil || len(sum) != sha256.Size {
-			return a, fmt.Errorf("trust %q: want the SHA-256 fingerprint of a CA, with all 64 digits", text)
+			return base, fmt.Errorf("trust %q: want the SHA-256 fingerprint of a CA, with all 64 digits", text)
 		}
-		a.trust = append(a.trust, hex.EncodeToString(sum))
+		base.trust = append(base.trust, hex.EncodeToString(sum))
 	}
-	return a, nil
+	return base, nil
 }
 
 func (p policy) of(namespace string) namespaceLimits {
-	if a, listed := p.namespaces[namespace]; listed {
-		return a
+	if limits, listed := p.namespaces[namespace]; listed {
+		return limits
 	}
 	return p.fallback
 }

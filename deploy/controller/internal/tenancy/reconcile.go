@@ -39,7 +39,9 @@ const (
 	finalizerRemoved step = "finalizer-removed"
 )
 
-// reconciliation is one reconcile of one resource name.
+// reconciliation holds the state of one call of Reconcile, for one resource name. It compares three
+// things: the resource, which says what the tenant wants; the record, in which the controller keeps
+// what that name owns; and the state of the keyspaces in flotilla.
 type reconciliation struct {
 	*Controller
 	observed *observation
@@ -54,7 +56,8 @@ type reconciliation struct {
 	certificates []*x509.Certificate
 	// compactionWaits says that the retention cannot be set at the cluster's upgrade level.
 	compactionWaits bool
-	// lacksRetention says that an adopted keyspace has none, and that the spec is silent about it.
+	// lacksRetention says that an adopted keyspace has no retention of history, and that the spec
+	// sets none.
 	lacksRetention bool
 	// pollDisagrees says that the keyspaces were found in another state than at the last poll.
 	pollDisagrees bool
@@ -67,7 +70,8 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	case <-ctx.Done():
 		return reconcile.Result{}, context.Cause(ctx)
 	}
-	if !c.watches(q.Namespace) { // its keyspaces are taken all the same
+	// Do not serve the resource, but read its record, so that its keyspaces count as taken.
+	if !c.watches(q.Namespace) {
 		_, err := c.records.read(ctx, q.NamespacedName)
 		return reconcile.Result{}, err
 	}
@@ -78,7 +82,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 		resource:   &v1alpha1.Keyspace{},
 	}
 	err := c.API.Get(ctx, q.NamespacedName, p.resource)
-	if apierrors.IsNotFound(err) || err == nil && !c.serves(p.resource) {
+	if apierrors.IsNotFound(err) || (err == nil && !c.serves(p.resource)) {
 		p.resource = nil
 	} else if err != nil {
 		return reconcile.Result{}, err
@@ -104,7 +108,8 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 			return reconcile.Result{}, err
 		}
 	}
-	// another writer was first, which says nothing about the keyspace
+	// A conflict means that another writer was first, which says nothing about the keyspace. Retry
+	// without changing the status.
 	if apierrors.IsConflict(err) {
 		return reconcile.Result{RequeueAfter: firstRetry}, nil
 	}
@@ -127,7 +132,8 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if i >= 0 {
 		return k.Finalizers[i] == c.Release.finalizer()
 	}
-	// `kubectl replace` and an uninstall drop the finalizer, and the data has not moved
+	// `kubectl replace` and an uninstall drop the finalizer, but the data is still in the cluster
+	// that the status names.
 	if k.Status.Cluster != "" {
 		return k.Status.Cluster == c.Release.String()
 	}
@@ -135,20 +141,24 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 }
 
 // ensureDeclared brings a resource to its declared state. If a part of the spec is refused, the
-// rest is still kept up. In particular, a running control plane does not lose its renewals over a
-// quota that is too large.
+// rest is still maintained. In particular, a running control plane does not lose the renewal of its
+// certificates over a quota that is too large.
 func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.syncMark(ctx); err != nil {
 		return err
 	}
-	p.record.Deleted = p.record.Deleted || p.record.revoke && p.isStranger()
+	if !p.record.Deleted && p.record.revoke && p.isStranger() {
+		// The operator has asked to end the access of an earlier resource of this name.
+		p.record.Deleted = true
+	}
 	if err := p.readState(ctx); err != nil {
 		return err
 	}
 	if err := p.followRestores(ctx); err != nil {
 		return err
 	}
-	if p.record.Deleted { // an earlier resource of this name went before its access was revoked
+	// An earlier resource of this name was deleted before its access was revoked.
+	if p.record.Deleted {
 		if err := p.retireAll(ctx); err != nil {
 			return err
 		}
@@ -159,7 +169,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	}
 	if p.isStranger() {
 		err := cmp.Or(p.keepWaiting(ctx), p.refuseStranger())
-		p.state = nil // the status must not describe the other's keyspaces
+		p.state = nil // the status must not describe another tenant's keyspaces
 		return err
 	}
 
@@ -181,8 +191,9 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	return cmp.Or(firstErr, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.save(ctx))
 }
 
-// keepWaiting is all that is done for a record that no resource can use now. Its clients keep their
-// access, but what the operator has distrusted or revoked must reach the shards too.
+// keepWaiting maintains a record that no resource can use at present. The record's clients keep
+// their access. But if the operator has distrusted or revoked their CA at the main keyspace, the
+// shards must distrust it too.
 func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
 		obsolete := func(ca *x509.Certificate) bool {
@@ -228,8 +239,8 @@ func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 
 // schedule returns when to reconcile again after a reconcile that ended with err.
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
-	r, refused := errors.AsType[*refusal](err)
-	if err != nil && (!refused || r.cause != nil || errors.Is(err, errUnreachable)) {
+	known, refused := errors.AsType[*refusal](err)
+	if err != nil && (!refused || known.cause != nil || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}
 	after := resyncInterval
@@ -239,7 +250,8 @@ func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	if p.pollDisagrees {
 		after = pollInterval
 	}
-	after = wait.Jitter(after/2, 1) // resources that were created together are not checked together
+	// Add jitter, so that resources that were created together are not checked together.
+	after = wait.Jitter(after/2, 1)
 	for _, c := range p.certificates {
 		after = min(after, time.Until(renewalOf(c)))
 	}

@@ -13,7 +13,9 @@ import (
 // recordFormat is the version of a record's JSON. A controller refuses any other.
 const recordFormat = 1
 
-// record is what one resource name owns. It outlives the resource for as long as data is retained.
+// record is what one resource name owns: its keyspaces, its CA and its Secrets. It is stored as
+// JSON in a Secret in the controller's namespace, where the tenant cannot change it. It outlives
+// the resource for as long as data is retained.
 type record struct {
 	Format   int                  `json:"format"`
 	Resource types.NamespacedName `json:"resource"`
@@ -27,8 +29,8 @@ type record struct {
 	// one replaces the CA. Both times come from flotilla, so the controller's clock does
 	// not matter.
 	RevokedAt uint64 `json:"revokedAt,omitempty"`
-	// Secrets and Trust have the names and fingerprints that must be removed when the spec no
-	// longer has them.
+	// Secrets has the names of the Secrets, and Trust the fingerprints of the tenant's CAs, that
+	// the controller has set up. They must be removed when the spec drops them.
 	Secrets []string `json:"secrets,omitempty"`
 	Trust   []string `json:"trust,omitempty"`
 	// Deleted says that the resource's deletion was seen, and that its access is yet to be revoked.
@@ -60,7 +62,8 @@ type claim struct {
 	// the old and new values.
 	Bytes    int64 `json:"bytes"`
 	Replicas int64 `json:"replicas"`
-	// Settings names those that must be reset when the spec no longer has them.
+	// Settings names the settings that the spec has set. They must be reset when the spec
+	// drops them.
 	Settings []string `json:"settings,omitempty"`
 	// Adopted says that the controller did not create the keyspace.
 	Adopted bool `json:"adopted,omitempty"`
@@ -104,8 +107,8 @@ func (r *record) active() []*claim {
 	return append(main, shards...)
 }
 
-// given returns the claims on the keyspaces that Secrets may have reached, and among them the main
-// one, or nil.
+// given returns the claims on the keyspaces to which Secrets may have given access. main is the
+// claim on the main keyspace among them, or nil.
 func (r *record) given() (all []*claim, main *claim) {
 	for _, c := range r.Claims {
 		if c.Group == 0 {
@@ -126,7 +129,7 @@ func (r *record) hasTrusted(ca *x509.Certificate) bool {
 	return certauth.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }
 
-// supersedes reports whether a CA must give way to that of the record.
+// supersedes reports whether the record's CA replaces ca, so that ca is to be distrusted.
 func (r *record) supersedes(ca *x509.Certificate) bool {
 	return certauth.MadeByController(ca) && !slices.Contains(r.Earlier, fingerprint(ca))
 }
@@ -137,12 +140,12 @@ type recordUsage struct {
 	storageBytes int64
 }
 
-func usageOf(claims []*claim) (h recordUsage) {
+func usageOf(claims []*claim) (usage recordUsage) {
 	for _, c := range claims {
-		h.keyspaces = append(h.keyspaces, c.Keyspace)
-		h.storageBytes += c.Bytes * c.Replicas
+		usage.keyspaces = append(usage.keyspaces, c.Keyspace)
+		usage.storageBytes += c.Bytes * c.Replicas
 	}
-	return h
+	return usage
 }
 
 // union returns the distinct elements of the lists, sorted.

@@ -18,23 +18,25 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// reportAbsence shows a record whose resource is absent while its certificates work.
+// reportAbsence logs, and shows in a metric, that a resource is absent although its deletion was
+// not seen. Its certificates then still work.
 func (p *reconciliation) reportAbsence(ctx context.Context) {
-	r := p.record
-	if p.resource != nil || r.UID == "" || r.Deleted || r.revoke {
-		p.gauges.absent.DeleteLabelValues(r.Resource.Namespace, r.Resource.Name)
+	rec := p.record
+	if p.resource != nil || rec.UID == "" || rec.Deleted || rec.revoke {
+		p.gauges.absent.DeleteLabelValues(rec.Resource.Namespace, rec.Resource.Name)
 		return
 	}
-	p.gauges.absent.WithLabelValues(r.Resource.Namespace, r.Resource.Name).Set(1)
-	key := p.Release.recordKey(r.Resource)
+	p.gauges.absent.WithLabelValues(rec.Resource.Namespace, rec.Resource.Name).Set(1)
+	key := p.Release.recordKey(rec.Resource)
 	log.FromContext(ctx).Info("the resource is absent and its deletion was not seen, so its certificates still work",
 		"next",
 		fmt.Sprintf("restore the resource, or run `kubectl -n %s annotate secret %s %s=true`",
 			key.Namespace, key.Name, revokeAnnotation))
 }
 
-// finalize handles a resource that is being deleted or is absent. An absent one may be about to
-// come back from a backup.
+// finalize handles a resource that is being deleted or is absent. A deleted resource loses its
+// access and then its finalizer. An absent one keeps its access unless the operator asks to revoke
+// it, because it may be about to come back from a backup.
 func (p *reconciliation) finalize(ctx context.Context) error {
 	if p.record.UID != "" && (p.resource != nil || p.record.revoke) {
 		p.record.Deleted = true
@@ -46,8 +48,8 @@ func (p *reconciliation) finalize(ctx context.Context) error {
 		return err
 	}
 
-	// A restored Secret has no owner, and may have no record. If it stayed, a later resource would
-	// be taken for this one.
+	// Delete the Secrets that the spec names, too. A restored Secret has no owner, and may be in no
+	// record. If it stayed, a later resource would be taken for this one.
 	p.record.Secrets = p.secretNames()
 	if err := p.deleteSecretsExcept(ctx, nil); err != nil {
 		return err
@@ -60,8 +62,9 @@ func (p *reconciliation) finalize(ctx context.Context) error {
 	return kube.IgnoreNotFound(p.patchResource(ctx, before, finalizerRemoved))
 }
 
-// settleClaims revokes access if a deletion was seen. Data is deleted only for the resource that
-// has been admitted to it.
+// settleClaims deals with the keyspaces that the record claims, for a resource that is deleted or
+// absent. It revokes access if a deletion was seen. It deletes data only if the resource asks for
+// that, and is the one that holds the record.
 func (p *reconciliation) settleClaims(ctx context.Context) error {
 	if len(p.record.Claims) == 0 {
 		return nil
@@ -74,7 +77,7 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	}
 	if p.record.UID != "" && !p.record.Deleted {
 		if err := p.loadCA(); err != nil {
-			// a restore is under way, and the poll that sees its end causes another reconcile
+			// A restore is under way. The poll that sees its end causes another reconcile.
 			return nil
 		}
 		return p.keepWaiting(ctx)
@@ -94,8 +97,9 @@ func (p *reconciliation) discardsData() bool {
 		p.resource.Spec.DeletionPolicy == v1alpha1.PolicyDelete
 }
 
-// followRestores records the new group of a keyspace that a restore has replaced. It is known by
-// the resource's CA, so this must be stored before that CA is distrusted.
+// followRestores records the new group of a keyspace that a restore has replaced. Such a keyspace
+// is recognized by its trust in the resource's CA, so the group must be stored before that CA is
+// distrusted.
 func (p *reconciliation) followRestores(ctx context.Context) error {
 	if ca, err := p.record.parseCA(); err == nil {
 		for _, c := range p.record.Claims {
@@ -107,17 +111,17 @@ func (p *reconciliation) followRestores(ctx context.Context) error {
 	return p.save(ctx)
 }
 
-// ownsKeyspace reports whether a keyspace exists, and is the resource's to lock or delete. Retained
-// data is not. Neither is a keyspace whose adoption did not take effect, or one that the operator
+// ownsKeyspace reports whether a keyspace exists, and the resource may lock or delete it. That
+// excludes retained data, a keyspace whose adoption did not take effect, and one that the operator
 // has since created under an adopted name, perhaps for somebody else.
 func (p *reconciliation) ownsKeyspace(c *claim) bool {
 	actual, exists := p.state.Keyspaces[c.Keyspace]
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
 }
 
-// deleteData revokes all access first, because that works without the keyspaces' quorum and the
-// deletion does not. It spares a keyspace that is not the one which the resource was given, since a
-// record from a backup knows nothing of later keyspaces of that name.
+// deleteData deletes the resource's keyspaces. It revokes all access first, because that works
+// without the keyspaces' quorum and the deletion does not. It spares a keyspace whose group is not
+// the recorded one, since a record from a backup knows nothing of later keyspaces of that name.
 func (p *reconciliation) deleteData(ctx context.Context) error {
 	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
 		return !p.ownsKeyspace(c) || c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group
@@ -153,17 +157,18 @@ func (p *reconciliation) retireAll(ctx context.Context) error {
 	return p.save(ctx)
 }
 
-// retireExcept retains all keyspaces of the record but the given ones.
+// retireExcept retires all keyspaces of the record but the given ones. It drops the claims that
+// have no data to retain.
 func (p *reconciliation) retireExcept(ctx context.Context, keep []string) error {
 	for _, c := range slices.Clone(p.record.Claims) {
 		if slices.Contains(keep, c.Keyspace) {
 			continue
 		}
-		void := p.leavesNothing(c)
+		noData := p.leavesNothing(c)
 		if err := p.retire(ctx, c); err != nil {
 			return err
 		}
-		if void {
+		if noData {
 			p.record.Claims = slices.DeleteFunc(p.record.Claims, func(other *claim) bool {
 				return other == c
 			})
@@ -172,25 +177,30 @@ func (p *reconciliation) retireExcept(ctx context.Context, keep []string) error 
 	return nil
 }
 
-// leavesNothing reports whether a claim has no data to wait for: its keyspace was never created, or
-// is missing and would be deleted.
+// leavesNothing reports whether a claim has no data to retain: its keyspace was never created, or
+// is missing and would be deleted anyway.
 func (p *reconciliation) leavesNothing(c *claim) bool {
 	_, exists := p.state.Keyspaces[c.Keyspace]
 	named := slices.ContainsFunc(p.wanted(), func(w want) bool { return w.keyspace == c.Keyspace })
-	return !exists && (c.Phase == pending && c.Group == 0 || named && p.discardsData())
+	neverCreated := c.Phase == pending && c.Group == 0
+	return !exists && (neverCreated || (named && p.discardsData()))
 }
 
+// retire ends the resource's access to one keyspace, and keeps the claim on its data as "retained".
 func (p *reconciliation) retire(ctx context.Context, c *claim) error {
-	if c.Phase == retained { // a restore of the cluster may have brought an old CA back
+	// Distrust again, because a restore of the cluster may have brought an old CA back.
+	if c.Phase == retained {
 		return p.changeTrust(ctx, c, p.record.hasTrusted)
 	}
 	if p.ownsKeyspace(c) {
 		if err := p.revokeAccess(ctx, c); err != nil {
 			return err
 		}
-	} else if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil {
-		// the keyspace's other clients stay
-		return err
+	} else {
+		// Distrust only the resource's own CAs. The keyspace's other clients keep their access.
+		if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil {
+			return err
+		}
 	}
 	if err := p.deleteService(ctx, c); err != nil {
 		return err
@@ -199,8 +209,8 @@ func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 	return p.readState(ctx)
 }
 
-// dropDeleted gives up the claims on retained keyspaces that were deleted. One that is only
-// missing, as on new volumes, may be restored.
+// dropDeleted gives up the claims on retained keyspaces that were deleted. It keeps the claim on a
+// keyspace that is only missing, as on new volumes, because that may be restored.
 func (p *reconciliation) dropDeleted() {
 	p.record.Claims = slices.DeleteFunc(p.record.Claims, func(c *claim) bool {
 		return c.Phase == retained && slices.Contains(p.state.Deleted, c.Keyspace)
@@ -214,9 +224,10 @@ func (p *reconciliation) revokeAccess(ctx context.Context, c *claim) error {
 	return p.lockOutPasswords(ctx, c)
 }
 
-// revokeCertificates distrusts every CA, which needs no entry in the cluster's list of revocations.
-// Only an adopted keyspace needs one, because its clients may have certificates of the cluster. The
-// operator chooses those names, so a tenant cannot fill the list.
+// revokeCertificates ends all access to a keyspace by certificates. It distrusts every CA, which
+// needs no entry in the cluster's list of revocations. Only an adopted keyspace also gets such an
+// entry, because its clients may have certificates of the cluster's own CA. The operator chooses
+// which keyspaces can be adopted, so a tenant cannot fill the list.
 func (p *reconciliation) revokeCertificates(ctx context.Context, c *claim) error {
 	err := p.observed.client.DistrustAuthorities(ctx, c.Keyspace)
 	if err == nil && c.Adopted {
@@ -256,8 +267,8 @@ func RemoveFinalizers(ctx context.Context, api kube.Client, release Release, nam
 	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		var list v1alpha1.KeyspaceList
 		if err := api.List(ctx, &list, kube.InNamespace(namespace)); meta.IsNoMatchError(err) {
-			// the installation failed before it made the CustomResourceDefinition, or that has
-			// been deleted
+			// The installation failed before it made the CustomResourceDefinition, or that has been
+			// deleted.
 			return nil
 		} else if err != nil {
 			return fmt.Errorf("list the Keyspace resources: %w", err)

@@ -29,13 +29,16 @@ func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	for _, l := range layouts {
 		firstErr = cmp.Or(firstErr, p.syncSecret(ctx, l))
 	}
-	// clients keep the old Secrets until the new ones are there
+	// After a failure, keep the old Secrets, so that clients have them until the new ones
+	// are there.
 	if firstErr != nil && len(p.record.Secrets) <= maxRecordedSecrets {
 		return firstErr
 	}
 	return cmp.Or(firstErr, p.deleteSecretsExcept(ctx, names))
 }
 
+// syncSecret writes one Secret if it differs from what it should be. It keeps the client
+// certificate in the Secret for as long as that is good.
 func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	old, err := p.readSecret(ctx, l.name)
 	if err != nil {
@@ -114,8 +117,9 @@ func (p *reconciliation) namesResource(o metav1.OwnerReference) bool {
 }
 
 // checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a
-// node would check: p.ca is trusted by the keyspace now, and the revocations are the cluster's. A
-// request with the certificate could wake the keyspace.
+// node would check: that the certificate is from the CA which the keyspace trusts, and that the
+// cluster has not revoked it. It does not try a request with the certificate, because that could
+// wake the keyspace.
 func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity time.Duration) (_ *keyPair, why string) {
 	client, err := parseKeyPair(s.Data[l.keys[clientCert]], s.Data[l.keys[clientKey]])
 	switch {
@@ -135,8 +139,8 @@ func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity t
 	return client, ""
 }
 
-// stillWorks reports whether clients get in with a Secret that could not be written, as they do if
-// it is only due for renewal.
+// stillWorks reports whether clients can still connect with s, a Secret that could not be updated.
+// They can if it is only due for renewal.
 func (p *reconciliation) stillWorks(s *corev1.Secret, l layout) bool {
 	if _, needed := l.keys[clientCert]; !needed {
 		return s.ResourceVersion != ""
@@ -145,7 +149,8 @@ func (p *reconciliation) stillWorks(s *corev1.Secret, l layout) bool {
 	return err == nil && p.ca.verify(client.cert) == nil && !certauth.IsRevoked(p.observed.revoked, client.cert)
 }
 
-// render returns old as it should be. Labels, annotations and owners that others have added stay.
+// render returns a copy of the Secret old as it should be. Labels, annotations and owners that
+// others have added stay.
 func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *corev1.Secret {
 	s := old.DeepCopy()
 	s.Labels = labels.Merge(s.Labels, labels.Merge(l.labels, p.Release.Labels()))

@@ -33,9 +33,8 @@ func (p *reconciliation) syncServices(ctx context.Context) error {
 	for _, shard := range p.record.active()[1:] {
 		s, err := p.readService(ctx, shard)
 		if apierrors.IsNotFound(err) {
-			s.Labels, s.Annotations = p.Release.Labels(), map[string]string{
-				resourceAnnotation: p.record.Resource.String(),
-			}
+			s.Labels = p.Release.Labels()
+			s.Annotations = map[string]string{resourceAnnotation: p.record.Resource.String()}
 			p.Release.labelAsOwn(s)
 			s.Spec = corev1.ServiceSpec{
 				Type:         corev1.ServiceTypeExternalName,
@@ -60,7 +59,7 @@ func (p *reconciliation) readService(ctx context.Context, c *claim) (*corev1.Ser
 	return s, p.API.Get(ctx, kube.ObjectKeyFromObject(s), s)
 }
 
-// deleteService keeps a Service that the operator has put in place of the controller's.
+// deleteService deletes the Service of a shard, unless the operator has replaced it by another.
 func (p *reconciliation) deleteService(ctx context.Context, c *claim) error {
 	if c.Shard == "" {
 		return nil

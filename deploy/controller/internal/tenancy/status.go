@@ -43,7 +43,8 @@ const (
 // refusal is a known reason why a resource is not ready.
 type refusal struct {
 	reason, message string
-	// cause is the failed write behind it, if there is one. It is tried again as soon as any other.
+	// cause is the failed write behind the refusal, if there is one. It is retried as soon as any
+	// other failed write.
 	cause error
 }
 
@@ -54,7 +55,7 @@ func refuse(reason, format string, args ...any) error {
 	return &refusal{reason: reason, message: fmt.Sprintf(format, args...)}
 }
 
-// lockedOutBy returns the error of a write that clients cannot do without.
+// lockedOutBy returns the refusal for a failed write without which clients cannot connect.
 func lockedOutBy(reason string, cause error) error {
 	return &refusal{
 		reason,
@@ -70,7 +71,8 @@ var errUnreachable = refuse(reasonUnreachable,
 func (p *reconciliation) report(ctx context.Context, outcome error) error {
 	before := p.resource.DeepCopy()
 	status := &p.resource.Status
-	status.ObservedGeneration, status.Cluster = p.resource.Generation, p.Release.String()
+	status.ObservedGeneration = p.resource.Generation
+	status.Cluster = p.Release.String()
 	ready := readiness(outcome)
 	ready.ObservedGeneration = p.resource.Generation
 	changed := meta.SetStatusCondition(&status.Conditions, ready)
@@ -121,8 +123,8 @@ func readiness(outcome error) metav1.Condition {
 	return c
 }
 
-// describe fills in all but the condition Ready. If no replica has answered, the last size and
-// quota stay.
+// describe fills in all of the status but the condition Ready. If no replica has answered, the last
+// size and quota stay.
 func (p *reconciliation) describe(status *v1alpha1.Status) {
 	last := map[string]v1alpha1.KeyspaceStatus{status.Keyspace: status.KeyspaceStatus}
 	for _, s := range status.Shards {
@@ -134,9 +136,12 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 	status.Shards = nil
 	for _, c := range p.record.active() {
 		s := last[c.Keyspace]
-		s.Keyspace, s.Address, s.Endpoint = c.Keyspace, p.addressOf(c), "https://"+p.addressOf(c)
+		s.Keyspace = c.Keyspace
+		s.Address = p.addressOf(c)
+		s.Endpoint = "https://" + s.Address
 		if actual := p.state.Keyspaces[c.Keyspace]; actual.Quota > 0 {
-			s.Size, s.Quota = roundedQuantity(actual.Size), p.shownQuota(c.Keyspace, actual.Quota)
+			s.Size = roundedQuantity(actual.Size)
+			s.Quota = p.shownQuota(c.Keyspace, actual.Quota)
 		}
 		if c.Shard == "" {
 			status.KeyspaceStatus = s

@@ -18,10 +18,11 @@ import (
 // recordDataKey is the key of the JSON in a record's Secret.
 const recordDataKey = "record.json"
 
-// recordStore stores the records, and decides whether one may grow.
+// recordStore stores the records, which say what keyspaces each resource owns. It also decides
+// whether a record may grow within the limits of its namespace.
 //
 // Reconciles of one namespace run concurrently, and must not both take the rest of its limits. So
-// the decision is made in memory under one lock. A record's usage grows in memory before its record
+// the decision is made in memory under one lock. A record's usage grows in memory before the record
 // is written, and shrinks only afterwards. That is enough because only the leader writes records,
 // it loads them after its election, and one resource is never reconciled twice at a time. A record
 // that a restore adds later causes a reconcile, which counts it.
@@ -36,13 +37,14 @@ type recordStore struct {
 
 // load reads all records, unless it has done so before. It must succeed before any other method
 // is called.
-func (l *recordStore) load(ctx context.Context) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (store *recordStore) load(ctx context.Context) error {
+	store.mu.Lock()
+	defer store.mu.Unlock()
 	usages := map[types.NamespacedName]recordUsage{}
-	for next := ""; l.usages == nil; {
+	for next := ""; store.usages == nil; {
 		var page corev1.SecretList
-		err := l.api.List(ctx, &page, kube.InNamespace(l.release.Namespace), kube.MatchingLabels(l.release.Labels()),
+		err := store.api.List(ctx, &page,
+			kube.InNamespace(store.release.Namespace), kube.MatchingLabels(store.release.Labels()),
 			kube.HasLabels{recordLabel}, kube.Limit(listPage), kube.Continue(next))
 		if err != nil {
 			return fmt.Errorf("list the records: %w", err)
@@ -58,7 +60,7 @@ func (l *recordStore) load(ctx context.Context) error {
 
 		next = page.Continue
 		if next == "" {
-			l.usages = usages
+			store.usages = usages
 		}
 	}
 	return nil
@@ -83,29 +85,34 @@ func asksToRevoke(record kube.Object) bool {
 
 // read returns the record of a resource, or an empty one. It also counts a record that was restored
 // after load, and corrects a reservation whose write has failed.
-func (l *recordStore) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
+func (store *recordStore) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
 	var s corev1.Secret
 	r := &record{Format: recordFormat, Resource: resource}
-	err := l.api.Get(ctx, l.release.recordKey(resource), &s)
+	err := store.api.Get(ctx, store.release.recordKey(resource), &s)
 	if err == nil {
 		r, err = decodeRecord(&s)
 	}
 	if err != nil && !apierrors.IsNotFound(err) {
 		return nil, fmt.Errorf("read the record: %w", err)
 	}
-	l.count(r)
+	store.count(r)
 	return r, nil
 }
 
 // write stores r, or deletes it if it has no claims. It returns the step that it took, or "" if r
 // is unchanged.
-func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
+func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 	encoded, err := json.Marshal(r)
-	if err != nil || string(encoded) == r.stored && !r.revoke || len(r.Claims) == 0 && r.version == "" {
+	if err != nil {
 		return "", err
 	}
+	unchanged := string(encoded) == r.stored && !r.revoke
+	newAndEmpty := len(r.Claims) == 0 && r.version == ""
+	if unchanged || newAndEmpty {
+		return "", nil
+	}
 
-	key := l.release.recordKey(r.Resource)
+	key := store.release.recordKey(r.Resource)
 	done := recordSaved
 	s := &corev1.Secret{
 		Data: map[string][]byte{recordDataKey: encoded},
@@ -113,20 +120,20 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 			Namespace:       key.Namespace,
 			Name:            key.Name,
 			ResourceVersion: r.version,
-			Labels:          l.release.Labels(),
+			Labels:          store.release.Labels(),
 			Annotations:     map[string]string{resourceAnnotation: r.Resource.String()},
 		},
 	}
 	s.Labels[recordLabel] = r.Resource.Namespace
-	l.release.labelAsOwn(s)
+	store.release.labelAsOwn(s)
 	switch {
 	case len(r.Claims) == 0:
-		err = l.api.Delete(ctx, s, kube.Preconditions{ResourceVersion: &r.version})
+		err = store.api.Delete(ctx, s, kube.Preconditions{ResourceVersion: &r.version})
 		done, s.ResourceVersion = recordDeleted, ""
 	case r.version == "":
-		err = l.api.Create(ctx, s)
+		err = store.api.Create(ctx, s)
 	default:
-		err = l.api.Update(ctx, s)
+		err = store.api.Update(ctx, s)
 	}
 	if err != nil {
 		return "", fmt.Errorf("write the record: %w", err)
@@ -135,56 +142,57 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	r.stored = string(encoded)
 	r.version = s.ResourceVersion
 	r.revoke = false
-	l.count(r)
+	store.count(r)
 	return done, nil
 }
 
-func (l *recordStore) count(r *record) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (store *recordStore) count(r *record) {
+	store.mu.Lock()
+	defer store.mu.Unlock()
 	if len(r.Claims) == 0 {
-		delete(l.usages, r.Resource)
+		delete(store.usages, r.Resource)
 	} else {
-		l.usages[r.Resource] = usageOf(r.Claims)
+		store.usages[r.Resource] = usageOf(r.Claims)
 	}
 }
 
 // reserve gives r the claims, or refuses as check does.
-func (l *recordStore) reserve(r *record, held, claims []*claim, limit namespaceLimits) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	err := l.checkLocked(r.Resource, held, claims, limit)
+func (store *recordStore) reserve(r *record, held, claims []*claim, limit namespaceLimits) error {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	err := store.checkLocked(r.Resource, held, claims, limit)
 	if err == nil {
-		r.Claims, l.usages[r.Resource] = claims, usageOf(claims)
+		r.Claims = claims
+		store.usages[r.Resource] = usageOf(claims)
 	}
 	return err
 }
 
-// check decides whether a resource may go from the claims that it holds to others, which include
+// check decides whether a resource that has the claims held may have claims instead, which include
 // those. Only growth is refused, so a namespace whose limits were lowered keeps what it has.
-func (l *recordStore) check(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.checkLocked(owner, held, claims, limit)
+func (store *recordStore) check(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	return store.checkLocked(owner, held, claims, limit)
 }
 
-func (l *recordStore) checkLocked(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
+func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
 	has, wants := usageOf(held), usageOf(claims)
 	count := len(wants.keyspaces)
 	storage := wants.storageBytes
-	for resource, h := range l.usages {
+	for resource, other := range store.usages {
 		if resource == owner {
 			continue
 		}
-		for _, name := range h.keyspaces {
+		for _, name := range other.keyspaces {
 			if slices.Contains(wants.keyspaces, name) {
 				return refuse(reasonKeyspaceTaken, "keyspace %s belongs to another resource, or is retained for one",
 					name)
 			}
 		}
 		if resource.Namespace == owner.Namespace {
-			count = count + len(h.keyspaces)
-			storage = storage + h.storageBytes
+			count += len(other.keyspaces)
+			storage += other.storageBytes
 		}
 	}
 
@@ -217,8 +225,8 @@ func (l *recordStore) checkLocked(owner types.NamespacedName, held, claims []*cl
 }
 
 // all returns a copy of the usages of all records.
-func (l *recordStore) all() map[types.NamespacedName]recordUsage {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return maps.Clone(l.usages)
+func (store *recordStore) all() map[types.NamespacedName]recordUsage {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	return maps.Clone(store.usages)
 }

@@ -17,9 +17,12 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// loadCA sets p.ca if the recorded CA is still good. A CA that has lost the trust of the main
-// keyspace is never trusted again, because the operator may have distrusted it after a leak. While
-// that keyspace is missing or being restored, the CA stays, and so do its clients.
+// loadCA loads the resource's CA from its record, if that CA is still good. Otherwise it leaves the
+// field ca nil, and syncCA makes a new one.
+//
+// A CA that has lost the trust of the main keyspace is never trusted again, because the operator
+// may have distrusted it after a leak. While that keyspace is missing or being restored, the CA
+// stays, and its clients keep their certificates.
 func (p *reconciliation) loadCA() error {
 	given, main := p.record.given()
 	if main == nil || p.record.CA == "" {
@@ -38,7 +41,8 @@ func (p *reconciliation) loadCA() error {
 			main.Keyspace,
 		)
 	case exists && !p.trusts(main, ca):
-		// it may be another keyspace of the same name, which must be admitted again
+		// The CA was distrusted, or this is another keyspace of the same name. The resource must be
+		// admitted to it again.
 		main.Phase = pending
 		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given))
 		if len(later) > 0 {
@@ -47,27 +51,29 @@ func (p *reconciliation) loadCA() error {
 			p.record.CA, p.record.Earlier = "", later
 			return nil
 		}
-		// without its key, no restore can bring it back into use
+		// Erase the CA's key, so that no restore can bring the CA back into use.
 		p.record.CA = string(certPEM(ca.cert))
 	case lastRevoked(p.observed.revoked, given) <= p.record.RevokedAt:
 		p.ca = ca
 	case exists:
+		// The keyspace's certificates were revoked after the CA was made. Erase its key.
 		p.record.CA = string(certPEM(ca.cert))
 	}
 
+	// Forget the earlier CAs if the CA is being replaced, or if the keyspace has distrusted them.
 	p.record.Earlier = slices.DeleteFunc(p.record.Earlier, func(earlier string) bool {
-		return p.ca == nil ||
-			exists &&
-				!slices.ContainsFunc(actual.Trust, func(t *x509.Certificate) bool {
-					return fingerprint(t) == earlier
-				})
+		if p.ca == nil {
+			return true
+		}
+		isEarlier := func(t *x509.Certificate) bool { return fingerprint(t) == earlier }
+		return exists && !slices.ContainsFunc(actual.Trust, isEarlier)
 	})
 	return nil
 }
 
-// unrevokedCAs returns the fingerprints of the CAs that a controller has made after a time and that
-// the main keyspace trusts. It leaves out those that were made by revokedAt. If the record lacks
-// their keys, they stay trusted for the sake of their clients.
+// unrevokedCAs returns the fingerprints of the CAs that the main keyspace trusts, and that a
+// controller has made later than both after and revokedAt. If the record lacks their keys, they
+// stay trusted for the sake of their clients.
 func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt uint64) (fingerprints []string) {
 	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
 		if certauth.MadeByController(ca) &&
@@ -79,8 +85,8 @@ func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt ui
 	return fingerprints
 }
 
-// readLastRevoked is lastRevoked at this moment. The last poll may lack a recent revocation, and
-// any of a keyspace that was missing then.
+// readLastRevoked is lastRevoked with revocations that are read now. The last poll may lack a
+// recent revocation, and all revocations of a keyspace that was missing then.
 func (p *reconciliation) readLastRevoked(ctx context.Context, claims []*claim) (uint64, error) {
 	revoked, err := p.observed.client.RevocationsInUse(ctx, usageOf(claims).keyspaces...)
 	return lastRevoked(revoked, claims), err
@@ -97,7 +103,9 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	replaced := p.ca == nil && p.record.CA != ""
 	if p.ca == nil {
 		revokedAt, err = p.readLastRevoked(ctx, p.record.Claims)
-		if err != nil { // one that is missed would replace the new CA too
+		// Do not go on without the time: a revocation that is missed now would later replace the
+		// new CA too.
+		if err != nil {
 			return err
 		}
 		p.ca, err = newCA(claims[0].Keyspace, time.Now())
@@ -135,7 +143,8 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 			if err := p.admitCA(ctx, ca); err != nil {
 				firstErr = cmp.Or(firstErr, err)
 			} else if !slices.Contains(wanted, fingerprint(ca)) {
-				cas, wanted = append(cas, ca), append(wanted, fingerprint(ca))
+				cas = append(cas, ca)
+				wanted = append(wanted, fingerprint(ca))
 			}
 		}
 	}
@@ -163,8 +172,8 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 }
 
 // admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first
-// keyspace that trusts it or its parent receives its clients (ADR 0033). So only the operator can
-// say whose CA it is.
+// keyspace that trusts it or its parent receives its clients (ADR 0033). A tenant could thus take
+// another's clients, so only the operator can say whose CA it is.
 func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	if certauth.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared",
@@ -180,10 +189,9 @@ func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) erro
 	}
 
 	claims := p.record.active()
+	isSame := func(t *x509.Certificate) bool { return certauth.IDOf(t) == certauth.IDOf(ca) }
 	for _, c := range claims {
-		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, func(t *x509.Certificate) bool {
-			return certauth.IDOf(t) == certauth.IDOf(ca)
-		}) {
+		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, isSame) {
 			return nil
 		}
 	}
@@ -192,7 +200,7 @@ func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) erro
 		Keyspace:  claims[0].Keyspace,
 		Authority: ca.Raw,
 	})
-	// the warnings name other tenants, so they are not passed on
+	// The warnings name other tenants, so they are not passed on.
 	if err == nil && len(plan.Warnings) > 0 {
 		return refuse(
 			reasonNotAllowed,

@@ -17,8 +17,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newLifeAdvice is the advice for a cluster that needs a new folder, but whose upgrade is not
-// finalized. It may still get older nodes, which would not ship to that folder.
+// newIncarnationAdvice is the advice for a cluster that needs a new folder, but whose upgrade is
+// not finalized. It may still get older nodes, which would not ship to that folder.
 const newIncarnationAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
 
 // backupLocation identifies the folder that a backup goes to. Each life (one history of a cluster)

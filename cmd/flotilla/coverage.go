@@ -14,9 +14,9 @@ import (
 // build of scripts/chaos.sh --cover writes them every second too.
 var _ = time.AfterFunc(time.Second, writeCounters)
 
-// writeCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it
-// is written elsewhere and renamed to the first. After an error, functions can only seem not to
-// have been entered.
+// writeCounters keeps one counter file in GOCOVERDIR up to date. Go gives each new file another
+// name, so we write to a temporary directory and rename each file to the name of the first. Errors
+// are ignored, because they can only lower the reported coverage.
 func writeCounters() {
 	dir, name := os.Getenv("GOCOVERDIR"), ""
 	if dir == "" {

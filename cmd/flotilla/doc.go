@@ -20,7 +20,7 @@
 //
 // What the commands share:
 //
-//	cmdline     finds the command, resolves its flags, and makes the help, the manual page and the completions
+//	cmdline     finds the command, resolves its flags, and generates help and completions
 //	shell       the standard streams, tables and JSON, confirmations, and readers of common flags
 //	exit        gives each error its exit code and a next step
 //	connect     the connection to a cluster over the native protocol

@@ -28,7 +28,8 @@ import (
 // Main runs the command line of this process, and returns its exit code. version is what the
 // program reports as its own.
 func Main(version string) int {
-	// stderr of a command is for its error; a node sends the lines of libraries to its log
+	// A command's stderr is for its own error, so discard what libraries log. A node redirects
+	// those lines to its own log.
 	log.SetOutput(io.Discard)
 	return run(os.Args, &shell.Shell{
 		In:          os.Stdin,

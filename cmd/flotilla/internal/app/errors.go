@@ -44,20 +44,21 @@ func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
 	return shell.OutputMode(setting("output"), sh) == "json"
 }
 
-// refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the
-// JSON form say the same. It is found in the text, because released nodes send it as part of their
-// messages, also of those that quote other refusals.
+// refusalPrefix matches the "group N: code: " that package wire puts before the reason for a
+// refusal. The prefix is redundant, because the exit code and the JSON form say the same. It must
+// be found in the text, because released nodes send it inside their messages, including messages
+// that quote other refusals.
 var refusalPrefix = regexp.MustCompile(
 	`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `,
 )
 
-// prefixedCommands are those of versions 0.1 and 0.2 that ask a cluster. Scripts may match their
-// messages, so these keep refusalPrefix.
+// prefixedCommands matches the commands of versions 0.1 and 0.2 that talk to a cluster. Scripts may
+// match their messages, so these commands keep refusalPrefix.
 var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +
 	`member (list|add|drain|remove|replace-address|token)|keyspace (create|list|delete|import|export|quota))$`)
 
-// withoutRefusalPrefix returns e without refusalPrefix, unless the command that has failed with err
-// keeps that.
+// withoutRefusalPrefix returns e without refusalPrefix, unless err comes from one of
+// prefixedCommands.
 func withoutRefusalPrefix(e *exit.Error, err error) *exit.Error {
 	run, ok := errors.AsType[*cmdline.RunError](err)
 	if !ok || prefixedCommands.MatchString(run.Settings.Command) {

@@ -24,7 +24,11 @@ var examples = map[string][]string{
 		"flotilla etcd put settings - --keyspace team-a < settings.json",
 		"flotilla etcd put greeting hello --etcd-endpoints 10.0.0.1:2379,10.0.0.2:2379 --tls-dir team-a",
 	},
-	"etcd get":              {"flotilla etcd get greeting", "flotilla etcd get services/ --prefix", "flotilla etcd get greeting --rev 2"},
+	"etcd get": {
+		"flotilla etcd get greeting",
+		"flotilla etcd get services/ --prefix",
+		"flotilla etcd get greeting --rev 2",
+	},
 	"etcd del":              {"flotilla etcd del greeting", "flotilla etcd del services/ --prefix"},
 	"etcd watch":            {"flotilla etcd watch greeting", "flotilla etcd watch services/ --prefix --rev 1"},
 	"etcd lease grant":      {"flotilla etcd lease grant 30", "flotilla etcd lease grant 5m -o raw"},
@@ -60,11 +64,18 @@ var examples = map[string][]string{
 		"flotilla keyspace restore team-a --at 2026-03-01T12:00:00Z",
 		"flotilla keyspace restore team-a --from night.snap --as team-a-old",
 	},
-	"keyspace copy":     {"flotilla keyspace copy team-a rehearsal"},
-	"keyspace quota":    {"flotilla keyspace quota team-a 16GiB"},
-	"keyspace get":      {"flotilla keyspace get team-a"},
-	"keyspace set":      {"flotilla keyspace set team-a compaction 1h", "flotilla keyspace set team-a quota 16GiB", "flotilla keyspace set team-a replication 5"},
-	"keyspace trust":    {"flotilla keyspace trust team-a their-ca.crt", "flotilla keyspace trust team-b their-ca.crt --move-clients"},
+	"keyspace copy":  {"flotilla keyspace copy team-a rehearsal"},
+	"keyspace quota": {"flotilla keyspace quota team-a 16GiB"},
+	"keyspace get":   {"flotilla keyspace get team-a"},
+	"keyspace set": {
+		"flotilla keyspace set team-a compaction 1h",
+		"flotilla keyspace set team-a quota 16GiB",
+		"flotilla keyspace set team-a replication 5",
+	},
+	"keyspace trust": {
+		"flotilla keyspace trust team-a their-ca.crt",
+		"flotilla keyspace trust team-b their-ca.crt --move-clients",
+	},
 	"keyspace forget":   {"flotilla keyspace forget etcd"},
 	"keyspace distrust": {"flotilla keyspace distrust team-a their-ca.crt", "flotilla keyspace distrust team-a all"},
 	"keyspace open":     {"flotilla keyspace open sandbox"},
@@ -84,7 +95,11 @@ var examples = map[string][]string{
 	"group list":     {"flotilla group list"},
 	"group transfer": {"flotilla group transfer 2 3"},
 	"group create":   {"flotilla group create --voters 1,2,3"},
-	"group recover":  {"flotilla group recover --dry-run", "flotilla group recover", "flotilla group recover 3 --accept-empty"},
+	"group recover": {
+		"flotilla group recover --dry-run",
+		"flotilla group recover",
+		"flotilla group recover 3 --accept-empty",
+	},
 	"group delete":   {"flotilla group delete 7"},
 	"group snapshot": {"flotilla group snapshot 2"},
 
@@ -96,8 +111,12 @@ var examples = map[string][]string{
 	"member can-stop":        {"flotilla member can-stop 3", "flotilla member can-stop --zone eu-west-1a"},
 	"member token":           {"flotilla member token --endpoints 10.0.0.1:7400 --tls-dir admin > join.token"},
 
-	"cluster get":     {"flotilla cluster get", "flotilla cluster get replication"},
-	"cluster set":     {"flotilla cluster set replication 5", "flotilla cluster set replace-after 1h", "flotilla cluster set leader-zones eu-west-1a"},
+	"cluster get": {"flotilla cluster get", "flotilla cluster get replication"},
+	"cluster set": {
+		"flotilla cluster set replication 5",
+		"flotilla cluster set replace-after 1h",
+		"flotilla cluster set leader-zones eu-west-1a",
+	},
 	"cluster confirm": {"flotilla cluster confirm"},
 	"cluster recover": {"flotilla cluster recover --gone 2,3 --dry-run", "flotilla cluster recover --gone 2,3"},
 	"cluster restore": {
@@ -127,7 +146,11 @@ var examples = map[string][]string{
 	"cert token":   {"flotilla cert token --out tls-1"},
 	"cert inspect": {"flotilla cert inspect tls-1/node.crt"},
 
-	"cert revoke":   {"flotilla cert revoke team-a/client.crt", "flotilla cert revoke 5c1e07b2a94d36f8c0de", "flotilla cert revoke keyspace:team-a"},
+	"cert revoke": {
+		"flotilla cert revoke team-a/client.crt",
+		"flotilla cert revoke 5c1e07b2a94d36f8c0de",
+		"flotilla cert revoke keyspace:team-a",
+	},
 	"cert revoked":  {"flotilla cert revoked"},
 	"cert unrevoke": {"flotilla cert unrevoke team-a/client.crt"},
 

@@ -46,7 +46,8 @@ func explain(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 
 	var texts []string
 	for _, section := range answer.Best {
-		if len(answer.Further) > 0 { // it is a guess, so it must not fill several screens
+		// The match is only a guess, so it must not fill several screens.
+		if len(answer.Further) > 0 {
 			texts = append(texts, section.Brief())
 		} else {
 			texts = append(texts, strings.TrimSpace(section.Text))

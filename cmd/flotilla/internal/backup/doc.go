@@ -5,13 +5,13 @@
 //
 //	backup.go           configures, lists, verifies and assembles the continuous backup
 //	source.go           finds and opens the backup that a command reads
-//	lives.go            lists the lives (cluster incarnations) in a backup, and finds the cluster's own
+//	lives.go            lists the lives (histories) in a backup, and finds the cluster's own
 //	purge.go            removes a deleted keyspace from the backup
-//	restore.go          keyspace restore, whose safety rules are in flotilla/internal/recovery/keyspacerestore
+//	restore.go          keyspace restore; see flotilla/internal/recovery/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
-//	snapshot.go         snapshot, with snapshotsave.go, snapshotinspect.go and snapshotrestore.go
+//	snapshot.go         snapshot, with snapshotsave.go, snapshotinspect.go, snapshotrestore.go
 //	offline.go          offline verify and dump
 //	offlinesave.go      offline save
-//	clusterrestore.go   cluster restore, whose work is in flotilla/internal/recovery/clusterrestore
-//	nextsteps.go        the commands that start the cluster which it has made
+//	clusterrestore.go   cluster restore; see flotilla/internal/recovery/clusterrestore
+//	nextsteps.go        the commands that start a restored cluster
 package backup

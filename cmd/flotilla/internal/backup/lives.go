@@ -15,8 +15,9 @@ import (
 	"flotilla/server/backup"
 )
 
-// currentLife returns the id of the life that the cluster ships to. A life is one incarnation of a
-// cluster, with its own folder in the backup.
+// currentLife returns the id of the life that the cluster is backed up to. A life is one history of
+// a cluster, with its own folder in the backup. Each restore or recovery of the cluster starts a
+// new life.
 func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
@@ -29,8 +30,8 @@ func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	return cmp.Or(b.Life, st.ClusterID), nil
 }
 
-// isOwnBackup reports whether r reads the cluster's present life. The groups of any other have only
-// their numbers in common with the cluster's.
+// isOwnBackup reports whether r reads the cluster's current life. A group in any other life is
+// unrelated to the cluster's group of the same number.
 func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) bool {
 	if source.URL != "" || source.Cluster == "" && source.Life == "" {
 		return source.URL == ""
@@ -41,14 +42,14 @@ func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) b
 	return err == nil && own == r.Life()
 }
 
-// suggestOtherLives names the other lives at the backup location if err says that this one lacks a
-// keyspace or a moment. After a rebuild, the present life is the latest too, and what the user
-// looks for is in the one before.
+// suggestOtherLives adds a hint that names the other lives in the backup, if err says that r's life
+// lacks a keyspace or a point in time. After a cluster is rebuilt, the data that the user wants is
+// often in the previous life.
 func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
 	if !errors.Is(err, backup.ErrNoMoment) || exit.HasCause[*backup.ObjectError](err) {
 		return err
 	}
-	others, _ := r.OtherLives(ctx) // err is of use without them
+	others, _ := r.OtherLives(ctx) // err is useful without the hint.
 	if len(others) == 0 {
 		return err
 	}

@@ -22,6 +22,8 @@ type step struct {
 	Commands []string `json:"commands,omitzero"`
 }
 
+// nextSteps returns the instructions that are printed after a restore: start the restored node, let
+// the others join, resume the backup, and check the cluster.
 func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) []step {
 	steps := []step{
 		{
@@ -56,22 +58,22 @@ var firstStartFlags = []string{"initial-cluster", "bootstrap", "join", "join-tok
 func serveCommand(s *cmdline.Settings) string {
 	words := []string{"flotilla serve"}
 	for _, f := range serve.Flags() {
-		x := s.Find(f.Names()[0])
+		setting := s.Find(f.Names()[0])
 		_, toggle := f.(*cli.BoolFlag)
 		switch {
-		case x.Origin != cmdline.FromFlag, slices.Contains(firstStartFlags, x.Name):
+		case setting.Origin != cmdline.FromFlag, slices.Contains(firstStartFlags, setting.Name):
 		case toggle:
-			words = append(words, strings.TrimSuffix(fmt.Sprintf("--%s=%s", x.Name, x.Value), "=true"))
+			words = append(words, strings.TrimSuffix(fmt.Sprintf("--%s=%s", setting.Name, setting.Value), "=true"))
 		default:
-			words = append(words, "--"+x.Name, escape.Word(x.Value))
+			words = append(words, "--"+setting.Name, escape.Word(setting.Value))
 		}
 	}
 	return strings.Join(words, " ") + withoutList(s)
 }
 
-// withoutList returns the flag that overrides an initial cluster which a file or the environment
-// may have. A node refuses to start with a list of members that its cluster does not have yet, and
-// to join with any.
+// withoutList returns a flag that clears --initial-cluster, if a file or the environment may set
+// it. A node refuses to start if that list names members that its cluster does not have yet, and
+// refuses to join with any list.
 func withoutList(s *cmdline.Settings) string {
 	if s.Given("initial-cluster") && (s.FromEnvOrFile("initial-cluster") || s.Given("config")) {
 		return " --initial-cluster ''"
@@ -79,14 +81,16 @@ func withoutList(s *cmdline.Settings) string {
 	return ""
 }
 
-// joinCommands returns a command line for each node that the cluster needs to be as large as
-// it was.
+// joinCommands returns a command line for each node that must join to bring the cluster back to its
+// old size.
 func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) (commands []string) {
 	self, listed := node.Nodes[node.NodeID], shell.ReadInitialCluster(s)
 	others := slices.DeleteFunc(slices.Clone(r.Nodes), func(n catalog.Node) bool {
 		return n.ID == node.NodeID || n.Addr == self
 	})
-	for _, n := range others[max(len(others)+1-max(len(r.Nodes), 1), 0):] {
+	// If the restored node has a new id and address, it takes the place of the first old node.
+	surplus := max(len(others)+1-max(len(r.Nodes), 1), 0)
+	for _, n := range others[surplus:] {
 		if addr, found := listed[n.ID]; found {
 			n.Addr = addr
 		}

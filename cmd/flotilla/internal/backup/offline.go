@@ -35,7 +35,7 @@ func OfflineCommand(sh *shell.Shell) *cli.Command {
 		Name: "offline", Usage: "check the data directory of a stopped node; never writes to it",
 		Subcommands: []*cli.Command{
 			subcommand("verify", "read every record of every file and list what is wrong", offlineVerify),
-			subcommand("dump", "print what the catalog holds", offlineDump),
+			subcommand("dump", "print the contents of the catalog", offlineDump),
 			offlineSaveCommand(sh),
 		},
 	}
@@ -49,7 +49,7 @@ func offlineVerify(sh *shell.Shell, mode, dir string) error {
 		} else if !f.Harmless {
 			bad++
 		}
-		_ = sh.Show(mode, f.String(), f) // fails only if the reader is gone
+		_ = sh.Show(mode, f.String(), f) // Printing fails only if the reader of the output is gone.
 	}
 	if err := datacheck.Verify(dir, shell.LockTimeout, report); err != nil {
 		return err
@@ -84,32 +84,32 @@ func checkDataDir(dir string) error {
 }
 
 func offlineDump(sh *shell.Shell, mode, dir string) error {
-	v, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), shell.LockTimeout)
+	view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), shell.LockTimeout)
 	if err != nil {
 		return err
 	}
 
-	id := v.Identity
+	id := view.Identity
 	head := fmt.Sprintf("node %d of cluster %s (%s), data generation %d, format %d, started %d times\n",
-		id.NodeID, id.ClusterName, id.ClusterID, id.Generation, v.Format, v.Incarnation)
+		id.NodeID, id.ClusterName, id.ClusterID, id.Generation, view.Format, view.Incarnation)
 	head += fmt.Sprintf("group 0 applied to index %d: epoch %d, topology version %d, routing version %d, digest %08x",
-		v.Applied, v.Epoch, v.Topology.Version, v.Routing.Version, v.Digest())
+		view.Applied, view.Epoch, view.Topology.Version, view.Routing.Version, view.Digest())
 	nodes := shell.NewTable("node", "address", "http", "state", "generation")
-	for _, n := range v.Topology.Nodes {
+	for _, n := range view.Topology.Nodes {
 		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State, n.Generation)
 	}
 
 	groups := shell.NewTable(shell.Columns(
-		v.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace",
+		view.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace",
 	)...)
-	for _, g := range v.Groups {
+	for _, g := range view.Groups {
 		groups.Row(shell.Columns[any](
-			v.UsesKeyspaces,
-			[]any{g.ID, shell.FormatList(g.Voters), shell.FormatList(g.Learners), shardsOf(v, g.ID)},
+			view.UsesKeyspaces,
+			[]any{g.ID, shell.FormatList(g.Voters), shell.FormatList(g.Learners), shardsOf(view, g.ID)},
 			shell.OrDash(g.Name),
 		)...)
 	}
-	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, nodes, groups), dumpJSON(v))
+	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, nodes, groups), dumpJSON(view))
 }
 
 func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
@@ -121,8 +121,8 @@ func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
 	return n
 }
 
-// dumpJSON returns one object with everything.
-func dumpJSON(v *catalog.View) any {
+// dumpJSON returns the JSON form of offline dump.
+func dumpJSON(view *catalog.View) any {
 	type node struct {
 		nodeJSON
 		Generation uint64 `json:"generation"`
@@ -149,27 +149,27 @@ func dumpJSON(v *catalog.View) any {
 		Nodes           []node  `json:"nodes"`
 		Groups          []group `json:"groups"`
 	}{
-		Format:          v.Format,
-		Cluster:         v.Identity.ClusterName,
-		ClusterID:       v.Identity.ClusterID.String(),
-		NodeID:          uint64(v.Identity.NodeID),
-		Generation:      uint64(v.Identity.Generation),
-		Incarnation:     uint64(v.Incarnation),
-		Applied:         uint64(v.Applied),
-		Epoch:           uint64(v.Epoch),
-		TopologyVersion: v.Topology.Version,
-		RoutingVersion:  v.Routing.Version,
-		Digest:          fmt.Sprintf("%08x", v.Digest()),
+		Format:          view.Format,
+		Cluster:         view.Identity.ClusterName,
+		ClusterID:       view.Identity.ClusterID.String(),
+		NodeID:          uint64(view.Identity.NodeID),
+		Generation:      uint64(view.Identity.Generation),
+		Incarnation:     uint64(view.Incarnation),
+		Applied:         uint64(view.Applied),
+		Epoch:           uint64(view.Epoch),
+		TopologyVersion: view.Topology.Version,
+		RoutingVersion:  view.Routing.Version,
+		Digest:          fmt.Sprintf("%08x", view.Digest()),
 	}
-	for _, n := range v.Topology.Nodes {
+	for _, n := range view.Topology.Nodes {
 		out.Nodes = append(out.Nodes, node{nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()}, uint64(n.Generation)})
 	}
 
-	for _, g := range v.Groups {
-		// [], never null
+	for _, g := range view.Groups {
+		// Print empty lists as [], never as null.
 		voters := append([]wire.NodeID{}, g.Voters...)
 		learners := append([]wire.NodeID{}, g.Learners...)
-		out.Groups = append(out.Groups, group{uint64(g.ID), voters, learners, shardsOf(v, g.ID), g.Name})
+		out.Groups = append(out.Groups, group{uint64(g.ID), voters, learners, shardsOf(view, g.ID), g.Name})
 	}
 	return out
 }

@@ -27,10 +27,10 @@ import (
 func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "save", ArgsUsage: "FILE",
-		Usage: "save what data directories hold to a FILE, and say what may be missing; after a disaster, use 'cluster restore', which reads them itself",
+		Usage: "save the contents of data directories to a FILE, and report what may be missing; after a disaster, use 'cluster restore', which reads them directly",
 		Flags: []cli.Flag{
 			cmdline.Text("data", "", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
-			cmdline.Toggle("accept-loss", "save although acknowledged writes may be missing"),
+			cmdline.Toggle("accept-loss", "save even if acknowledged writes may be missing"),
 			cmdline.Toggle("accept-empty", "save groups that have no usable replica as empty ones"),
 			cmdline.Toggle("committed-only",
 				"leave out entries not known to be committed; the last acknowledged writes are usually among them"),
@@ -40,6 +40,8 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// offlineSave builds an archive from the data directories of stopped nodes. If writes may be
+// missing, it prints the report and saves nothing, unless a flag accepts the loss.
 func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	machines := &clusterrestore.Machines{Parent: filepath.Dir(s.Args[0])}
@@ -79,7 +81,7 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	p.End()
 	switch flags := overrideFlags(err); {
 	case flags != "":
-		// the refusal matters more than a failed print
+		// The refusal matters more than a failed print.
 		_ = printSalvage(sh, mode, cfg.Archive, &report)
 		return exit.Named(
 			exit.Refused,
@@ -99,8 +101,8 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// overrideHint is the advice before the flags of overrideFlags. A voter also counts as absent if
-// its log is damaged, and then no further directory helps.
+// overrideHint returns the advice that precedes the flags from overrideFlags. A voter also counts
+// as absent if its log is damaged, and then adding directories does not help.
 func overrideHint(r *salvage.Report) string {
 	if r.Unreadable {
 		return "a file is unreadable, perhaps only temporarily: check its disk, and save again with the directories of all voters; " +
@@ -115,8 +117,8 @@ func overrideHint(r *salvage.Report) string {
 	return "the directories of all voters were read; to save what they still hold, repeat with"
 }
 
-// overrideFlags returns the flags with which the command would go on despite err, such as "
-// --accept-loss".
+// overrideFlags returns the flags that would let the command go on despite err. Each flag has a
+// leading space.
 func overrideFlags(err error) (flags string) {
 	if errors.Is(err, salvage.ErrLoss) {
 		flags += " --accept-loss"

@@ -25,25 +25,31 @@ func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 		Usage:     "remove a deleted keyspace from the backup; otherwise it stays until the retention ends",
 		Flags: sourceFlags(from,
 			cmdline.Toggle("earlier", "if the name is in use, remove the deleted keyspaces that had it before"),
-			cmdline.Toggle("force", "with --from, remove it although it was never deleted, as in the backup of a lost cluster"),
-			cmdline.Toggle("yes", "confirm it; needed where there is no terminal to ask on")),
+			cmdline.Toggle("force", "with --from, remove the keyspace even if it was never deleted, as in the backup of a lost cluster"),
+			cmdline.Toggle("yes", "confirm the removal; required without a terminal")),
 		Action: sh.Action(backupPurge),
 	}
 }
 
+// backupPurge removes a deleted keyspace from the backup. Several groups may have had its name over
+// time. It refuses while one of them is not deleted, unless --earlier selects only the deleted
+// groups or --force skips the check.
 func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name, earlier, force, yes := shell.ReadKeyspaceNames(s, 1)[0], s.On("earlier"), s.On("force"), s.On("yes")
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	earlier := s.On("earlier")
+	force := s.On("force")
+	yes := s.On("yes")
 	if force && (earlier || s.Text("from") == "") {
 		s.Refuse("--force is for the backup of a cluster that is gone: it needs --from, and does not go with --earlier")
 	}
 
-	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
-		all, err := r.Groups(c.BaseCtx, name)
+	return withBackup(ctx, sh, s, func(c connect.Connection, reader *backup.Reader) error {
+		all, err := reader.Groups(c.BaseCtx, name)
 		ids, left := all, []string(nil)
 		if err == nil && !force && c.Client != nil {
 			ids, left, err = deletedAmong(c, all)
 		} else if err == nil && !force {
-			ids, err = r.Deleted(c.BaseCtx, all)
+			ids, err = reader.Deleted(c.BaseCtx, all)
 		}
 
 		switch {
@@ -52,27 +58,27 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		case len(all) == 0:
 			return suggestOtherLives(
 				c.BaseCtx,
-				r,
+				reader,
 				name,
 				fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name),
 			)
 		case len(ids) == 0 || len(ids) < len(all) && !earlier:
 			return notDeleted(name, left, all, ids)
 		case !yes:
-			l := shell.Loss{
+			loss := shell.Loss{
 				Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids),
 			}
-			history, err := describeHistory(c.BaseCtx, r, name, ids)
+			history, err := describeHistory(c.BaseCtx, reader, name, ids)
 			if err != nil {
-				l.Costs = connect.UnknownCost(err)
+				loss.Costs = connect.UnknownCost(err)
 			}
-			l.Deletions = history
-			if err := sh.ConfirmLoss(c.BaseCtx, l); err != nil {
+			loss.Deletions = history
+			if err := sh.ConfirmLoss(c.BaseCtx, loss); err != nil {
 				return err
 			}
 		}
 
-		done, err := r.Purge(c.BaseCtx, ids)
+		done, err := reader.Purge(c.BaseCtx, ids)
 		if exit.HasCause[*backup.ObjectError](err) {
 			return exit.New(exit.Corrupt, err,
 				"all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")
@@ -82,7 +88,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return exit.New(exit.Unavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
 		}
 
-		others, err := r.OtherLives(c.BaseCtx)
+		others, err := reader.OtherLives(c.BaseCtx)
 		if err != nil {
 			return exit.New(exit.Unavailable, err, "this history of the backup is purged; check for others: flotilla backup lives")
 		}
@@ -96,7 +102,8 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// describeHistory names the history that the backup has of the groups ids, which had that name.
+// describeHistory describes each stretch of history that the backup has of the groups ids, which
+// were keyspaces called name.
 func describeHistory(ctx context.Context, r *backup.Reader, name string, ids []wire.GroupID) ([]string, error) {
 	spans, err := r.List(ctx, name)
 	if err != nil {
@@ -113,8 +120,8 @@ func describeHistory(ctx context.Context, r *backup.Reader, name string, ids []w
 	return history, nil
 }
 
-// notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a
-// cluster has reported them.
+// notDeleted returns the error that refuses a purge. left has the current names of the groups that
+// are not deleted, if a cluster has reported them.
 func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
 	const earlier = "--earlier takes only the deleted keyspaces of that name"
 	if len(left) > 0 {
@@ -133,8 +140,8 @@ func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
 			", and --force is for the backup of a lost cluster")
 }
 
-// deletedAmong returns those of the groups that are no keyspaces of the cluster any more, and the
-// present names of the others.
+// deletedAmong returns the ids that are not keyspaces of the cluster any more, and the current
+// names of the others.
 func deletedAmong(c connect.Connection, ids []wire.GroupID) (deleted []wire.GroupID, left []string, _ error) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()

@@ -38,21 +38,23 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 		ArgsUsage: "NAME",
 		Usage:     "restore a keyspace to a point in time, or from a file; all others keep running",
 		Flags: sourceFlags("a `FILE` of 'flotilla snapshot save' or 'etcdctl snapshot save', or the place of a backup (default: the cluster's backup)",
-			cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
-			cmdline.Text("revision", "", "as it was at revision `N`"),
+			cmdline.Text("at", "", "restore to this point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
+			cmdline.Text("revision", "", "restore to revision `N`"),
 			cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
 			cmdline.Text("quota", "", "the new quota, a `SIZE` like 8GiB"),
 			cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
 			cmdline.Toggle("data-only", "restore a deleted keyspace without its saved trust, settings and revocations"),
-			cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; needed where there is no terminal to ask on")),
+			cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; required without a terminal")),
 		Action: sh.Action(keyspaceRestore),
 	}
 }
 
-// TimeLayout prints a time of the backup. It has the milliseconds, so that --at leads from it to
-// the same state.
+// TimeLayout formats a time in the backup. It includes milliseconds, so that passing a printed time
+// to --at selects the same state.
 const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
 
+// readMoment returns the point to restore to, from --at or --revision. The zero Moment means the
+// latest state.
 func readMoment(s *cmdline.Settings) (m backup.Moment) {
 	m.Revision = int64(s.Number("revision", 1, math.MaxInt64))
 	m.Time = readAt(s)
@@ -96,7 +98,9 @@ type restoreResult struct {
 	Withheld  []string `json:"withheld,omitempty"`
 }
 
-// restorer is a keyspace restore under way.
+// restorer is one run of "keyspace restore". It reads a state from the continuous backup
+// (fromBackup) or from a file (fromFile), and streams it to the cluster (send). Package
+// keyspacerestore has the safety rules; restorer adds the warnings and confirmations.
 type restorer struct {
 	sh *shell.Shell
 	connect.Connection
@@ -106,11 +110,11 @@ type restorer struct {
 	source        keyspacerestore.Source
 	// saved describes what is restored, as far as that is known.
 	saved restoreResult
-	// head is that of the saved state. It is nil for a snapshot of etcd, which only the
-	// cluster reads.
+	// head is the header of the saved state, with its Auth settings. It is nil for a snapshot of
+	// etcd, which only the cluster parses.
 	head *state.Head
-	// newest is what the backup has of a keyspace without a quorum. laterWrites warns if that is
-	// more than what is restored.
+	// newest is the newest state that the backup has of a keyspace without a quorum. laterWrites
+	// holds the warnings to print if an older state is restored.
 	newest      ops.BackupCopy
 	laterWrites []string
 }
@@ -122,15 +126,17 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		yes:      s.On("yes"),
 		dataOnly: s.On("data-only"),
 	}
-	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{
-		Quota: shell.ReadQuota(s), Replace: s.Text("as") == "",
+	x.as = cmp.Or(s.Text("as"), x.name)
+	x.options = client.RestoreOptions{
+		Quota:    shell.ReadQuota(s),
+		Replace:  s.Text("as") == "",
 		Renumber: s.On("renumber"),
 	}
 	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
 		s.Refuse("--as: %w", err)
 	}
 
-	// what is left of --as "$NEW" if NEW is unset
+	// Catch --as "$NEW" with NEW unset, which would otherwise replace the keyspace.
 	if as := s.Find("as"); as.Origin == cmdline.FromFlag && as.Value == "" {
 		s.Invalid(as, "the name is empty; to replace %s itself, leave the flag out", x.name)
 	}
@@ -149,7 +155,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
 		}
 
-		// A life that a recovery has begun lacks the keyspaces that have had no quorum since.
+		// A recovery of the cluster starts a new life (history) in the backup. A keyspace that has
+		// had no quorum since then is only in the earlier life.
 		inEarlierLife := x.newest.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
 		if inEarlierLife {
 			source.Life = x.newest.Life
@@ -170,19 +177,18 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		defer r.Close()
-		return classifyBackupError(x.fromBackup(
-			r, moment, !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source)),
-		))
+		own := !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
+		return classifyBackupError(x.fromBackup(r, moment, own))
 	})
 }
 
-// isLostKeyspace reports whether r has a keyspace that the cluster's catalog has lost. The cluster
-// then knows nothing of its backup.
+// isLostKeyspace reports whether the keyspace is in r but missing from the cluster's catalog. The
+// cluster then knows nothing about its backup.
 func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 	return x.newest.Only && x.newest.Life == r.Life()
 }
 
-// recoverHint names the command that brings a keyspace back from a replica that is left.
+// recoverHint names the command that recovers a keyspace from a surviving replica.
 const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
 // survivorNotes warns if the latest state of the backup would lose writes that a replica without a
@@ -204,18 +210,18 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 	}
 }
 
-// fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says
-// whether its end is there.
-func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error {
-	p := x.sh.Progress()
-	defer p.End()
+// fromBackup restores from the continuous backup. own says that the running cluster writes to this
+// backup, so the cluster can tell whether the latest changes have been shipped (uploaded).
+func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own bool) error {
+	bar := x.sh.Progress()
+	defer bar.End()
 	var live protocol.KeyspaceStatus
-	wanted := cmp.Or(m.Time, time.Now())
-	p.Waiting("reading the backup")
+	wanted := cmp.Or(moment.Time, time.Now())
+	bar.Waiting("reading the backup")
 	if own {
 		for _, k := range runningKeyspaces(x.Connection) {
-			if k.Name == x.name && k.Backup != nil && m.Revision > 0 && m.Revision <= k.Backup.Revision {
-				wanted = time.Time{} // it is shipped
+			if k.Name == x.name && k.Backup != nil && moment.Revision > 0 && moment.Revision <= k.Backup.Revision {
+				wanted = time.Time{} // The revision is shipped already, so do not wait.
 			}
 		}
 		for _, k := range awaitShipping(x.Connection, x.name, wanted) {
@@ -225,31 +231,33 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 		}
 	}
 
-	state, err := r.Restore(x.BaseCtx, x.name, m)
+	state, err := reader.Restore(x.BaseCtx, x.name, moment)
 	if err != nil {
-		return suggestOtherLives(x.BaseCtx, r, x.name, err)
+		return suggestOtherLives(x.BaseCtx, reader, x.name, err)
 	}
 	defer state.Close()
-	if m == (backup.Moment{}) && state.Revision == backup.EmptyRevision {
-		if err := x.checkNewcomer(r); err != nil {
+	if moment == (backup.Moment{}) && state.Revision == backup.EmptyRevision {
+		if err := x.checkNewcomer(reader); err != nil {
 			return err
 		}
 	}
 
-	p.End()
+	bar.End()
+
+	// Compare the state with the live keyspace, and warn of writes that the restore would lose.
 	if live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
-		if err := x.checkPredecessor(state, live, m); err != nil {
+		if err := x.checkPredecessor(state, live, moment); err != nil {
 			return err
 		}
 	}
-	if state.Latest && state.Group == live.Group && m.Revision == 0 {
+	if state.Latest && state.Group == live.Group && moment.Revision == 0 {
 		if err := missingObjects(live, state.Revision); err != nil {
 			return exit.New(exit.Corrupt, err, fmt.Sprintf(
 				"nothing was changed; restore what the backup has with --revision %d",
 				state.Revision,
 			))
 		}
-		x.sh.PrintNotes(survivorNotes(live, m, state.Revision))
+		x.sh.PrintNotes(survivorNotes(live, moment, state.Revision))
 		if lagsBehind(live.Backup, wanted) {
 			x.sh.PrintNotes([]string{
 				fmt.Sprintf("the backup is %.0f s behind, and ends before that time", live.Backup.BehindSeconds),
@@ -257,37 +265,32 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 		}
 	}
 
-	if m != (backup.Moment{}) && own ||
-		state.Group == x.newest.Group && state.Revision >= x.newest.Revision ||
-		own && x.newest.Life == "" {
-		// it is an earlier moment on purpose, or the newest state, or the command could read what
-		// the node cannot
+	earlierOnPurpose := own && moment != (backup.Moment{})
+	isNewest := state.Group == x.newest.Group && state.Revision >= x.newest.Revision
+	nodeCannotRead := own && x.newest.Life == ""
+	if earlierOnPurpose || isNewest || nodeCannotRead {
+		// No warning is needed: the user chose an earlier point, or this is the newest state, or
+		// the command could read a backup that the node cannot.
 		x.laterWrites = nil
 	}
 	if state.Successor != 0 {
-		x.sh.PrintNotes(
-			[]string{
-				fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
-					x.name, state.Successor),
-			},
-		)
+		note := fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
+			x.name, state.Successor)
+		x.sh.PrintNotes([]string{note})
 	}
 
 	// Only a leader can confirm that nothing is left to ship.
 	confirmed := state.Group == live.Group && live.Backup != nil && hasHealthyGroup(live)
-	if state.Latest && m.Time.After(state.Complete) && !confirmed {
-		x.sh.PrintNotes(
-			[]string{
-				fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
-					x.name, state.Complete.Format(TimeLayout)),
-			},
-		)
+	if state.Latest && moment.Time.After(state.Complete) && !confirmed {
+		note := fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
+			x.name, state.Complete.Format(TimeLayout))
+		x.sh.PrintNotes([]string{note})
 	}
 
 	x.saved = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
 	x.options.State = true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
-	x.source = keyspacerestore.FromBackup(r, x.name, state, own)
+	x.source = keyspacerestore.FromBackup(reader, x.name, state, own)
 	from, to := io.Pipe()
 	defer from.Close()
 
@@ -300,8 +303,8 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 		state.Revision, x.saved.Time.Format(TimeLayout)))
 }
 
-// checkNewcomer refuses the latest state, which is empty, if an earlier keyspace of the name had
-// data. That is the one which is missed.
+// checkNewcomer is called if the latest state is empty. It refuses the restore if an earlier
+// keyspace of the same name had data, because the user most likely wants that one.
 func (x *restorer) checkNewcomer(r *backup.Reader) error {
 	earlier, found, err := r.LastWritten(x.BaseCtx, x.name)
 	if err != nil || !found {
@@ -315,8 +318,8 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 			life+moment, backup.EmptyRevision))
 }
 
-// checkPredecessor checks a state of an earlier keyspace of the name. That is right only if the
-// live one had not begun at that moment.
+// checkPredecessor is called if state belongs to an earlier keyspace of the same name. Restoring it
+// is right only if the live keyspace did not exist yet at m.
 func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
 	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
 		return exit.New(
@@ -363,7 +366,7 @@ func (x *restorer) fromFile(path string) error {
 
 	x.source = keyspacerestore.FromArchive(saved, id)
 	for {
-		g, err := saved.Next() // the catalog promises the group, so the end does not come first
+		g, err := saved.Next() // The archive's catalog lists the group, so it comes before the end.
 		if err != nil {
 			return err
 		}
@@ -374,7 +377,8 @@ func (x *restorer) fromFile(path string) error {
 	}
 }
 
-// send streams in to the cluster for a restore, once the user has confirmed what it replaces.
+// send streams the state from in to the cluster, once the user has confirmed the restore, and
+// prints the result. what describes the state in messages.
 func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if x.options.State {
 		x.head, in, err = peekHead(in)
@@ -393,7 +397,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		Total:    size,
 		Next:     "the cluster checks and replicates it",
 	}
-	r, err := keyspacerestore.Keyspace(x.BaseCtx, x.Client, keyspacerestore.Request{
+	restored, err := keyspacerestore.Keyspace(x.BaseCtx, x.Client, keyspacerestore.Request{
 		Name:          x.as,
 		Options:       x.options,
 		Source:        x.source,
@@ -414,15 +418,15 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 
 	sent.Progress.End()
 	if err != nil {
-		x.sh.PrintNotes(r.Notes)
+		x.sh.PrintNotes(restored.Notes)
 		return err
 	}
 	defer shell.SurviveBrokenPipes()()
 
-	imported := r.Imported
-	imported.Notes = slices.Concat(x.saved.Notes, imported.Notes, r.Notes)
-	x.saved.GivenBack = r.Applied
-	x.saved.Withheld = r.Withheld
+	imported := restored.Imported
+	imported.Notes = slices.Concat(x.saved.Notes, imported.Notes, restored.Notes)
+	x.saved.GivenBack = restored.Applied
+	x.saved.Withheld = restored.Withheld
 	x.sh.PrintNotes(imported.Notes)
 	result := x.saved
 	result.Name = x.as

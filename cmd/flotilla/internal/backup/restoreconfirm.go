@@ -16,7 +16,8 @@ import (
 	"flotilla/server/backup"
 )
 
-// confirmReplace asks the user whether the state that what describes may replace the live keyspace.
+// confirmReplace asks the user whether to replace the live keyspace. what describes the
+// saved state.
 func (x *restorer) confirmReplace(what string) error {
 	if x.yes {
 		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
@@ -27,28 +28,29 @@ func (x *restorer) confirmReplace(what string) error {
 	for _, data := range content {
 		costs = append(costs, "this replaces "+data)
 	}
-	l := shell.Loss{
+	loss := shell.Loss{
 		Question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what),
 		Costs:    costs,
 	}
-	l.Rights = x.Effects(effectOfRestore(x.head), x.name)
+	loss.Rights = x.Effects(effectOfRestore(x.head), x.name)
 	if x.options.Renumber {
-		l.Costs = append(l.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
+		loss.Costs = append(loss.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
 	}
 
 	for _, k := range runningKeyspaces(x.Connection) {
 		if k.Name == x.name && k.State == protocol.GroupLeaderless {
-			l.Costs = append(
-				l.Costs,
+			loss.Costs = append(
+				loss.Costs,
 				"it has no reachable leader: if its nodes run and are only cut off, stop them first, "+
 					"or they acknowledge writes that the restored keyspace lacks",
 			)
 		}
 	}
-	return x.sh.ConfirmLoss(x.BaseCtx, l)
+	return x.sh.ConfirmLoss(x.BaseCtx, loss)
 }
 
-// confirmNew says who gets into a restored keyspace that replaces none.
+// confirmNew is used if the restore replaces no keyspace. It tells the user who will have access to
+// the new keyspace, and asks for confirmation.
 func (x *restorer) confirmNew() error {
 	var rights []string
 	if !x.options.Replace {
@@ -63,28 +65,28 @@ func (x *restorer) confirmNew() error {
 	return x.sh.ConfirmRights(x.BaseCtx, "Restore it?", rights, x.yes)
 }
 
-// confirmAccess asks a person before the saved access settings (backup.Terms) let anybody in again.
-func (x *restorer) confirmAccess(terms backup.Terms) error {
+// confirmAccess asks the user before the saved access policy lets anybody in again.
+func (x *restorer) confirmAccess(policy backup.Terms) error {
 	var who []string
-	for _, der := range terms.Access.Authorities {
+	for _, der := range policy.Access.Authorities {
 		who = append(who, fmt.Sprintf("the clients of the CA %.8x", der.Fingerprint()))
 	}
-	for _, issuer := range terms.Access.Issuers {
+	for _, issuer := range policy.Access.Issuers {
 		who = append(who, "the holders of its certificates from cluster "+issuer.Cluster)
 	}
-	if terms.Access.Open {
+	if policy.Access.Open {
 		who = append(who, "callers without a certificate")
 	}
 	question := fmt.Sprintf("At %s, keyspace %s let in %s. Let them in again?",
-		terms.Saved.Format(time.RFC3339), x.name, strings.Join(who, ", and "))
+		policy.Saved.Format(time.RFC3339), x.name, strings.Join(who, ", and "))
 	if !x.yes && x.sh.Confirm(x.BaseCtx, question) != nil {
 		return errors.New("it was not confirmed, as by --yes; use 'flotilla keyspace trust' or 'open'")
 	}
 	return nil
 }
 
-// effectOfRestore returns the effect of restoring a state with this head. saved is nil if the head
-// is unknown.
+// effectOfRestore returns a function that describes how restoring a state changes etcd's Auth in a
+// keyspace. saved is the header of that state, or nil if it is unknown.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
 	return func(name string, current ops.AccessSummary) string {
@@ -98,7 +100,8 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 			return fmt.Sprintf("if the file has Auth on, this switches Auth on in keyspace %s, with the file's users and passwords",
 				name)
 		case saved == nil && !current.AuthOn:
-			// neither side is known, as when a keyspace without a quorum is restored from an export
+			// The Auth setting is unknown on both sides, as when a keyspace without a quorum is
+			// restored from an export.
 			return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s",
 				name, oldUsers, withoutAuth)
 		case saved == nil:

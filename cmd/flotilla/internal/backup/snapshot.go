@@ -47,7 +47,7 @@ func SnapshotCommand(sh *shell.Shell) *cli.Command {
 					cmdline.Text("cluster", "", "`NAME` of the new cluster, as in the certificates (default: that of the saved one)"),
 					cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
 					cmdline.Text("epoch", "",
-						"`N` that the new epochs begin above, the same at every node (default: a million above the saved one)"),
+						"start the new epochs above `N`, the same at every node (default: a million above the saved one)"),
 					cmdline.Text("bump-revision", "",
 						"raise each keyspace's revision by `N` and compact it there, so that watchers list again; the same at every node, like 1000000000"),
 					cmdline.Text("bump-time", "",
@@ -77,7 +77,7 @@ func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc
 
 // isBoltFile reports whether the file at path begins as a bbolt database does.
 func isBoltFile(path string) bool {
-	// opening a pipe again would block
+	// Check only regular files, because opening a pipe again would block.
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return false
 	}

@@ -32,28 +32,29 @@ func snapshotInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 
 // printSummary prints the contents of a backup, for snapshot inspect and snapshot save.
 func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error {
-	m, c := sum.Manifest, sum.Catalog
+	manifest, view := sum.Manifest, sum.Catalog
 	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n",
-		path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), shell.OrDash(m.Program))
+		path, manifest.Cluster, manifest.ClusterID, manifest.Epoch,
+		manifest.Saved.Format(time.RFC3339), shell.OrDash(manifest.Program))
 	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
-	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), countMembers(c), c.Replication())
-	head += fmt.Sprintf("\nupgrade level %d: flotilla %s or later restores it", c.Level(), c.Level().Release())
+	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), countMembers(view), view.Replication())
+	head += fmt.Sprintf("\nupgrade level %d: flotilla %s or later restores it", view.Level(), view.Level().Release())
 	groups := shell.NewTable(shell.Columns(
-		c.UsesKeyspaces,
+		view.UsesKeyspaces,
 		[]string{"group", "kind", "index", "term", "epoch", "bytes", "shards"},
 		"keyspace",
 	)...)
 	for _, h := range sum.Groups {
-		g, _ := c.FindGroup(h.Group)
+		g, _ := view.FindGroup(h.Group)
 		groups.Row(shell.Columns[any](
-			c.UsesKeyspaces,
-			[]any{h.Group, shell.OrDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, h.Group)},
+			view.UsesKeyspaces,
+			[]any{h.Group, shell.OrDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(view, h.Group)},
 			shell.OrDash(g.Name),
 		)...)
 	}
 
 	nodes := shell.NewTable("node", "address", "http", "state")
-	for _, n := range c.Topology.Nodes {
+	for _, n := range view.Topology.Nodes {
 		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State)
 	}
 	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, groups, nodes), summaryJSON(path, &sum))
@@ -77,7 +78,7 @@ type nodeJSON struct {
 	State   string      `json:"state"`
 }
 
-// summaryJSON returns one object with everything.
+// summaryJSON returns the JSON form of snapshot inspect and snapshot save.
 func summaryJSON(path string, sum *archive.Summary) any {
 	type group struct {
 		ID     uint64 `json:"id"`
@@ -89,7 +90,7 @@ func summaryJSON(path string, sum *archive.Summary) any {
 		Shards int    `json:"shards"`
 		Name   string `json:"keyspace,omitempty"`
 	}
-	m, c := sum.Manifest, sum.Catalog
+	manifest, view := sum.Manifest, sum.Catalog
 	out := struct {
 		File        string        `json:"file"`
 		Bytes       uint64        `json:"bytes"`
@@ -107,25 +108,25 @@ func summaryJSON(path string, sum *archive.Summary) any {
 		File:        path,
 		Bytes:       sum.Bytes,
 		Checksum:    hex.EncodeToString(sum.Sum[:]),
-		Cluster:     m.Cluster,
-		ClusterID:   m.ClusterID.String(),
-		Epoch:       uint64(m.Epoch),
-		Saved:       m.Saved.Format(time.RFC3339),
-		Program:     m.Program,
-		Replication: c.Replication(),
+		Cluster:     manifest.Cluster,
+		ClusterID:   manifest.ClusterID.String(),
+		Epoch:       uint64(manifest.Epoch),
+		Saved:       manifest.Saved.Format(time.RFC3339),
+		Program:     manifest.Program,
+		Replication: view.Replication(),
 		Nodes:       []nodeJSON{},
 		Groups:      []group{},
-		Level:       c.Level(),
+		Level:       view.Level(),
 	}
-	for _, n := range c.Topology.Nodes {
+	for _, n := range view.Topology.Nodes {
 		out.Nodes = append(out.Nodes, nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()})
 	}
 
 	for _, h := range sum.Groups {
-		g, _ := c.FindGroup(h.Group)
+		g, _ := view.FindGroup(h.Group)
 		out.Groups = append(out.Groups, group{
 			uint64(h.Group), g.Kind, uint64(h.Index), uint64(h.Term), uint64(h.Epoch), h.BodyLength,
-			shardsOf(c, h.Group), g.Name,
+			shardsOf(view, h.Group), g.Name,
 		})
 	}
 	return out

@@ -21,6 +21,8 @@ import (
 	"flotilla/raft/wire"
 )
 
+// snapshotRestore creates one node's data directory from an archive, and warns of the effects on
+// the clients of its keyspaces.
 func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	cfg := flotilla.RestoreConfig{
@@ -50,7 +52,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	defer p.End()
 
 	cfg.Progress = func(done, total int64) { p.Transferred("restored", done, total) }
-	r, err := flotilla.Restore(ctx, cfg)
+	restored, err := flotilla.Restore(ctx, cfg)
 	if err != nil && ctx.Err() != nil {
 		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was restored")
 	}
@@ -60,30 +62,29 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 
 	p.End()
 	return sh.Done("restored to "+cfg.Dir, func() error {
-		if r.Keyspaces > 0 && s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
+		if restored.Keyspaces > 0 && s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
 			fmt.Fprintln(sh.Err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
 			fmt.Fprintln(sh.Err, "  -> restart all their clients, or use 'flotilla cluster restore', which raises the revisions")
 		}
-		if r.Keyspaces > 0 && cfg.BumpRevision > 0 && cfg.BumpTime.IsZero() {
+		if restored.Keyspaces > 0 && cfg.BumpRevision > 0 && cfg.BumpTime.IsZero() {
 			fmt.Fprintln(sh.Err, "flotilla: a keyspace that was restored or recovered since the save has had far higher revisions than it gets now")
 			fmt.Fprintln(sh.Err, "  -> if there is one, restore every node to an empty directory with the same --bump-time, or use 'flotilla cluster restore'")
 		}
-		if r.Keyspaces > 0 {
+		if restored.Keyspaces > 0 {
 			sh.Warn([]string{
 				"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since",
 			})
 		}
-		if r.Keyspaces > 0 &&
-			(cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()) &&
-			revisions.Long(max(r.Revision, cfg.BumpRevision+1)) {
+		bumped := cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()
+		if restored.Keyspaces > 0 && bumped && revisions.Long(max(restored.Revision, cfg.BumpRevision+1)) {
 			sh.PrintNotes([]string{revisions.Warning})
 		}
 
-		sh.PrintNotes(carry.SplitNotes(r.Notes))
-		if strings.HasSuffix(r.From.Program, saved.PartialSuffix) {
+		sh.PrintNotes(carry.SplitNotes(restored.Notes))
+		if strings.HasSuffix(restored.From.Program, saved.PartialSuffix) {
 			sh.PrintNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
 		}
-		return printRestored(sh, mode, &cfg, &r)
+		return printRestored(sh, mode, &cfg, &restored)
 	})
 }
 

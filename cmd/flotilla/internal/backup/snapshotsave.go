@@ -34,7 +34,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 
-		m, err := manifestOf(&st, sh.Version.Version)
+		manifest, err := manifestOf(&st, sh.Version.Version)
 		if err != nil {
 			return err
 		}
@@ -44,11 +44,11 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if partial {
 			without, names = leaderless(c)
 			if len(without) > 0 {
-				m.Program = m.Program[:min(len(m.Program), 50)] + saved.PartialSuffix
+				manifest.Program = manifest.Program[:min(len(manifest.Program), 50)] + saved.PartialSuffix
 			}
 		}
 
-		f, err := archive.Create(path, m, policy)
+		file, err := archive.Create(path, manifest, policy)
 		if err != nil {
 			return err
 		}
@@ -56,12 +56,12 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		p := sh.Progress()
 		// There may be much to save, so there is no overall timeout. Save fails if data
 		// stops coming.
-		groups, err := c.SaveWithout(c.BaseCtx, f, without, func(now client.Saving) {
+		groups, err := c.SaveWithout(c.BaseCtx, file, without, func(now client.Saving) {
 			reportSaving(p, &now)
 		})
 		p.End()
 		if err != nil {
-			return errors.Join(classifySaveError(c, err), f.Abort())
+			return errors.Join(classifySaveError(c, err), file.Abort())
 		}
 
 		return sh.Done("saved to "+path, func() error {
@@ -70,11 +70,11 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				sh.PrintNotes([]string{"left out, for lack of a leader: " + names})
 			}
 			return printSummary(sh, c.Mode, path, archive.Summary{
-				Manifest: m,
-				Catalog:  f.Catalog(),
+				Manifest: manifest,
+				Catalog:  file.Catalog(),
 				Groups:   groups,
-				Sum:      f.Sum(),
-				Bytes:    f.Bytes(),
+				Sum:      file.Sum(),
+				Bytes:    file.Bytes(),
 			})
 		})
 	})
@@ -100,12 +100,12 @@ func reportSaving(p *progress.Progress, now *client.Saving) {
 	}
 }
 
-// leaderless returns the groups that have no leader and will not soon have one, and all
-// their names.
+// leaderless returns the groups that have no leader and will not soon have one, and their names as
+// a list for messages.
 func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
-	st, _ := c.Survey(ctx) // without one, the save reports what is wrong
+	st, _ := c.Survey(ctx) // If the survey fails, the save reports what is wrong.
 	keyspaces := map[wire.GroupID]string{}
 	for _, k := range st.Keyspaces {
 		keyspaces[k.Group] = k.Name

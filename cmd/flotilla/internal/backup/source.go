@@ -31,7 +31,7 @@ func s3Flags(whose string) []cli.Flag {
 	}
 }
 
-// sourceFlags are those of the commands that read a backup.
+// sourceFlags returns the flags of a command that reads a backup. from is the help text of --from.
 func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 	return connect.FlagsWithTimeoutHelp(
 		connect.TransferTimeoutHelp,
@@ -52,8 +52,8 @@ func identityFlag() cli.Flag {
 	return cmdline.Text("identity", "", "`FILE[,FILE]` with the private keys of age that open an encrypted backup")
 }
 
-// OwnSourceFlags are those of a command that reads the cluster's own backup, and finds the lives
-// by itself.
+// OwnSourceFlags returns the flags of a command that reads the cluster's own backup and chooses
+// among its lives (histories) automatically.
 func OwnSourceFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
 		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if this machine reaches it under another name"),
@@ -93,7 +93,7 @@ func readSource(s *cmdline.Settings) backup.Source {
 	return source
 }
 
-// openOwnBackup opens the backup that source names. Without a location, it is that of the cluster.
+// openOwnBackup opens the backup that source names, or the cluster's backup if source has no URL.
 func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Source) (_ *backup.Reader, err error) {
 	if source.URL == "" {
 		source, err = ownSource(ctx, c, source)
@@ -134,8 +134,9 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 	return r, classifyBackupError(err)
 }
 
-// withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the
-// cluster. c.Client is set only for the life (the cluster incarnation) that the cluster ships to.
+// withBackup calls fn with the backup that --from names, which needs no cluster, or else with the
+// cluster's backup. c.Client is nil unless r reads the life (history) that the running cluster
+// writes to.
 func withBackup(
 	ctx context.Context,
 	sh *shell.Shell,

@@ -17,8 +17,8 @@ func Command(sh *shell.Shell) *cli.Command {
 		return &cli.Command{
 			Name: name, Usage: "put load on kv, " + usage + "; its keys below bench/ stay",
 			Flags: connect.Flags(
-				cmdline.Text("clients", "16", "`N` callers at a time"),
-				cmdline.Text("value-size", "128", "`BYTES` of a value"),
+				cmdline.Text("clients", "16", "`N` concurrent clients"),
+				cmdline.Text("value-size", "128", "value size in `BYTES`"),
 				cmdline.Text("duration", "10s", "how long to measure, a `DURATION`"),
 				cmdline.Text("keys", "1000", "`N` keys to work on"),
 				cmdline.Text("groups", "all", "the groups to work on, `ID[,ID]`, or all"),

@@ -21,8 +21,8 @@ type statusError interface {
 	GRPCStatus() *status.Status
 }
 
-// withoutGRPCFrame returns the text of err, which wraps refusal, without the "rpc error: code = ..."
-// that gRPC puts before the message of refusal.
+// withoutGRPCFrame returns the text of err without gRPC's "rpc error: code = ..." prefix. refusal
+// is the gRPC error that err wraps.
 func withoutGRPCFrame(err error, refusal statusError) error {
 	return errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
 }
@@ -88,8 +88,8 @@ func (b *loadRun) classifyError(err error) error {
 	return exit.New(exit.Precondition, err, "")
 }
 
-// failure returns the error of a run that went through all its steps, and whose figures are not
-// those of a healthy system.
+// failure returns an error if the run completed, but requests failed or the servers could not
+// keep up.
 func (r *loadResult) failure() error {
 	switch {
 	case r.Errors > 0:
@@ -110,7 +110,8 @@ func (r *loadResult) failure() error {
 	return nil
 }
 
-// leftoverError names the tenants that are not cleaned up, or returns nil.
+// leftoverError returns an error that names the tenants whose cleanup failed, or nil if there
+// are none.
 func (b *loadRun) leftoverError(cause error) *exit.Error {
 	var names []string
 	for _, t := range b.tenants {

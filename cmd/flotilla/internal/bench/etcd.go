@@ -27,6 +27,8 @@ func benchEtcdCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// benchEtcd runs the load against etcd clusters. Each argument is one etcd, which the run treats as
+// one tenant.
 func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	b := newLoadRun(sh, readLoadPlan(s, sh, len(s.Args)), "etcd")
 	identities := readIdentities(s)
@@ -84,15 +86,15 @@ func (b *loadRun) countMembers(ctx context.Context, t *tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	return t.endpoints[0].WithConn(func(conn *grpc.ClientConn) error {
-		// a user who is denied the list may still measure
+		// Ignore the error: a user who may not list the members may still run the benchmark.
 		r, _ := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
 		t.members = len(r.GetMembers())
 		return nil
 	})
 }
 
-// addUnnamedMembers counts the members that no argument names as servers without metrics. Otherwise
-// the cost of one member would pass for that of its etcd.
+// addUnnamedMembers records the members that no argument names as servers without metrics.
+// Otherwise the CPU time and memory of one member would be reported as those of the whole etcd.
 func (b *loadRun) addUnnamedMembers() {
 	counted := map[uint64]int{}
 	for _, t := range b.tenants {
@@ -115,7 +117,7 @@ func readIdentities(s *cmdline.Settings) []source.Identity {
 		s.Invalid(x, "give one directory, or as many as there are arguments")
 	}
 	identities := make([]source.Identity, max(len(dirs), 1))
-	identities[0], _ = source.ReadIdentity("") // it reads no file
+	identities[0], _ = source.ReadIdentity("") // It reads no file, so it cannot fail.
 	for i, dir := range dirs {
 		dir, err := filepath.Abs(dir)
 		if err == nil {

@@ -13,8 +13,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// A run deletes its keys, but their revisions stay until the tenant's owner compacts. This file
-// says so, before and after.
+// A run deletes its keys, but their revisions take space until the owner of the tenant (the
+// keyspace or etcd under load) compacts. This file has the notes that say so before and after
+// the run.
 
 // sizeTimeout bounds the reading of a tenant's size, which only adds figures to a note.
 const sizeTimeout = 5 * time.Second
@@ -37,7 +38,7 @@ func (b *loadRun) readUsage(ctx context.Context, t *tenant) (u *usage) {
 	return u
 }
 
-// historyNotice says what a run will leave in tenants that exist.
+// historyNotice returns the warning that is printed before a run on existing tenants.
 func (b *loadRun) historyNotice() string {
 	limit := "half of its free quota"
 	if b.maxGrowth > 0 {
@@ -47,8 +48,8 @@ func (b *loadRun) historyNotice() string {
 		b.Prefix, b.noun, limit)
 }
 
-// historyNote says what a run has left, with the figures of the tenant that has grown most, and how
-// to free it.
+// historyNote returns the note that is printed after the run. It gives the sizes of the tenant that
+// grew most, and the command that frees the space.
 func (b *loadRun) historyNote() string {
 	measured := slices.DeleteFunc(slices.Clone(b.tenants), func(t *tenant) bool {
 		return t.before == nil || t.after == nil

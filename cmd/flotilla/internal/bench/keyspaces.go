@@ -37,6 +37,8 @@ func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// benchKeyspaces runs the load against the named keyspaces. Without names, it creates temporary
+// keyspaces and deletes them afterwards.
 func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	count := int(s.Number("count", 1, 16_000))
@@ -65,8 +67,8 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return b.execute(ctx, func(ctx context.Context) error {
-		// A keyspace that is yet to be made is not found, which shows all the same that the port
-		// and the certificate are right.
+		// A temporary keyspace does not exist yet, but NotFound still shows that the port and the
+		// certificate are right.
 		err := b.checkEndpoints(ctx, b.tenants[0], func(err error) bool {
 			return b.temporary && status.Code(err) == codes.NotFound
 		})
@@ -92,7 +94,8 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// addKeyspaces reads how the nodes are reached, as "flotilla etcd" does.
+// addKeyspaces adds a tenant for each name. It reads the endpoints and certificates as "flotilla
+// etcd" does.
 func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 	nodes, err := etcdclient.ReadNodes(s)
 	if err == nil && (s.Given("tls-dir") || nodes.NeedTLS()) {
@@ -105,8 +108,8 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 		return err
 	}
 
-	// A keyspace's certificate is routed to that keyspace whatever name is dialled, so a
-	// "temporary" keyspace would be that tenant's.
+	// A keyspace's certificate is routed to that keyspace whatever name is dialled, so the load for
+	// a temporary keyspace would hit the real one.
 	if own := nodes.OnlyKeyspace; own != "" && !slices.Equal(names, []string{own}) {
 		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
 		return exit.Named(
@@ -128,7 +131,7 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 
 // findNodes asks the cluster for the HTTP ports of its nodes. Without them the load still runs.
 func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme string) {
-	// a dev in this directory may be another cluster
+	// Do not fall back to a "flotilla dev" in this directory, which may be another cluster.
 	if s.Given("etcd-endpoints") && !s.Given("endpoints") {
 		b.addNote("for the servers' CPU time and memory, give --endpoints or --metrics")
 		return
@@ -136,10 +139,10 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 
 	err := connect.WithClient(ctx, b.sh, s, func(ctx context.Context, c connect.Connection) error {
 		st, err := c.Survey(ctx)
-		dev, _, _ := connect.ReadDevFile() // without a valid one, there is no dev
+		dev, _, _ := connect.ReadDevFile() // Without a valid file, no dev cluster is running.
 		for _, n := range st.Nodes {
 			if slices.Contains(dev.HTTP, n.HTTP) && len(b.meter.servers) > 0 {
-				continue // the nodes of a dev are one process, and each reports all of it
+				continue // The nodes of a dev cluster share one process, so count it once.
 			}
 			if n.HTTP != "" {
 				b.meter.add(scheme + "://" + n.HTTP + "/metrics")
@@ -159,7 +162,8 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 
 func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quota int64) error {
 	return b.forTenants(ctx, "creating keyspaces", func(ctx context.Context, t *tenant) error {
-		// A creation that a signal had cut short could take effect after the deletion.
+		// Ignore signals here. An interrupted creation could take effect after the cleanup has
+		// deleted the keyspace.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.Timeout)
 		defer cancel()
 		_, err := c.CreateKeyspace(ctx, t.name)

@@ -38,7 +38,7 @@ func readGroups(s *cmdline.Settings) []uint64 {
 	return ids
 }
 
-// kvBench is one measurement of kv.
+// kvBench is one run of "bench put", "bench get" or "bench mixed" against the plain store (kv).
 type kvBench struct {
 	sh       *shell.Shell
 	name     string
@@ -73,13 +73,14 @@ func (b *kvBench) run(_ context.Context, c connect.Connection) error {
 	wg.Wait()
 	took := time.Since(began)
 	interrupted := c.BaseCtx.Err()
-	// what was measured until a signal is printed all the same
+	// After a signal, still print what was measured.
 	return cmp.Or(b.report(c, &all, took), interrupted)
 }
 
 // prepare writes every key once, so that reads find something and the keys' groups are known.
 func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
-	c.Timeout = max(c.Timeout, time.Minute) // for each key: there may be a million
+	// The timeout applies to each key, because there may be a million.
+	c.Timeout = max(c.Timeout, time.Minute)
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	if err := b.checkGroups(ctx, c); err != nil {
@@ -137,12 +138,12 @@ func (b *kvBench) checkGroups(ctx context.Context, c connect.Connection) error {
 }
 
 // work is one of the --clients: it sends one request after the other.
-func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte, seed uint64, h *latencies) {
+func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte, seed uint64, times *latencies) {
 	random := rand.New(rand.NewPCG(seed, uint64(time.Now().UnixNano())))
 	for ctx.Err() == nil {
 		key := pool[random.IntN(len(pool))]
 		began := time.Now()
-		// an operation under way at the end is finished
+		// Use BaseCtx, so that a request in flight at the end of the run can finish.
 		op, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 		var err error
 		if random.Float64() < b.reads {
@@ -153,13 +154,13 @@ func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte,
 
 		cancel()
 		if err != nil && c.BaseCtx.Err() != nil {
-			return // cut short by a signal: not a failure of the cluster
+			return // A signal cut the request short, which is no failure of the cluster.
 		}
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			b.errors.Add(1)
 			continue
 		}
-		h.add(time.Since(began))
+		times.add(time.Since(began))
 		b.ops.Add(1)
 	}
 }
@@ -182,15 +183,15 @@ func (b *kvBench) progress(ctx context.Context) {
 	}
 }
 
-func (b *kvBench) report(c connect.Connection, h *latencies, took time.Duration) error {
-	rate := float64(h.total) / took.Seconds()
-	p50 := h.quantile(0.5)
-	p99 := h.quantile(0.99)
-	slowest := h.quantile(1)
+func (b *kvBench) report(c connect.Connection, times *latencies, took time.Duration) error {
+	rate := float64(times.total) / took.Seconds()
+	p50 := times.quantile(0.5)
+	p99 := times.quantile(0.99)
+	slowest := times.quantile(1)
 	failed := b.errors.Load()
 	round := func(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
 	t := shell.NewTable("bench", "ops", "ops/s", "p50", "p99", "max", "errors")
-	t.Row(b.name, h.total, fmt.Sprintf("%.0f", rate), round(p50), round(p99), round(slowest), failed)
+	t.Row(b.name, times.total, fmt.Sprintf("%.0f", rate), round(p50), round(p99), round(slowest), failed)
 	return b.sh.Show(c.Mode, t.String(), struct {
 		Ops    uint64  `json:"ops"`
 		Rate   float64 `json:"ops_per_second"`
@@ -198,7 +199,7 @@ func (b *kvBench) report(c connect.Connection, h *latencies, took time.Duration)
 		P99    float64 `json:"p99_ms"`
 		Max    float64 `json:"max_ms"`
 		Errors uint64  `json:"errors"`
-	}{h.total, math.Round(10*rate) / 10, ms(p50), ms(p99), ms(slowest), failed})
+	}{times.total, math.Round(10*rate) / 10, ms(p50), ms(p99), ms(slowest), failed})
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

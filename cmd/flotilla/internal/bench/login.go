@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// dialOptions are those of a connection under load. If user is not empty, its calls are made as
-// that user.
+// dialOptions returns the gRPC options for a connection under load. If user is not empty, calls are
+// made as that user.
 func dialOptions(user, password string) []grpc.DialOption {
 	options := []grpc.DialOption{grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-bench")}
 	if user != "" {
@@ -88,7 +88,7 @@ func (l *login) streamAsUser(
 	open grpc.Streamer,
 	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	// if the server is down, opening fails too
+	// Ignore the error: if the server is down, opening the stream fails too.
 	_, _ = pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{})
 	return open(withToken(ctx, l.token.Load()), desc, conn, method, options...)
 }

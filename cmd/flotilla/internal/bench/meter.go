@@ -38,7 +38,7 @@ func readMetricsURLs(s *cmdline.Settings) (urls []string) {
 		}
 		u, err := url.Parse(item)
 		if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
-			// it may have a password
+			// Do not quote the item, which may contain a password.
 			s.Invalid(x, "item %d is not a URL like http://HOST:PORT/metrics", i+1)
 			continue
 		}
@@ -48,7 +48,7 @@ func readMetricsURLs(s *cmdline.Settings) (urls []string) {
 	return urls
 }
 
-// serverMeter reads what the servers' processes use from their metrics for Prometheus.
+// serverMeter reads the servers' CPU time and memory from their Prometheus metrics.
 type serverMeter struct {
 	servers []*meteredServer
 	tls     *tls.Config
@@ -58,11 +58,13 @@ type serverMeter struct {
 // meteredServer has the last two readings of a server. After an error it is not read again.
 type meteredServer struct {
 	name         string      // its URL, if it has one
-	tls          *tls.Config // nil stands for that of the meter
+	tls          *tls.Config // nil means serverMeter.tls
 	before, last reading
 	err          error
 }
 
+// reading is one scrape of a server: the start time, CPU seconds and resident bytes of its process,
+// and the size and quota of its database.
 type reading struct {
 	started, seconds, resident, size, quota float64
 }
@@ -75,6 +77,7 @@ func (m *serverMeter) add(url string) *meteredServer {
 	return m.servers[len(m.servers)-1]
 }
 
+// read scrapes all servers that have not failed before.
 func (m *serverMeter) read(ctx context.Context) {
 	var running errgroup.Group
 	running.SetLimit(connect.MaxParallel)
@@ -85,10 +88,9 @@ func (m *serverMeter) read(ctx context.Context) {
 		running.Go(func() error {
 			s.before = s.last
 			s.last, s.err = m.scrape(ctx, s)
-			// A time of start is derived from the clock, so it may move a little.
-			if s.err == nil &&
-				s.before != (reading{}) &&
-				(s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2) {
+			// The start time is derived from the clock, so it may move a little.
+			restarted := s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2
+			if s.err == nil && s.before != (reading{}) && restarted {
 				s.err = errors.New("it has restarted, or several processes answer there")
 			}
 			return nil

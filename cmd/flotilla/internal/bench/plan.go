@@ -19,9 +19,11 @@ import (
 )
 
 const (
-	// maxRate is for all tenants together. One process could not keep to a denser schedule.
+	// maxRate limits the requests per second of all tenants together. One process cannot
+	// schedule more.
 	maxRate = 1_000_000
-	// reservedFiles are left for the connections that probe, read metrics and manage keyspaces.
+	// reservedFiles is the number of file descriptors kept for the connections that probe, read
+	// metrics and manage keyspaces.
 	reservedFiles = 32 + 2*connect.MaxParallel
 )
 
@@ -31,16 +33,16 @@ var loadNames = []string{"put", "get", "mixed", "update", "list", "rest", "kuber
 // the same load.
 func loadFlags(own ...cli.Flag) []cli.Flag {
 	return slices.Concat([]cli.Flag{
-		cmdline.Text("load", "put", "`NAME` of what each tenant sends: "+strings.Join(loadNames, ", ")),
+		cmdline.Text("load", "put", "`NAME` of each tenant's workload: "+strings.Join(loadNames, ", ")),
 		cmdline.Text("rate", "", "`N` requests a second for each tenant, or max (default: max, or that of a Kubernetes load)"),
 		cmdline.Text("clients", "64", "`N` concurrent requests: in total at full speed, or at most for each tenant with --rate"),
 		cmdline.Text("duration", "20s", "how long to measure, a `DURATION`"),
 		cmdline.Text("warmup", "2s", "how long to send before measuring, a `DURATION`"),
 		cmdline.Text("keys", "", "`N` keys to store in each tenant first (default: 1000, or those of a Kubernetes load)"),
-		cmdline.Text("value-size", "256", "`BYTES` of a value; a Kubernetes load has its own sizes"),
+		cmdline.Text("value-size", "256", "value size in `BYTES`; a Kubernetes load has its own sizes"),
 		cmdline.Text("watches", "", "`N` watches of each tenant, which divide its keys (default: 0, or those of a Kubernetes load)"),
 		cmdline.Text("connections", "", "`N` connections of each tenant (default: 3 at full speed, 1 at a rate, or those of a Kubernetes load)"),
-		cmdline.Text("key-prefix", "/flotilla-bench/", "`PREFIX` of the keys, which a random name of this run follows"),
+		cmdline.Text("key-prefix", "/flotilla-bench/", "`PREFIX` of the keys, followed by a random name for this run"),
 		cmdline.Text("max-growth", "", "stop before a tenant grows by this `SIZE` (default: half of its free quota, unless it is temporary)"),
 		cmdline.Toggle("compact", "let a Kubernetes load compact a tenant that is not temporary, which discards the history of ALL its keys"),
 		cmdline.Text("metrics", "", "where to read the servers' CPU time and memory, `URL[,URL]`, or none (default: at each server)"),
@@ -51,7 +53,8 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 	})
 }
 
-// loadPlan is what the common flags ask for.
+// loadPlan is the load that loadFlags describe. It is sent to each tenant, which is a keyspace or
+// an etcd.
 type loadPlan struct {
 	workload.Config
 	// run is the random name of this run.
@@ -76,7 +79,8 @@ func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 		findMetrics: !s.Given("metrics"),
 	}
 	p.Prefix = s.Text("key-prefix") + p.run + "/"
-	p.Clients, p.Timeout = int(s.Number("clients", 1, 8192)), s.Duration("timeout", time.Millisecond, time.Hour)
+	p.Clients = int(s.Number("clients", 1, 8192))
+	p.Timeout = s.Duration("timeout", time.Millisecond, time.Hour)
 	if s.Given("max-growth") {
 		p.maxGrowth = s.Bytes("max-growth", 1, 1<<40)
 	}
@@ -84,7 +88,7 @@ func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 	p.readMix(s)
 	p.readRate(s, tenants)
 	if !p.Paced {
-		// the leader and the followers of a usual cluster
+		// Use one connection for each node of a typical cluster.
 		p.Mix.Connections = cmp.Or(p.Mix.Connections, 3)
 	}
 
@@ -99,39 +103,39 @@ func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 }
 
 func (p *loadPlan) readMix(s *cmdline.Settings) {
-	m := workload.Mix{Keys: 1000, ValueBytes: int(s.Bytes("value-size", 0, 1<<20))}
+	mix := workload.Mix{Keys: 1000, ValueBytes: int(s.Bytes("value-size", 0, 1<<20))}
 	switch p.load {
 	case "put":
-		m.Requests = []workload.Request{{Kind: workload.Put, Rate: 1}}
+		mix.Requests = []workload.Request{{Kind: workload.Put, Rate: 1}}
 	case "get":
-		m.Requests = []workload.Request{{Kind: workload.Get, Rate: 1}}
+		mix.Requests = []workload.Request{{Kind: workload.Get, Rate: 1}}
 	case "mixed":
-		m.Requests = []workload.Request{{Kind: workload.Put, Rate: 1}, {Kind: workload.Get, Rate: 1}}
+		mix.Requests = []workload.Request{{Kind: workload.Put, Rate: 1}, {Kind: workload.Get, Rate: 1}}
 	case "update":
-		m.Requests = []workload.Request{{Kind: workload.Update, Rate: 1}}
+		mix.Requests = []workload.Request{{Kind: workload.Update, Rate: 1}}
 	case "list":
-		m.Requests = []workload.Request{{Kind: workload.List, Rate: 1}}
-		m.Resources = 1
+		mix.Requests = []workload.Request{{Kind: workload.List, Rate: 1}}
+		mix.Resources = 1
 	case "rest":
 		p.Paced = true
 	case "kubernetes-idle":
-		m, p.Paced = workload.KubernetesIdle(), true
+		mix, p.Paced = workload.KubernetesIdle(), true
 	case "kubernetes-busy":
-		m, p.Paced = workload.KubernetesBusy(), true
+		mix, p.Paced = workload.KubernetesBusy(), true
 	}
 
 	if strings.HasPrefix(p.load, "kubernetes") && s.Given("value-size") {
 		s.Invalid(s.Find("value-size"), "the load %s has its own sizes", p.load)
 	}
-	m.Keys = cmp.Or(int(s.Number("keys", 1, 10_000_000)), m.Keys)
-	m.Connections = cmp.Or(int(s.Number("connections", 1, 2048)), m.Connections)
+	mix.Keys = cmp.Or(int(s.Number("keys", 1, 10_000_000)), mix.Keys)
+	mix.Connections = cmp.Or(int(s.Number("connections", 1, 2048)), mix.Connections)
 	if s.Given("watches") {
-		m.Watches = int(s.Number("watches", 0, 65536))
+		mix.Watches = int(s.Number("watches", 0, 65536))
 	}
 
-	p.Mix = m
-	if m.Watches == 0 {
-		p.Mix = m.Without(workload.Progress)
+	p.Mix = mix
+	if mix.Watches == 0 {
+		p.Mix = mix.Without(workload.Progress)
 	}
 }
 
@@ -139,9 +143,9 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	if !s.Given("rate") {
 		return
 	}
-	// Sped up with the rest, compactions would overtake lists and watches. Leases would pile up and
-	// outlive the run, and since an etcd revokes only so many a second, those of its other clients
-	// would expire late.
+	// Leave out compactions and leases. Sped up with the rest, compactions would overtake lists and
+	// watches. Leases would pile up and outlive the run, and since an etcd revokes only so many a
+	// second, the leases of its other clients would expire late.
 	p.Mix = p.Mix.Without(workload.Compact).Without(workload.Grant)
 	x := s.Find("rate")
 	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
@@ -164,10 +168,10 @@ func (p *loadPlan) compacts() bool {
 	})
 }
 
-// checkMachine refuses a load that this process could not hold, because a crash would leave keys
-// and keyspaces behind.
+// checkMachine refuses a load that exceeds this process's open files or memory, because a crash
+// would leave keys and keyspaces behind.
 func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
-	// with the garbage that the collector allows
+	// These estimates include the garbage that the collector allows.
 	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32
 	connections := tenants * int64(p.Mix.Connections)
 	if need, have := connections+reservedFiles, int64(runtimeutil.OpenFiles()); need > have {

@@ -40,8 +40,8 @@ type loadResult struct {
 	Lateness  benchRow `json:"lateness,omitzero"`
 
 	Servers []serverUse `json:"servers,omitempty"`
-	// Total is nil unless every server was read, because the sum of some would pass for that
-	// of all.
+	// Total is nil unless every server was read, because a partial sum would be mistaken for
+	// the total.
 	Total    *processUse `json:"servers_total,omitempty"`
 	OwnCores float64     `json:"bench_cores"`
 	Check    benchCheck  `json:"check"`
@@ -93,8 +93,8 @@ func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
 	return err
 }
 
-// summarize makes the result of a measurement, for which this process has used own of the
-// processors.
+// summarize builds the result of a measurement. own is the CPU time that this process used
+// during it.
 func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadResult {
 	seconds := max(measured.Took, time.Microsecond).Seconds()
 	row := func(l workload.Latency) benchRow {
@@ -133,6 +133,8 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 	return r
 }
 
+// addServers adds each server's CPU time and memory to r, and their total if all servers could
+// be read.
 func (b *loadRun) addServers(r *loadResult, seconds float64) {
 	use := func(busy, resident float64) *processUse {
 		u := &processUse{Cores: toDecimals(busy/seconds, 3), Memory: int64(resident)}
@@ -145,7 +147,8 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 	var unread []*meteredServer
 	for _, s := range b.meter.servers {
 		if s.err != nil {
-			unread, r.Servers = append(unread, s), append(r.Servers, serverUse{Server: s.name, Error: s.err.Error()})
+			unread = append(unread, s)
+			r.Servers = append(r.Servers, serverUse{Server: s.name, Error: s.err.Error()})
 			continue
 		}
 		r.Servers = append(r.Servers, serverUse{
@@ -221,7 +224,7 @@ func (r *loadResult) table() *shell.Table {
 	t := shell.NewTable("request", "ops", "ops/s", "p50", "p99", "p99.9", "max")
 	add := func(name string, row benchRow) {
 		cells := []any{name, row.Ops, fmt.Sprintf("%.1f", row.Rate), "-", "-", "-", "-"}
-		if name != workload.Progress.String() { // it is not timed
+		if name != workload.Progress.String() { // Progress requests are not timed.
 			for i, ms := range []float64{row.P50, row.P99, row.P999, row.Max} {
 				cells[3+i] = fmt.Sprintf("%.2fms", ms)
 			}

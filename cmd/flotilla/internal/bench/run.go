@@ -24,19 +24,22 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// cleanUpTimeout is the minimum timeout of a request that removes what a run has made. A short
-// --timeout must not leave it behind.
+// cleanUpTimeout is the minimum timeout of a cleanup request. A short --timeout must not leave keys
+// or keyspaces behind.
 const cleanUpTimeout = 30 * time.Second
 
-// loadRun is one run of "bench keyspaces" or "bench etcd".
+// loadRun is one run of "bench keyspaces" or "bench etcd". A tenant is one keyspace or etcd
+// under load.
 //
-// It may run against tenants that hold somebody's data. So it writes only below a prefix that it
-// has seen empty, within a part of the free quota, and compacts only if it is told to. However it
-// ends, it removes what it has made, or says what is left.
+// The tenants may hold somebody's data, so a run keeps these rules:
+//   - It writes only below a prefix that it has seen empty.
+//   - It uses only a part of the free quota.
+//   - It compacts an existing tenant only if it is told to.
+//   - However it ends, it removes what it has created, or says what is left.
 type loadRun struct {
 	loadPlan
 	sh *shell.Shell
-	// noun is what a tenant is: a keyspace or an etcd.
+	// noun is the word for a tenant in messages: "keyspace" or "etcd".
 	noun      string
 	tenants   []*tenant
 	temporary bool
@@ -80,7 +83,7 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	err := work(ctx)
 	signal.Stop(brokenPipe)
-	// a signal must not hide a wrong answer
+	// A signal must not hide a wrong answer.
 	if ctx.Err() != nil && !errors.Is(err, workload.ErrWrong) {
 		err = exit.OrInterrupted(ctx, ctx.Err())
 	} else {
@@ -100,19 +103,22 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 		return err
 	}
 	if err != nil {
-		b.leftovers.Code, b.leftovers.Err = exit.Classify(err).Code, fmt.Errorf("%w\n%w", err, b.leftovers.Err)
+		b.leftovers.Code = exit.Classify(err).Code
+		b.leftovers.Err = fmt.Errorf("%w\n%w", err, b.leftovers.Err)
 	}
 	return b.leftovers
 }
 
-// measure connects to the tenants, which exist by now, and takes the load through its steps.
+// measure connects to the tenants, which must exist. It then stores the keys, warms up, measures,
+// and checks the keys and events.
 func (b *loadRun) measure(ctx context.Context) error {
 	if !b.temporary {
 		defer b.cleanUp(ctx, "removing keys", b.removeKeys)
 	}
 	defer b.closeConnections()
 
-	// a server that is out of reach costs its timeout now, and not after the warmup
+	// Read the metrics once now, so that an unreachable server times out before the warmup and not
+	// after it.
 	b.meter.read(ctx)
 	if err := b.forTenants(ctx, "connecting", b.connect); err != nil {
 		return err
@@ -157,7 +163,8 @@ func (b *loadRun) measure(ctx context.Context) error {
 	return cmp.Or(err, stopped)
 }
 
-// newLoad limits the mix to what the tenants' owners can be assumed to allow.
+// newLoad builds the workload. For existing tenants it limits the growth, and leaves out
+// compactions unless --compact is given.
 func (b *loadRun) newLoad() (*workload.Load, error) {
 	if b.compacts() && !b.temporary && !b.compact {
 		b.Mix = b.Mix.Without(workload.Compact)
@@ -178,8 +185,8 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 		if !b.temporary && b.maxGrowth == 0 {
 			tenants[i].MaxGrowth = max(t.free/2/sharing[t.clusterID], 1)
 		}
-		// Separate etcds can have the same id, so this is not refused. But in one etcd, the tenants
-		// would overwrite each other's keys.
+		// Separate etcds can have the same cluster id, so this is not refused. But two tenants in
+		// one etcd would overwrite each other's keys, so give each its own prefix.
 		if sharing[t.clusterID] > 1 {
 			tenants[i].Subprefix = fmt.Sprintf("%d/", i+1)
 		}
@@ -210,17 +217,18 @@ func (b *loadRun) runPhase(
 }
 
 func (b *loadRun) closeConnections() {
-	var closing sync.WaitGroup // each may wait for a server that hangs
+	var closing sync.WaitGroup // Close in parallel, because each Close may wait for a hung server.
 	for _, t := range b.tenants {
 		for _, conn := range t.conns {
-			// a socket that does not close changes no outcome
+			// A failed Close does not affect the result.
 			closing.Go(func() { _ = conn.Close() })
 		}
 	}
 	closing.Wait()
 }
 
-// cleanUp removes what the run has made, also after a signal. A further signal ends it.
+// cleanUp calls remove for each tenant that needs it, even after a signal. A second signal stops
+// the cleanup.
 func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *tenant) error) {
 	if ctx.Err() != nil {
 		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count
@@ -233,10 +241,10 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	defer stop()
 	var failure atomic.Pointer[error]
 	var consecutiveFailures atomic.Int64
-	// one failure does not stop the others
+	// One failure does not stop the cleanup of the other tenants.
 	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error {
-		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take
-		// a quarter of an hour.
+		// Give up if many keyspaces fail in a row. The cluster is probably gone, and a timeout for
+		// each of a thousand tenants would take a quarter of an hour.
 		if !t.needsCleanup || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil
 		}
@@ -249,10 +257,14 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 		}
 		return nil
 	})
-	b.leftovers = b.leftoverError(*cmp.Or(failure.Load(), new(context.Cause(ctx))))
+	cause := context.Cause(ctx)
+	if first := failure.Load(); first != nil {
+		cause = *first
+	}
+	b.leftovers = b.leftoverError(cause)
 }
 
-// forTenants runs do for several tenants at a time. After a failure it begins no more.
+// forTenants runs do for each tenant, several at a time. After a failure it starts no more calls.
 func (b *loadRun) forTenants(ctx context.Context, step string, do func(context.Context, *tenant) error) (err error) {
 	var done atomic.Int64
 	b.withProgress(func() string { return fmt.Sprintf("%s: %d of %d", step, done.Load(), len(b.tenants)) }, func() {

@@ -30,9 +30,9 @@ type tenant struct {
 
 	conns     []*grpc.ClientConn
 	clusterID uint64
-	// members is how many an etcd says that it has, or zero.
+	// members is the number of members that an etcd reports, or zero.
 	members int
-	// free is what the quota has left.
+	// free is the unused part of the quota, in bytes.
 	free int64
 	// before and after are its usage around the run, or nil if that is unknown.
 	before, after *usage
@@ -40,8 +40,8 @@ type tenant struct {
 	needsCleanup bool
 }
 
-// checkEndpoints reads at each endpoint of t, and refuses endpoints of different clusters. It
-// passes over the errors that are expected.
+// checkEndpoints probes each endpoint of t, and refuses endpoints of different clusters. It ignores
+// the errors for which expected returns true.
 func (b *loadRun) checkEndpoints(ctx context.Context, t *tenant, expected func(error) bool) error {
 	for _, e := range t.endpoints {
 		err := e.WithConn(func(conn *grpc.ClientConn) error { return b.probe(ctx, t, conn) })
@@ -109,22 +109,22 @@ func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 	return b.readFreeQuota(ctx, t)
 }
 
-// awaitTenant is probe, but gives a new keyspace the time to become known and to elect a leader.
+// awaitTenant probes t. For a temporary keyspace it retries until the node knows the keyspace and a
+// leader is elected.
 func (b *loadRun) awaitTenant(ctx context.Context, t *tenant, conn *grpc.ClientConn) error {
 	timeout, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	for {
 		err := b.probe(ctx, t, conn)
-		if !b.temporary ||
-			!etcdclient.IsTransient(err) && status.Code(err) != codes.NotFound ||
-			syncutil.Sleep(timeout, etcdclient.RetryBackoff) != nil {
+		notReady := b.temporary && (etcdclient.IsTransient(err) || status.Code(err) == codes.NotFound)
+		if !notReady || syncutil.Sleep(timeout, etcdclient.RetryBackoff) != nil {
 			return err
 		}
 	}
 }
 
-// readFreeQuota takes the minimum of all endpoints. The members of an etcd differ in size and may
-// differ in quota, and the first that is full stops the writes of all.
+// readFreeQuota sets t.free to the minimum over all endpoints. The members of an etcd differ in
+// size and may differ in quota, and the first one to fill up stops all writes.
 func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 	var free []int64
 	for _, e := range t.endpoints {
@@ -141,7 +141,8 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 		case st.GetDbSizeQuota() > 0:
 			free = append(free, st.DbSizeQuota-st.DbSize)
 		case m != nil && m.last.quota > 0:
-			// an etcd before 3.6 has its quota only there, and may deny a user the status
+			// An etcd before 3.6 reports its quota only in its metrics, and may deny a user
+			// the status.
 			free = append(free, int64(m.last.quota-m.last.size))
 		default:
 			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")(
@@ -172,8 +173,8 @@ func (b *loadRun) removeKeys(ctx context.Context, t *tenant) error {
 	return errors.Join(failures...)
 }
 
-// removeSome deletes the first keys of the run. One deletion of millions would stall the server for
-// its other clients.
+// removeSome deletes one batch of the run's keys. Deleting millions in one request would stall the
+// server for its other clients.
 func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ error) {
 	const keysAtOnce = 5000
 	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
@@ -184,7 +185,8 @@ func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ 
 		&pb.RangeRequest{Key: from, RangeEnd: to, Limit: keysAtOnce, KeysOnly: true},
 		grpc.MaxCallRecvMsgSize(math.MaxInt32),
 	)
-	// a caller who may not write has left nothing, and may not delete
+	// Send no delete if there are no keys. A user who may not write has left none, and would be
+	// refused.
 	if err != nil || len(page.Kvs) == 0 {
 		return false, err
 	}

@@ -46,7 +46,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Flags: []cli.Flag{
 					ca, cmdline.Text("node-id", "", "the node's `ID`"),
 					cmdline.Text("host", "",
-						"`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
+						"`HOST[,HOST]`: names and addresses of its HTTP port and etcd port; *.DOMAIN covers a name per keyspace"),
 					cluster, validity, out, force, shell.YesFlag(), shell.OutputFlag(),
 				},
 				Action: sh.Action(certNode),
@@ -55,9 +55,9 @@ func Command(sh *shell.Shell) *cli.Command {
 				Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
 				Flags: []cli.Flag{
 					ca,
-					cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace|proxy|standby` (default: all that the next two flags leave)"),
-					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"),
-					cmdline.Toggle("read-only", "change nothing"),
+					cmdline.Text("role", "", "the client's role, `all|read-only|metrics|keyspace|proxy|standby` (default: all, limited by the next two flags)"),
+					cmdline.Text("keyspace", "", "allow only keyspace `NAME`, at the etcd port"),
+					cmdline.Toggle("read-only", "allow only reads"),
 					cluster,
 					validity,
 					out,
@@ -85,8 +85,8 @@ func Command(sh *shell.Shell) *cli.Command {
 // loadCA loads the CA that --ca names and returns it with its cluster's name. Earlier errors in the
 // settings are reported first.
 func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
-	dir, x := shell.ReadRequired(s, "ca"), s.Find("cluster")
-	if x.Value != "" {
+	dir, given := shell.ReadRequired(s, "ca"), s.Find("cluster")
+	if given.Value != "" {
 		shell.ReadClusterName(s)
 	}
 	if err := s.Err(); err != nil {
@@ -103,13 +103,13 @@ func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	}
 
 	switch own := ca.Cluster(); {
-	case own == "" && x.Value == "":
-		s.Invalid(x, "the CA in %s does not say which cluster it is for: name the cluster", dir)
+	case own == "" && given.Value == "":
+		s.Invalid(given, "the CA in %s does not say which cluster it is for: name the cluster", dir)
 	case own == "":
-		return ca, x.Value, nil
-	case x.Value != "" && x.Value != own:
-		s.Invalid(x, "the CA in %s is that of cluster %s: leave out the flag, or use the CA of cluster %s",
-			dir, own, x.Value)
+		return ca, given.Value, nil
+	case given.Value != "" && given.Value != own:
+		s.Invalid(given, "the CA in %s is that of cluster %s: leave out the flag, or use the CA of cluster %s",
+			dir, own, given.Value)
 	}
 	return ca, ca.Cluster(), s.Err()
 }
@@ -145,7 +145,8 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	var id wire.NodeID
 	var hosts []string
-	// if it is unreadable, the flags are required
+	// A renewal keeps the old certificate's id and hosts. If that certificate is unreadable, the
+	// flags are required.
 	old, _ := readReplaced(s, pki.NodeFile, pki.NodeKeyFile)
 	if old != nil {
 		id, hosts = old.name.Node, old.Hosts
@@ -165,12 +166,12 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		return err
 	}
 
-	b, err := ca.IssueNode(cluster, id, hosts, ttl)
+	bundle, err := ca.IssueNode(cluster, id, hosts, ttl)
 	if err == nil {
 		err = sh.ConfirmAndRun(ctx, shell.Loss{
 			Question: "Replace it?",
-			Rights:   lostHosts(old, b), Yes: yes,
-		}, func() error { return writeBundle(s, b, dir) })
+			Rights:   lostHosts(old, bundle), Yes: yes,
+		}, func() error { return writeBundle(s, bundle, dir) })
 	}
 	if err != nil {
 		return err
@@ -180,7 +181,7 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		sh,
 		mode,
 		dir,
-		summaryOf(b.Name, pki.AllRights(), b.Certificate.NotAfter),
+		summaryOf(bundle.Name, pki.AllRights(), bundle.Certificate.NotAfter),
 		pki.CAFile,
 		pki.NodeFile,
 		pki.NodeKeyFile,
@@ -198,10 +199,10 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		return err
 	}
 
-	b, err := ca.IssueClientWithRights(cluster, rights, ttl)
+	bundle, err := ca.IssueClientWithRights(cluster, rights, ttl)
 	if err == nil {
 		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: changes, Yes: yes}, func() error {
-			return writeBundle(s, b, dir)
+			return writeBundle(s, bundle, dir)
 		})
 	}
 	if err != nil {
@@ -212,7 +213,7 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		sh,
 		mode,
 		dir,
-		summaryOf(b.Name, rights, b.Certificate.NotAfter),
+		summaryOf(bundle.Name, rights, bundle.Certificate.NotAfter),
 		pki.CAFile,
 		pki.ClientFile,
 		pki.ClientKeyFile,
@@ -233,12 +234,12 @@ func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 }
 
 // printWritten prints the files written to dir, and what their certificate allows.
-func printWritten(sh *shell.Shell, mode, dir string, g certSummary, files ...string) error {
-	return sh.ShowDone(mode, fmt.Sprintf("wrote %s to %s\n%s", strings.Join(files, ", "), dir, g), struct {
+func printWritten(sh *shell.Shell, mode, dir string, summary certSummary, files ...string) error {
+	return sh.ShowDone(mode, fmt.Sprintf("wrote %s to %s\n%s", strings.Join(files, ", "), dir, summary), struct {
 		Dir   string   `json:"dir"`
 		Files []string `json:"files"`
 		certSummary
-	}{dir, files, g})
+	}{dir, files, summary})
 }
 
 func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
@@ -251,9 +252,9 @@ func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 	}
 
 	for _, c := range infos {
-		var g certSummary
+		var summary certSummary
 		if name, rights, err := pki.ParseRights(c.Name); err == nil {
-			g = summaryOf(name, rights, c.NotAfter)
+			summary = summaryOf(name, rights, c.NotAfter)
 		}
 
 		t := shell.NewTable("field", "value")
@@ -267,9 +268,9 @@ func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 		t.Row("key", c.Algorithm)
 		t.Row("sha256", c.SHA256)
 		t.Row("serial", c.Serial)
-		if g.Role != "" {
-			t.Row("role", g.Role)
-			t.Row("keyspace", g.keyspaceText())
+		if summary.Role != "" {
+			t.Row("role", summary.Role)
+			t.Row("keyspace", summary.keyspaceText())
 		}
 
 		if c.UnsafeForProxy {
@@ -279,7 +280,7 @@ func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 			pki.Info
 			Role     string `json:"role,omitempty"`
 			Keyspace string `json:"keyspace,omitempty"`
-		}{c, g.Role, g.Keyspace}))
+		}{c, summary.Role, summary.Keyspace}))
 	}
 	return err
 }
@@ -299,8 +300,8 @@ func refuseDirectory(path string) error {
 // httpTokenFile is what cert token writes.
 const httpTokenFile = "http.token"
 
-// certToken makes a token where there is no shell to do it, as in the image. It also shows a
-// forgotten one.
+// certToken creates and prints a token for the HTTP port, for places without a shell such as the
+// container image. If a token exists, it prints that one.
 func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	dir := shell.ReadRequired(s, "out")
 	mode := shell.ReadOutput(s, sh)

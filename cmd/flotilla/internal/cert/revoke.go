@@ -57,15 +57,15 @@ func revokeCommands(sh *shell.Shell) []*cli.Command {
 // file such as "cafe" revokes nothing.
 var serialLike = regexp.MustCompile(`^(?i)[0-9a-f]{16,}$|^[0-9a-f]{2}(:[0-9a-f]{2}){7,}$`)
 
-// ReadRevocations returns what the arguments name.
+// ReadRevocations parses arguments that each name a certificate file, a serial or keyspace:NAME.
 func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 	const hint = "give a certificate's file, its serial from 'flotilla cert inspect', or keyspace:NAME"
 	for _, which := range args {
 		_, err := os.Stat(which)
 		missing := errors.Is(err, os.ErrNotExist)
-		// openssl prints serial=HEX
+		// Accept "serial=HEX", which openssl prints.
 		if serial := strings.TrimPrefix(which, "serial="); missing && serialLike.MatchString(serial) {
-			// a serial has 20 bytes at most
+			// A serial has at most 20 bytes.
 			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size {
 				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", which)
 			}
@@ -83,7 +83,7 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 			if err != nil {
 				return nil, cmdline.Usagef(hint)("%s: %v", which, err)
 			}
-		case kind == catalog.RevokedSerial: // as openssl prints it, too
+		case kind == catalog.RevokedSerial: // Accept openssl's spelling, with colons and capitals.
 			r.Name = strings.TrimLeft(strings.ToLower(strings.ReplaceAll(name, ":", "")), "0")
 		}
 
@@ -123,7 +123,7 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			if r.Kind != catalog.RevokedKeyspace {
 				continue
 			}
-			// it may have been deleted, so this is no refusal
+			// Only warn, because the keyspace may have been deleted.
 			if _, err := c.KeyspaceSettings(ctx, r.Name); errors.Is(err, client.ErrNotFound) {
 				sh.PrintNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
 			}
@@ -156,8 +156,8 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// eachRevocation calls change for one after the other, and prints each success. args are the
-// arguments that named them.
+// eachRevocation calls change for each revocation in turn, and prints each success. args[i] is the
+// argument that named all[i]. revoked says whether change revokes or undoes a revocation.
 func eachRevocation(
 	c connect.Connection,
 	sh *shell.Shell,
@@ -187,16 +187,16 @@ func eachRevocation(
 			message = r.String() + " is no longer revoked"
 		}
 
-		g, known := summaryInFile(args[i])
+		summary, known := summaryInFile(args[i])
 		if known {
-			message += "\n" + g.String()
+			message += "\n" + summary.String()
 		}
 
 		_ = sh.ShowDone(c.Mode, message, struct { // it never fails
 			Revoked bool   `json:"revoked"`
 			Which   string `json:"which"`
 			certSummary
-		}{revoked, r.String(), g})
+		}{revoked, r.String(), summary})
 	}
 	return nil
 }
@@ -209,8 +209,8 @@ type revocationResult struct {
 	Note  string    `json:"note,omitempty"`
 }
 
-// shownKeyspaces bounds the revocations of keyspaces on a terminal. There is one for each past
-// tenant, and they would bury the others.
+// shownKeyspaces limits how many revocations of keyspaces a terminal shows. There is one for each
+// past tenant, and they would bury the others.
 const shownKeyspaces = 100
 
 // withLatestKeyspaces returns all in its order, but only the latest shownKeyspaces of the kind

@@ -33,7 +33,7 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 		return nil, nil
 	}
 	path := filepath.Join(s.Text("out"), certFile)
-	infos, _ := pki.Inspect(path) // the remedy is the same for every error
+	infos, _ := pki.Inspect(path) // Ignore the error, because the remedy is the same for all.
 	for _, info := range infos {
 		if name, rights, err := pki.ParseRights(info.Name); err == nil {
 			return &oldCertificate{info, name, rights}, nil
@@ -42,14 +42,16 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 	return nil, fmt.Errorf("%s is missing, unreadable or not flotilla's", path)
 }
 
-// readRights reads what a client certificate may do. What no flag mentions stays as it is in was.
-// An empty flag is an error, so that a script's unset variable widens nothing.
+// readRights returns the rights of a new client certificate. It starts from was, the rights of the
+// certificate that is replaced, and changes only what a flag mentions. An empty flag is an error,
+// so that a script's unset variable cannot widen the rights.
 func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	role, rights := "", was
 	if s.Given("role") {
 		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy", "standby")
 	}
 
+	// Handle the roles that stand alone, and changes away from them.
 	restricts := s.Given("keyspace") || s.On("read-only")
 	switch {
 	case (role == "all" || role == "metrics" || role == "standby") && restricts:
@@ -68,6 +70,7 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 		s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")
 	}
 
+	// Apply the restrictions that can be combined: read-only, and one keyspace.
 	if s.Given("read-only") || role == "read-only" {
 		rights.ReadOnly = s.On("read-only") || role == "read-only"
 	}
@@ -90,7 +93,8 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 // differs from the one that it replaces.
 func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
 	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
-	// A variable does not count, because it may have been set for another command.
+	// Only a flag counts here, because an environment variable may have been set for another
+	// command.
 	if err != nil && s.Find("role").Origin != cmdline.FromFlag && s.Find("keyspace").Origin != cmdline.FromFlag {
 		s.Refuse("%v, so its rights cannot be kept: name them with --role or --keyspace", err)
 	}
@@ -103,7 +107,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
 		changes = append(changes, change+"; the old certificate works until it ends or is revoked")
 		for _, flag := range []string{"role", "keyspace", "read-only"} {
-			if s.FromEnvOrFile(flag) { // the variable may have been set for another command
+			if s.FromEnvOrFile(flag) { // The variable may have been set for another command.
 				s.Invalid(s.Find(flag), "%s: unset the variable, and give --%s if you mean it", change, flag)
 			}
 		}
@@ -119,7 +123,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 
 // lostHosts says which hosts of a node's old certificate the new one does not cover.
 func lostHosts(old *oldCertificate, b *pki.Bundle) []string {
-	if old == nil || old.name != b.Name { // another node's certificate is not replaced at all
+	if old == nil || old.name != b.Name { // Another node's certificate is never replaced.
 		return nil
 	}
 	lost := slices.DeleteFunc(slices.Clone(old.Hosts), func(host string) bool {
@@ -148,28 +152,29 @@ func summaryOf(name pki.Name, rights pki.Rights, end time.Time) certSummary {
 	return certSummary{rights.String(), rights.Keyspace, end.UTC()}
 }
 
-// keyspaceText returns the keyspace for people. The parentheses cannot be part of a
-// keyspace's name.
-func (g certSummary) keyspaceText() string {
+// keyspaceText describes the keyspaces that the certificate opens. The special values are in
+// parentheses, which no keyspace's name can contain.
+func (summary certSummary) keyspaceText() string {
 	switch {
-	case g.Keyspace != "":
-		return g.Keyspace
-	case g.Role == "metrics":
+	case summary.Keyspace != "":
+		return summary.Keyspace
+	case summary.Role == "metrics":
 		return "(none)"
-	case g.Role == "foreign":
+	case summary.Role == "foreign":
 		return "(those that trust its authority)"
 	}
 	return "(all)"
 }
 
-func (g certSummary) String() string {
-	return fmt.Sprintf("role: %s; keyspace: %s; ends: %s", g.Role, g.keyspaceText(), g.NotAfter.Format(time.RFC3339))
+func (summary certSummary) String() string {
+	return fmt.Sprintf("role: %s; keyspace: %s; ends: %s",
+		summary.Role, summary.keyspaceText(), summary.NotAfter.Format(time.RFC3339))
 }
 
 // summaryInFile describes the holder's certificate in a file. It reports false if path is no such
 // file, as for a serial.
 func summaryInFile(path string) (certSummary, bool) {
-	// a pipe cannot be read a second time
+	// Skip pipes, which cannot be read a second time.
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return certSummary{}, false
 	}

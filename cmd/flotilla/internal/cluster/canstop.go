@@ -16,8 +16,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// canStopResult is the JSON form of the answer of can-stop. Groups would have no majority, and
-// Keyspaces are the names among them.
+// canStopResult is the JSON form of member can-stop. Groups lists the groups that would lose their
+// quorum, and Keyspaces has the names of those that are keyspaces.
 type canStopResult struct {
 	Nodes     []wire.NodeID  `json:"nodes"`
 	CanStop   bool           `json:"can_stop"`
@@ -31,7 +31,8 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		s.Refuse("an argument is blank: want the id of a node")
 	}
 
-	s.Args = cmdline.SplitList(strings.Join(s.Args, ",")) // other commands print ids as 1,2
+	// Accept "1,2", which is how other commands print ids.
+	s.Args = cmdline.SplitList(strings.Join(s.Args, ","))
 	for i := range s.Args {
 		ids = append(ids, shell.ReadNodeID(s, i))
 	}
@@ -51,25 +52,27 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			return err
 		}
 
-		v := checkStop(st, ids)
-		if v.CanStop {
-			return sh.Show(c.Mode, fmt.Sprintf("no group loses its quorum without %s", survey.Names("node", ids)), v)
+		result := checkStop(st, ids)
+		if result.CanStop {
+			message := fmt.Sprintf("no group loses its quorum without %s", survey.Names("node", ids))
+			return sh.Show(c.Mode, message, result)
 		}
 		if c.Mode == "json" {
-			_ = shell.PrintJSON(sh.Out, v) // the exit code has the answer
+			// The exit code carries the answer even if printing fails.
+			_ = shell.PrintJSON(sh.Out, result)
 		}
 
 		return exit.Named(
 			exit.Refused,
 			"unsafe",
-			fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", ids), v.affectedNames(st)),
+			fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", ids), result.affectedNames(st)),
 			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
 		)
 	})(ctx, s)
 }
 
-// nodesToStop returns ids and the nodes of zones, sorted. A name that fits no node is an error,
-// because a typing mistake must not look safe.
+// nodesToStop returns ids and the nodes of zones, sorted. An id or zone that matches no node is an
+// error, because a typing mistake must not look safe.
 func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "list the nodes: flotilla member list"
 	if st.Verdict == "" {
@@ -109,33 +112,32 @@ func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.N
 	return slices.Compact(ids), nil
 }
 
-// checkStop finds the groups in which a stopping node votes or is about to, and the other voters
-// are not sure to be a quorum.
+// checkStop finds the groups that may lose their quorum if the nodes ids stop. It checks both a
+// group's current voters and the voters that it is moving to.
 func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
-	v := canStopResult{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
-	stops, remaining := func(id wire.NodeID) bool {
-		return slices.Contains(ids, id)
-	}, remainingNodes(st, ids)
+	result := canStopResult{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
+	stops := func(id wire.NodeID) bool { return slices.Contains(ids, id) }
+	remaining := remainingNodes(st, ids)
 	for _, g := range st.Groups {
 		now := slices.ContainsFunc(g.Voters, stops) && !remaining.Count(&g).SureOfQuorum()
 		soon := slices.ContainsFunc(g.WantedVoters, stops) && !remaining.CountWanted(&g).SureOfQuorum()
-		// such a group has no majority to lose, and waiting does not repair it
+		// A group whose majority was removed has no quorum to lose, and waiting does not repair it.
 		if (now || soon) && !survey.MajorityRemoved(&st, &g) {
-			v.Groups = append(v.Groups, g.ID)
+			result.Groups = append(result.Groups, g.ID)
 		}
 	}
 
 	for _, k := range st.Keyspaces {
-		if _, loses := slices.BinarySearch(v.Groups, k.Group); loses {
-			v.Keyspaces = append(v.Keyspaces, k.Name)
+		if _, loses := slices.BinarySearch(result.Groups, k.Group); loses {
+			result.Keyspaces = append(result.Keyspaces, k.Name)
 		}
 	}
-	v.CanStop = len(v.Groups) == 0
-	return v
+	result.CanStop = len(result.Groups) == 0
+	return result
 }
 
-// remainingNodes returns the nodes that can be counted on while those of ids are stopped. Of two
-// that cannot reach each other, only one counts.
+// remainingNodes returns the nodes that can be counted on while the nodes ids are stopped. If two
+// nodes cannot reach each other, only one of them counts.
 func remainingNodes(st client.Status, ids []wire.NodeID) reported.Running {
 	remaining := reported.RunningIn(&st)
 	for _, id := range ids {

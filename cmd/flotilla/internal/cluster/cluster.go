@@ -70,8 +70,8 @@ func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// settingValue returns value as nodes of every version read it. They know only Go's durations,
-// while flags also take 2d.
+// settingValue spells value so that nodes of every version can parse it. Nodes know only Go's
+// durations, while flags also accept days, like 2d.
 func settingValue(name, value string) string {
 	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
 		if d, ok := textutil.ParseDuration(value); ok {
@@ -119,11 +119,16 @@ func clusterUpgrade(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// upgradeDetails lists the nodes, what waits for a higher level, and the next step.
+// upgradeDetails lists the nodes, the features that wait for a higher upgrade level, and the
+// next step.
 func upgradeDetails(u ops.Upgrade) string {
 	t := shell.NewTable("node", "state", "version", "top level")
 	for _, n := range u.Nodes {
-		t.Row(n.ID, map[bool]string{true: "up", false: "down"}[n.Up], cmp.Or(n.Version, "-"), n.Level)
+		state := "down"
+		if n.Up {
+			state = "up"
+		}
+		t.Row(n.ID, state, cmp.Or(n.Version, "-"), n.Level)
 	}
 	if u.Level >= u.Top && u.Blocker == "" {
 		return t.String()

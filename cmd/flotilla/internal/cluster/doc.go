@@ -5,9 +5,10 @@
 //
 //	status.go        status; statusscreen.go has its short form, for a terminal
 //	cluster.go       cluster get, set, confirm and upgrade
-//	recover.go       cluster recover; recovertext.go: its output
+//	recover.go       cluster recover; recovertext.go has its output
 //	apply.go         apply and cluster dump
-//	member.go        member; removal.go says what a drain or a removal costs, and canstop.go answers member can-stop
+//	member.go        member; canstop.go has member can-stop
+//	removal.go       says what a drain or a removal costs
 //	wait.go          polls the status for --wait, and prints a node or a group
 //	group.go         group; grouprecover.go recovers the groups of kv
 //	debug.go         debug bundle

@@ -31,6 +31,8 @@ func groupRecoverCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// groupRecover recovers groups of the plain store (kv) whose majority was removed from the cluster.
+// It asks for a plan for each group, has the user confirm the losses, and carries the plans out.
 func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	var named []wire.GroupID
 	if len(s.Args) > 0 {
@@ -46,35 +48,35 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 
-		l := shell.Loss{
+		loss := shell.Loss{
 			Question: "Are the removed nodes stopped, and may any writes that only they have be lost?",
 			Strict:   true,
 			Yes:      yes,
 		}
 		var empty []wire.GroupID
-		for _, p := range plans {
-			if p.Backup.Ahead {
-				l.Costs = append(l.Costs, p.Backup.Describe()+": 'flotilla cluster recover' takes that instead")
+		for _, plan := range plans {
+			if plan.Backup.Ahead {
+				cost := plan.Backup.Describe() + ": 'flotilla cluster recover' takes that instead"
+				loss.Costs = append(loss.Costs, cost)
 			}
 			switch {
-			case p.Done:
-			case p.Source == wire.NoNode:
-				empty, l.Costs = append(empty, p.Group), append(
-					l.Costs,
-					fmt.Sprintf("group %d loses all its keys: no replica is left", p.Group),
-				)
+			case plan.Done:
+			case plan.Source == wire.NoNode:
+				empty = append(empty, plan.Group)
+				cost := fmt.Sprintf("group %d loses all its keys: no replica is left", plan.Group)
+				loss.Costs = append(loss.Costs, cost)
 			default:
-				l.Costs = append(l.Costs, fmt.Sprintf(
+				loss.Costs = append(loss.Costs, fmt.Sprintf(
 					"group %d loses any write after entry %d, the last that node %d has",
-					p.Group,
-					p.KeptUpTo,
-					p.Source,
+					plan.Group,
+					plan.KeptUpTo,
+					plan.Source,
 				))
 			}
 		}
 
 		switch {
-		case dryRun, len(l.Costs) == 0:
+		case dryRun, len(loss.Costs) == 0:
 		case len(empty) > 0 && !acceptEmpty:
 			return exit.New(
 				exit.Refused,
@@ -82,7 +84,7 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				"'flotilla cluster recover' takes those keys from the backup, if it has them; to go on without them, add --accept-empty",
 			)
 		default:
-			err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return recoverGroups(c, plans) })
+			err := sh.ConfirmAndRun(c.BaseCtx, loss, func() error { return recoverGroups(c, plans) })
 			if err != nil {
 				return err
 			}
@@ -93,8 +95,8 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// planGroups plans the recovery of the groups ids. Without any, it takes all whose majority was
-// removed, except keyspaces.
+// planGroups plans the recovery of the groups ids. If ids is empty, it plans for every group whose
+// majority was removed, except keyspaces.
 func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) ([]ops.GroupRecovery, error) {
 	if len(ids) == 0 {
 		st, err := c.Survey(ctx)
@@ -105,8 +107,8 @@ func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) (
 			return n.State == "removed"
 		})
 		for _, g := range st.Groups {
-			// An interrupted recovery can leave a group that shows only survivors as its voters,
-			// but still needs the outgoing ones.
+			// An interrupted recovery can leave a group in a joint configuration. It shows only
+			// survivors as its voters, but still needs a quorum of the outgoing voters.
 			interrupted := anyRemoved &&
 				g.ID != wire.MetadataGroup &&
 				(g.State == protocol.GroupLeaderless || g.State == protocol.GroupElecting)
@@ -127,8 +129,8 @@ func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) (
 	return plans, nil
 }
 
-// recoverGroups replaces each plan by its result. A group is emptied only if its plan, to which the
-// operator has agreed, says so.
+// recoverGroups carries out the plans, and overwrites each with its result. A group is emptied only
+// if its plan, which the operator has confirmed, says so.
 func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) {
 	for i, p := range plans {
 		if p.Done {
@@ -141,7 +143,8 @@ func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) 
 		})
 		cancel()
 		if err != nil {
-			failed := exit.Classify(err) // its usual hint may say that nothing has changed
+			// Replace the usual hint, which may say that nothing has changed.
+			failed := exit.Classify(err)
 			failed.Hint = "groups with lower numbers may be recovered already: see 'flotilla status', and repeat the command"
 			return failed
 		}

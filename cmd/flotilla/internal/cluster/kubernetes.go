@@ -34,7 +34,7 @@ func KubernetesCommand(sh *shell.Shell) *cli.Command {
 				cmdline.Text("domain", "cluster.local", "DNS `DOMAIN` of Kubernetes"),
 				cmdline.Text("cluster", "flotilla", "`NAME` of the cluster in the certificates"),
 				cmdline.Text("host", "", "`HOST[,HOST]`: further names and addresses for the nodes' certificates"),
-				cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces that are to exist, each with a certificate"),
+				cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces to create, each with a certificate"),
 				cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate is valid, a `DURATION`"),
 				cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
 				cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
@@ -47,10 +47,10 @@ func KubernetesCommand(sh *shell.Shell) *cli.Command {
 		Subcommands: []*cli.Command{
 			job(
 				"prepare",
-				"before pods change: remove the nodes of those that go, and give the others ids and certificates",
+				"before pods change: remove the nodes of departing pods, and give the others ids and certificates",
 				sh.Bind(kubernetesPrepare),
-				withIssuerFlags(cmdline.Text("replicas", "", "the wanted number of pods, `N`"),
-					cmdline.Text("restore-claim", "", "a restore follows: make no CA, and make the first pod's claim with this `JSON` as its spec"))...,
+				withIssuerFlags(cmdline.Text("replicas", "", "the desired number of pods, `N`"),
+					cmdline.Text("restore-claim", "", "prepare for a restore: create no CA, and create the first pod's volume claim with this `JSON` spec"))...,
 			),
 			job("recover", "after the loss of a quorum: recover without the pods whose volumes are empty, and let those join as new nodes",
 				sh.Bind(kubernetesRecover), withIssuerFlags(append(recoverySourceFlags(), confirmFlag())...)...),
@@ -103,7 +103,8 @@ func kubernetesFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 	})
 }
 
-// withRelease runs a job within the timeout. Earlier errors in the settings are reported first.
+// withRelease builds the Helm release from the flags, and runs job on it within the timeout.
+// Earlier errors in the settings are reported first.
 func withRelease(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -111,7 +112,7 @@ func withRelease(
 	job func(*helm.Release, context.Context) error,
 ) (err error) {
 	var level slog.Level
-	// OneOf has recorded any error
+	// OneOf records any error.
 	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
 	r := &helm.Release{
 		Name:      shell.ReadRequired(s, "name"),

@@ -31,7 +31,7 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 			Action:    cmdline.Action(run),
 		}
 	}
-	wait := cmdline.Toggle("wait", "until it is done, within --timeout; each step of progress is a line")
+	wait := cmdline.Toggle("wait", "wait until it is done, up to --timeout, and print the progress")
 	return &cli.Command{
 		Name: "member", Usage: "list, add, drain and remove nodes",
 		Subcommands: []*cli.Command{
@@ -49,9 +49,9 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 					"drain even if groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
 			node("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
 				cmdline.Toggle("unsafe-force",
-					"remove it at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost. "+
+					"remove the node immediately: groups that lose their quorum stay unavailable, and data that only this node had is lost. "+
 						"After a disaster, use 'cluster recover'"),
-				cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"),
+				cmdline.Toggle("yes", "do not ask; required for --unsafe-force without a terminal"),
 				wait),
 			node("replace-address", "ID HOST:PORT", "change the peer address of a node",
 				memberAddress(
@@ -61,7 +61,7 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 				)),
 			node("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then",
 				sh.Bind(memberCanStop),
-				cmdline.Text("zone", "", "ask for all nodes of these zones, `NAME[,NAME]`")),
+				cmdline.Text("zone", "", "check all nodes of these zones, `NAME[,NAME]`")),
 			node("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes",
 				sh.Bind(memberToken)),
 		},
@@ -115,7 +115,7 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
 			return c.DrainNode(ctx, id)
 		})
-		ctx, cancel := c.OperationContext() // the time at the prompt does not count
+		ctx, cancel := c.OperationContext() // The time spent at the prompt does not count.
 		defer cancel()
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
@@ -156,23 +156,24 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	yes := s.On("yes")
 	wait := s.On("wait")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		l := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
-		remove, message := c.RemoveNode, fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
+		loss := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
+		remove := c.RemoveNode
+		message := fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
 		if force {
 			if err := warnForcedRemoval(ctx, c, sh, id); err != nil {
 				return err
 			}
-			l.Question, remove, message = fmt.Sprintf("remove node %d by force?", id), c.ForceRemoveNode, fmt.Sprintf(
-				"node %d is out of the cluster", id,
-			)
+			loss.Question = fmt.Sprintf("remove node %d by force?", id)
+			remove = c.ForceRemoveNode
+			message = fmt.Sprintf("node %d is out of the cluster", id)
 		} else {
-			l.Costs = c.Costs(ctx, func(st *client.Status) []string {
+			loss.Costs = c.Costs(ctx, func(st *client.Status) []string {
 				return departureCosts(st, id)
 			})
 		}
 
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(ctx, id) })
-		ctx, cancel := c.OperationContext() // the time at the prompt does not count
+		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error { return remove(ctx, id) })
+		ctx, cancel := c.OperationContext() // The time spent at the prompt does not count.
 		defer cancel()
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d has left the cluster", id)
@@ -183,7 +184,7 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		if force || wait { // otherwise the node is still a member
+		if force || wait { // Otherwise the node is still a member.
 			defer c.WarnUnconfirmed(sh)
 		}
 		return printNode(ctx, c, sh, id, message)

@@ -19,32 +19,32 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// recoveryFlags are the flags of a command that recovers a group, after its own.
+// recoveryFlags returns own followed by the flags that all recovery commands share.
 func recoveryFlags(own ...cli.Flag) []cli.Flag {
 	return connect.FlagsWithTimeout(
 		"1m",
 		"`DURATION` to wait for the checks, and again for each step of the recovery",
 		append(own,
 			cmdline.Toggle("dry-run", "only check, and show what would be kept and lost"),
-			cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
+			cmdline.Toggle("yes", "confirm the recovery; required without a terminal"),
 		)...,
 	)
 }
 
-// recoverySourceFlags say what the groups may come back from.
+// recoverySourceFlags returns the flags that choose what groups are recovered from.
 func recoverySourceFlags() []cli.Flag {
 	return append([]cli.Flag{
 		cmdline.Toggle("accept-empty", "replace a group of kv that has no replica left by an empty one"),
-		cmdline.Toggle("without-backup", "take what the survivors have, even if the backup has more or cannot be read"),
+		cmdline.Toggle("without-backup", "use only the survivors' data, even if the backup has more or cannot be read"),
 	}, backup.OwnSourceFlags()...)
 }
 
 func recoverCommand(sh *shell.Shell) *cli.Command {
-	gone := cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return")
+	gone := cmdline.Text("gone", "", "the permanently lost nodes, `ID[,ID]`; they can never return")
 	flags := recoveryFlags(append([]cli.Flag{gone}, recoverySourceFlags()...)...)
 	return &cli.Command{
 		Name:   "recover",
-		Usage:  "recover from a lost quorum; brings back every keyspace and group without the nodes that are gone for good",
+		Usage:  "recover from a lost quorum; brings back every keyspace and group without the permanently lost nodes",
 		Flags:  flags,
 		Action: sh.Action(clusterRecover),
 	}
@@ -65,8 +65,10 @@ func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
 	return gone
 }
 
+// clusterRecover brings a cluster back after it has lost its quorum. Package disaster does the
+// work. This function supplies the backup, asks for confirmation and prints the outcome.
 func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	q := disaster.Request{
+	request := disaster.Request{
 		Gone:          readGone(s),
 		DryRun:        s.On("dry-run"),
 		AcceptEmpty:   s.On("accept-empty"),
@@ -77,12 +79,12 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		bucket := disaster.NewBackup(c.Client, disaster.BackupOptions{
 			Source:        source,
 			Timeout:       c.Timeout,
-			WithoutBackup: q.WithoutBackup,
+			WithoutBackup: request.WithoutBackup,
 		})
 		defer bucket.Close()
 
-		q.Backup, q.Timeout = bucket, c.Timeout
-		q.Confirm = func(plan *disaster.Result) error {
+		request.Backup, request.Timeout = bucket, c.Timeout
+		request.Confirm = func(plan *disaster.Result) error {
 			if yes {
 				return nil
 			} else if sh.Interactive {
@@ -93,9 +95,9 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				ops.NodeList(plan.Gone),
 			))
 		}
-		r, err := disaster.Recover(c.BaseCtx, c, q)
+		r, err := disaster.Recover(c.BaseCtx, c, request)
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
-			if err := sh.Show(c.Mode, recoveryText(&r, !q.DryRun, q.DryRun), reportOf(&r)); err != nil {
+			if err := sh.Show(c.Mode, recoveryText(&r, !request.DryRun, request.DryRun), reportOf(&r)); err != nil {
 				return err
 			}
 		}
@@ -118,7 +120,7 @@ func classifyRecoveryError(err error) error {
 	case errors.Is(err, disaster.ErrBackupUnreadable):
 		return exit.Named(exit.Refused, "backup_unreadable", err, unreadableHint)
 	case exit.HasCause[*disaster.BegunError](err):
-		// the usual hint may say that nothing has changed
+		// Replace the usual hint, which may say that nothing has changed.
 		failed := *exit.Classify(err)
 		failed.Hint = "the named nodes may be shut out already: keep them off, and repeat the command"
 		return &failed

@@ -14,10 +14,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxShownGroups bounds the table of a recovery that is no dry run.
+// maxShownGroups limits the rows in the table of groups. A dry run shows all.
 const maxShownGroups = 20
 
-// recoveryReport is the output in JSON.
+// recoveryReport is the JSON form of cluster recover.
 type recoveryReport struct {
 	disaster.Result
 	Groups       []groupReport `json:"groups,omitzero"`
@@ -42,15 +42,16 @@ func reportOf(r *disaster.Result) recoveryReport {
 	return report
 }
 
-// recoveryText describes a plan, or with ran its outcome. Unless all is set, a long table keeps
-// only the groups that need attention.
+// recoveryText describes a recovery for people: its outcome if ran is set, and else its plan.
+// Unless all is set, a long table keeps only the groups that need attention.
 func recoveryText(r *disaster.Result, ran, all bool) string {
 	return recoveryAccount(r, ran, all) + "\nnext: " + replaceLost
 }
 
 const replaceLost = "replace the lost nodes: start new ones with new ids and --join, and the replicas spread by themselves"
 
-// recoveryAccount is recoveryText without the step that the Helm chart takes by itself.
+// recoveryAccount is recoveryText without the advice to replace the lost nodes, which the Helm
+// chart does automatically.
 func recoveryAccount(r *disaster.Result, ran, all bool) string {
 	lines := []string{catalogLine(r)}
 	if r.Finalizes {
@@ -70,6 +71,7 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 	shown := r.Groups
 	if !all && len(shown) > maxShownGroups {
 		shown = slices.DeleteFunc(slices.Clone(shown), isOrdinary)
+		// Groups with a problem come first.
 		slices.SortStableFunc(shown, func(a, b ops.GroupRecovery) int {
 			return cmp.Compare(min(len(b.Problem), 1), min(len(a.Problem), 1))
 		})
@@ -87,9 +89,8 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 			more,
 		))
 	}
-	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool {
-		return g.From == ops.FromSurvivor && g.Keyspace != ""
-	}) {
+	keyspaceFromSurvivor := func(g ops.GroupRecovery) bool { return g.From == ops.FromSurvivor && g.Keyspace != "" }
+	if slices.ContainsFunc(r.Groups, keyspaceFromSurvivor) {
 		lines = append(lines, "a keyspace goes on at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
 	}
 	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.NewIncarnation }) {
@@ -107,6 +108,7 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 
 const newLifeText = "the backup may have later writes, so it is kept and a new history starts beside it: see 'flotilla backup lives'"
 
+// catalogLine says what becomes of group 0, which replicates the catalog, and of the lost nodes.
 func catalogLine(r *disaster.Result) string {
 	gone := ops.NodeList(r.Gone)
 	survivors := ops.NodePhrase(r.Survivors)
@@ -126,7 +128,7 @@ func catalogLine(r *disaster.Result) string {
 		r.Source, survivors, ops.NodePhrase(r.Gone))
 }
 
-// countGroups sums up the groups by what they come back from.
+// countGroups counts the groups by the source that they are recovered from.
 func countGroups(r *disaster.Result, ran bool) string {
 	if len(r.Groups) == 0 && len(r.Gone) == 0 {
 		return "keyspaces and other groups: all have their quorum"
@@ -162,7 +164,7 @@ func countGroups(r *disaster.Result, ran bool) string {
 	return "keyspaces and other groups without a quorum: " + strings.Join(parts, ", ")
 }
 
-// isOrdinary reports whether g comes back in place, and nothing is known to be lost.
+// isOrdinary reports whether g is recovered from a survivor, and nothing is known to be lost.
 func isOrdinary(g ops.GroupRecovery) bool {
 	return g.From == ops.FromSurvivor && g.Problem == "" && !g.Backup.Ahead && !g.Switching
 }
@@ -209,6 +211,7 @@ func missingIn(g *ops.GroupRecovery) string {
 	return after
 }
 
+// mayBeMissing says what the catalog may lack after the recovery.
 func mayBeMissing(r *disaster.Result) string {
 	if r.KeptQuorum {
 		return "nothing of group 0, which has kept its quorum"

@@ -42,7 +42,9 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 			return withStatus(ctx, sh, s, func(c connect.Connection, st client.Status) error {
 				json := c.Mode == "json" && (outputGiven || !short)
 				switch {
-				case st.Verdict == "": // only a survey has causes
+				case st.Verdict == "":
+					// Without a verdict the node has not surveyed the cluster, so there is no
+					// short form.
 				case short && json:
 					return shell.PrintJSON(sh.Out, shortStatus{st.Verdict, st.Summary, causes.Of(&st)})
 				case short, sh.Terminal && !full && !json:
@@ -79,6 +81,8 @@ func statusAction(
 	}
 }
 
+// withStatus fetches the status and passes it to show. If no node answers, it adds advice on
+// recovering from a disaster to the error.
 func withStatus(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -110,8 +114,8 @@ func noteIfStale(sh *shell.Shell, st *client.Status) {
 	}
 }
 
-// printStatus lists everything. The verdict comes last: a terminal still shows it there, and
-// scripts count the lines above the tables.
+// printStatus prints the full status. The verdict comes last, so that it stays visible on a
+// terminal, and because scripts count the lines above the tables.
 func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
 	parts := slices.Concat(
@@ -159,8 +163,8 @@ func verdictText(st *client.Status) string {
 	return text.String()
 }
 
-// nodeTable gives only a terminal the extra columns, because scripts read the last column to the
-// end of the line. So does groupTable.
+// nodeTable lists the nodes. Like groupTable, it shows extra columns only on a terminal, because
+// scripts read the last column to the end of the line.
 func nodeTable(sh *shell.Shell, nodes []client.NodeStatus) *shell.Table {
 	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
 	headings := shell.Columns(zoned, []string{"node", "address", "state", "replicas", "leads", "version"}, "zone")
@@ -192,7 +196,8 @@ func diskCells(n client.NodeStatus) (used, free string) {
 	}
 }
 
-// groupTable lists the groups in the answer of node self. What no replica has reported is a dash.
+// groupTable lists the groups as node self has reported them. A dash marks a value that no replica
+// has reported.
 func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) *shell.Table {
 	named := sh.Terminal && slices.ContainsFunc(groups, func(g client.GroupStatus) bool { return g.Keyspace != "" })
 	headings := shell.Columns(
@@ -235,7 +240,7 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 	return t
 }
 
-// lags returns the lag of each voter and learner, or its state if that says more.
+// lags returns a cell for each replica: its lag if it is ok or lagging, and else its state.
 func lags(g client.GroupStatus) (cells []any) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOK || r.State == protocol.ReplicaLagging {
@@ -247,8 +252,8 @@ func lags(g client.GroupStatus) (cells []any) {
 	return cells
 }
 
-// transferParts returns a title and a table for the transfers of the node that answered, and for
-// those between other nodes.
+// transferParts returns a title and a table for the snapshot transfers of the node that answered,
+// and the same for transfers between other nodes.
 func transferParts(st *client.Status) (parts []string) {
 	heads := []string{"group", "snapshot", "way", "progress"}
 	own := shell.NewTable(heads...)
@@ -281,7 +286,8 @@ func transferParts(st *client.Status) (parts []string) {
 }
 
 func addTransfer(t *shell.Table, x client.TransferStatus, keyspace, direction string) {
-	moved, took := int64(x.BytesDone-x.BytesBefore), time.Duration(x.ElapsedMS)*time.Millisecond
+	moved := int64(x.BytesDone - x.BytesBefore)
+	took := time.Duration(x.ElapsedMS) * time.Millisecond
 	t.Row(
 		shell.GroupLabel(x.Group, keyspace),
 		x.Index,

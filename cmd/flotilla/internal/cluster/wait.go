@@ -48,8 +48,8 @@ func waitFor(
 	}
 }
 
-// unfinished reports a committed change that was not seen to finish. It avoids the exit code of a
-// timeout, which promises that nothing was written.
+// unfinished returns the error for a change that is committed, but was not seen to finish. It
+// avoids the exit code of a timeout, which promises that nothing was written.
 func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
@@ -62,20 +62,20 @@ func unfinished(last string, err error) error {
 	)
 }
 
-// printNode prints the node as JSON like member list, or else message.
+// printNode prints message, or in JSON mode the node as member list shows it.
 func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID, message string) error {
 	return print(ctx, c, sh, message, func(st client.Status) any {
 		i := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 		if i < 0 {
-			return client.NodeStatus{ID: id} // the node that answered now does not know it yet
+			return client.NodeStatus{ID: id} // The node that answered does not know this node yet.
 		}
 		return st.Nodes[i]
 	})
 }
 
-// printGroup prints the group as JSON like group list, or else message. known has its id, its name
-// if it is a keyspace, and any leader that was just confirmed: a node without a replica would not
-// know it.
+// printGroup prints message, or in JSON mode the group as group list shows it. known has the
+// group's id, its name if it is a keyspace, and any leader that was just confirmed, which a node
+// without a replica would not know.
 func printGroup(
 	ctx context.Context,
 	c connect.Connection,
@@ -96,6 +96,8 @@ func printGroup(
 	})
 }
 
+// print reports a change that has succeeded. It prints message, or in JSON mode the part of a fresh
+// status that pick selects.
 func print(
 	ctx context.Context,
 	c connect.Connection,
@@ -107,7 +109,7 @@ func print(
 		return sh.ShowDone(c.Mode, message, nil)
 	}
 	return sh.Done(message, func() error {
-		st, err := c.Status(ctx) // without a status, pick still gives the id
+		st, err := c.Status(ctx) // Even without a status, pick returns the id.
 		return errors.Join(err, shell.PrintJSON(sh.Out, pick(st)))
 	})
 }

@@ -13,10 +13,12 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Invocation is a command line whose flags are set apart from its arguments; people write them in
-// any order.
+// Invocation is a parsed command line: the command, its flags and its arguments. People mix flags
+// and arguments in any order, which urfave/cli does not allow, so the flags are taken out before
+// urfave/cli sees the line.
 type Invocation struct {
-	app  *cli.App
+	app *cli.App
+	// args is the line for urfave/cli: the program, the command's path, "--" and the arguments.
 	args []string
 	cmd  *cli.Command
 	// given is the original command line.
@@ -35,18 +37,18 @@ type typedFlags map[string][]string
 // typedFlagsKey is the context key of typedFlags.
 type typedFlagsKey struct{}
 
-// Run executes the command line args, which begins with the program's name. The Invocation is of
-// use after an error too, to find out in which form the user wants to see it.
+// Run executes the command line args, which begins with the program's name. The Invocation is valid
+// after an error too, so that the caller can find out in which format to print the error.
 func Run(ctx context.Context, app *cli.App, args []string) (Invocation, error) {
-	v, err := arrange(app, args)
+	inv, err := arrange(app, args)
 	if err != nil {
-		return v, err
+		return inv, err
 	}
-	if v.help {
-		_, err = io.WriteString(app.Writer, helpText(app, v.path(), v.cmd, slices.Contains(args, helpAllFlag)))
-		return v, err
+	if inv.help {
+		_, err = io.WriteString(app.Writer, helpText(app, inv.path(), inv.cmd, slices.Contains(args, helpAllFlag)))
+		return inv, err
 	}
-	return v, app.RunContext(context.WithValue(ctx, typedFlagsKey{}, v.flags), v.args)
+	return inv, app.RunContext(context.WithValue(ctx, typedFlagsKey{}, inv.flags), inv.args)
 }
 
 // HasFlag reports whether the line names a command that has this flag.
@@ -83,25 +85,26 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 	}
 
 	r := findCommand(app, words)
-	v := Invocation{app: app, args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
+	inv := Invocation{app: app, args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
 	switch {
 	case r.cmd != nil && r.cmd.Action != nil && !r.help:
-		// it runs by itself, whether or not it has subcommands
+		// The command has an action of its own, even if it also has subcommands.
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
-		return v, v.unknownCommand(r.below, r.rest)
+		return inv, inv.unknownCommand(r.below, r.rest)
 	case r.help || r.cmd == nil:
-		v.help = true
-		return v, nil
+		inv.help = true
+		return inv, nil
 	case len(r.below) > 0:
-		return v, Usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s",
-			v.cmd.Name, names(r.below))
+		return inv, Usagef("see: flotilla %s --help", inv.path())("%s needs a subcommand: one of %s",
+			inv.cmd.Name, names(r.below))
 	}
-	// else urfave/cli takes the arguments "h" and "help" for a subcommand
-	v.cmd.HideHelpCommand = true
-	return v.separate(r.rest)
+	// Otherwise urfave/cli would take the arguments "h" and "help" for a subcommand.
+	inv.cmd.HideHelpCommand = true
+	return inv.separate(r.rest)
 }
 
-// route is how far the words of a command line lead into the tree of commands.
+// route is the result of following the words of a command line down the tree of commands. path has
+// the words that named commands, and rest has the remaining words.
 type route struct {
 	path  []string
 	cmd   *cli.Command   // nil if path is empty
@@ -133,8 +136,7 @@ func findCommand(app *cli.App, words []string) route {
 	return r
 }
 
-// EachCommand calls visit for every visible command that does something itself. Its path is like
-// "kv put".
+// EachCommand calls visit for every visible command that has an action. path is like "kv put".
 func EachCommand(commands []*cli.Command, visit func(path string, c *cli.Command)) {
 	for _, c := range visible(commands) {
 		if c.Action != nil {
@@ -153,6 +155,7 @@ func visible(commands []*cli.Command) []*cli.Command {
 	})
 }
 
+// separate sorts the words after the command into flags and arguments.
 func (v Invocation) separate(rest []string) (Invocation, error) {
 	var positional []string
 	v.flags = typedFlags{}

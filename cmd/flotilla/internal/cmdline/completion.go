@@ -69,13 +69,14 @@ var flagWords = map[string][]string{
 // FlagWords returns the words that a flag takes, or nil if it takes any value.
 func FlagWords(name string) []string { return flagWords[name] }
 
-// candidates returns the completions of current, each with an optional tab and description. For a
-// path it returns ":files" or ":directories", and the shell does the rest.
+// candidates returns the completions of current, the word under the cursor, given the words before
+// it. Each may be followed by a tab and a description. For a path it returns ":files" or
+// ":directories", and the shell does the rest.
 func candidates(app *cli.App, before []string, current string) (lines []string) {
 	r := findCommand(app, before)
 	f, prefix := r.awaitedValue(current)
 	if r.cmd != nil && r.cmd.Action != nil && (len(r.rest) > 0 || strings.HasPrefix(current, "-")) {
-		r.below = nil // a flag has been typed, so no subcommand follows
+		r.below = nil // A flag has been typed, so no subcommand can follow.
 	}
 
 	switch {
@@ -150,18 +151,20 @@ type flagText struct {
 	hasVariable                      bool
 }
 
-// onlyPlaceholder matches a clause that says no more than the placeholder beside the flag's
-// name does.
+// onlyPlaceholder matches a clause of a help text that only repeats the placeholder, like ", a
+// `DURATION`".
 var onlyPlaceholder = regexp.MustCompile(", (?:a )?`[^`]+`(;| \\(|$)")
 
+// describeFlag takes apart the usage of f, which has its placeholder in backquotes and may end in "
+// [$VARIABLE]".
 func describeFlag(f cli.Flag) (t flagText) {
 	doc := f.(cli.DocGenerationFlag)
 	t.usage, _, t.hasVariable = strings.Cut(doc.GetUsage(), " [$")
 	_, t.placeholder, _ = strings.Cut(t.usage, "`")
 	t.placeholder, _, _ = strings.Cut(t.placeholder, "`")
-	t.usage, t.defaultValue = strings.ReplaceAll(
-		onlyPlaceholder.ReplaceAllString(t.usage, "$1"), "`", "",
-	), doc.GetValue()
+	t.usage = onlyPlaceholder.ReplaceAllString(t.usage, "$1")
+	t.usage = strings.ReplaceAll(t.usage, "`", "")
+	t.defaultValue = doc.GetValue()
 	t.syntax = strings.TrimSpace("--" + strings.Join(f.Names(), ", -") + " " + t.placeholder)
 	return t
 }

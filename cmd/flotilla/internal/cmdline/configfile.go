@@ -18,8 +18,8 @@ import (
 // configFile holds a YAML file's settings by flag name.
 type configFile map[string]Setting
 
-// readConfigFile reads path, whose keys must all be among flags. An empty path is an empty file.
-// Values that are overridden are left out unchecked.
+// readConfigFile reads the YAML file at path, whose keys must all be among flags. An empty path
+// yields no settings. The value of an overridden flag is skipped without being checked.
 func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) bool) (configFile, error) {
 	if path == "" {
 		return nil, nil
@@ -45,8 +45,8 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 		}
 
 		f := flagNamed(flags, e.Key)
-		if overridden(f) ||
-			slices.ContainsFunc(entries[i+1:], func(later yamlflags.Entry) bool { return later.Key == e.Key }) {
+		sameKey := func(later yamlflags.Entry) bool { return later.Key == e.Key }
+		if overridden(f) || slices.ContainsFunc(entries[i+1:], sameKey) {
 			continue
 		}
 
@@ -81,8 +81,8 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	return file, nil
 }
 
-// unknownKeyHint says what to write in place of the first entry. If that key is etcd's, the hint
-// covers the later keys of etcd too.
+// unknownKeyHint returns the hint for entries[0], whose key is unknown. If that key is etcd's, the
+// hint covers etcd's keys among the later entries too.
 func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	var keys []string
 	for _, e := range entries {
@@ -100,8 +100,8 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	return "keys are the flags of the command, without dashes before them"
 }
 
-// checkPath refuses a path that was hardly meant as it stands, unless it exists. Any text is a
-// valid path, so nothing else would.
+// checkPath refuses a path that is probably a mistake, unless it exists. Any text is a valid path,
+// so no later check would catch it. compound says that the value was a YAML list or mapping.
 func checkPath(path string, compound bool) error {
 	switch {
 	case exists(path):
@@ -120,9 +120,9 @@ func checkPath(path string, compound bool) error {
 
 func invisible(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Cf) }
 
-// misreadDataDir returns the data directory that version 0.1 made for e, or "". That version took a
-// YAML indicator for the value. Without this check its node would start from an empty directory
-// after an upgrade.
+// misreadDataDir returns the data directory that version 0.1 created for e, or "". That version
+// took a YAML indicator such as ">" or "|" for the value. Without this check, its node would start
+// from an empty directory after an upgrade.
 func misreadDataDir(e yamlflags.Entry) string {
 	if e.Key != "data" || !e.Marked {
 		return ""

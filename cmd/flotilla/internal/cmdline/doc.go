@@ -38,7 +38,7 @@
 //
 // # Files
 //
-//	arrange.go      Run: finds the command, checks its flags, and sets them apart from the arguments
+//	arrange.go      Run: finds the command, and separates its flags from its arguments
 //	unknown.go      the errors for an unknown command or flag, with a suggestion
 //	etcdwords.go    what takes the place of etcd's flags, and of etcdctl's flags and commands
 //	layout.go       the groups in which commands and flags are shown

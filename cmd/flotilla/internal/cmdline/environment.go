@@ -12,7 +12,7 @@ import (
 
 const envPrefix = "FLOTILLA_"
 
-// EnvName returns the variable of a flag: that of node-id is FLOTILLA_NODE_ID.
+// EnvName returns the environment variable of a flag, such as FLOTILLA_NODE_ID for node-id.
 func EnvName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
@@ -33,8 +33,8 @@ func (s *Settings) Inherited(x Setting) bool {
 	return x.Origin == FromEnv || x.Origin == FromFile && s.Find("config").Origin == FromEnv
 }
 
-// foreignVariable matches the variable of scripts/cluster.sh, and those that Kubernetes sets for
-// services named flotilla.
+// foreignVariable matches variables that only look like settings: the one of scripts/cluster.sh,
+// and those that Kubernetes sets for services named flotilla.
 var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
 
 // etcdVariables returns a warning for each variable that would configure etcd, as in a container
@@ -54,7 +54,7 @@ func etcdVariables(environ []string) (warnings []string) {
 }
 
 // strayVariables returns a warning for each FLOTILLA_ variable that no command reads. Unless all is
-// set, it leaves out those that resemble no flag: scripts have variables of their own.
+// set, it skips the variables that resemble no flag, because scripts have their own.
 func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {
 	var known []string
 	EachCommand(app.Commands, func(_ string, c *cli.Command) {
@@ -64,10 +64,11 @@ func strayVariables(app *cli.App, environ []string, all bool) (warnings []string
 		name, value, _ := strings.Cut(entry, "=")
 		rest, ours := strings.CutPrefix(strings.ToUpper(name), envPrefix)
 		flag := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
-		if !ours ||
-			value == "" ||
-			slices.Contains(known, flag) && name == EnvName(flag) ||
-			foreignVariable.MatchString(entry) {
+		if !ours || value == "" {
+			continue
+		}
+		isSetting := slices.Contains(known, flag) && name == EnvName(flag)
+		if isSetting || foreignVariable.MatchString(entry) {
 			continue
 		}
 		warning := name + " is not a setting and is ignored"

@@ -5,15 +5,15 @@ import (
 	"strings"
 )
 
-// nodeFlag marks the commands that take the settings of a node.
+// nodeFlag is a flag that only the commands with a node's settings have, and so identifies them.
 const nodeFlag = "etcd-listen"
 
-// equivalent says what takes the place of some flags of etcd or etcdctl.
+// equivalent tells a user who has typed a flag of etcd or etcdctl what to use instead.
 type equivalent struct {
-	// theirs are the names, separated by spaces. One that ends in * stands for all that begin so.
+	// theirs has etcd's flag names, separated by spaces. A name that ends in * is a prefix.
 	theirs string
-	// ours is a flag of flotilla, or "" if no flag does the job. text follows its name, or is the
-	// whole advice.
+	// ours is flotilla's flag, and text follows its name in the advice. If no flag does the job,
+	// ours is "" and text is the whole advice.
 	ours, text string
 }
 
@@ -40,9 +40,9 @@ func (table equivalents) find(name string) (equivalent, bool) {
 	return equivalent{}, false
 }
 
-// answerAll returns a line for each of names that is in the table and not known to the command, so
-// that a whole command line of etcd is translated in one run. It returns "" unless the first name
-// is one of them.
+// answerAll returns a line of advice for each of names that is in the table and not known to the
+// command, so that a whole command line of etcd is translated in one run. It returns "" if there is
+// no advice for the first name.
 func (table equivalents) answerAll(names, known []string, spell func(flag string) string) string {
 	var lines []string
 	for i, name := range names {
@@ -151,8 +151,8 @@ var etcdctlCommandFlags = map[string]equivalents{
 
 const useEtcdctl = "use etcdctl itself; it works with a keyspace as with etcd"
 
-// etcdctlCommands has the commands of etcdctl and etcdutl, with what to do instead. A key of two
-// words goes before one of one.
+// etcdctlCommands has the commands of etcdctl and etcdutl, with what to do instead. A two-word key
+// takes precedence over a one-word key.
 var etcdctlCommands = map[string]string{
 	"endpoint":         "use flotilla status, or for one keyspace: flotilla keyspace show NAME",
 	"endpoint health":  "use flotilla status, or for one node: flotilla health",
@@ -194,7 +194,7 @@ func etcdctlCommand(path, rest []string) string {
 	if len(words) > 1 && etcdctlCommands[words[0]+" "+words[1]] != "" {
 		return etcdctlCommands[words[0]+" "+words[1]]
 	}
-	if len(path) > 0 { // a mistyped subcommand of flotilla's own
+	if len(path) > 0 { // This is a mistyped subcommand of one of flotilla's commands.
 		return ""
 	}
 	return etcdctlCommands[words[0]]

@@ -25,7 +25,7 @@ func SetExamples(app *cli.App, examples map[string][]string) {
 	})
 }
 
-// helpPage is the text of --help while it is written.
+// helpPage builds the text of --help.
 type helpPage struct {
 	strings.Builder
 	// all is set for --help-all. abridged is set once the page has left out something that
@@ -70,8 +70,8 @@ func (p *helpPage) flagRow(f cli.Flag) helpRow {
 	return row
 }
 
-// writeGroups writes each group in the detail that it has. Those with only their names come last,
-// in one block.
+// writeGroups writes each group of commands or flags as its Detail asks. Groups that show only
+// names come last, in one block.
 func writeGroups[T any](p *helpPage, groups []filledGroup[T], rowOf func(T) helpRow) {
 	var described, named []helpRow
 	for _, group := range groups {
@@ -127,11 +127,9 @@ func (p *helpPage) writeExamples(examples string) {
 	p.WriteString("\nExamples:\n")
 	for example := range strings.SplitSeq(examples, "\n") {
 		parts := strings.Split(strings.ReplaceAll(example, " --", "\n--"), "\n")
-		p.WriteString(
-			"  " +
-				strings.Join(breakLines(parts, helpWidth-len(`  `+` \`), helpWidth-len(`    `+` \`)), " \\\n    ") +
-				"\n",
-		)
+		const continuation = ` \`
+		lines := breakLines(parts, helpWidth-len("  "+continuation), helpWidth-len("    "+continuation))
+		p.WriteString("  " + strings.Join(lines, continuation+"\n    ") + "\n")
 	}
 }
 
@@ -157,14 +155,12 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 	p.writeRows("", rows)
 }
 
-// wrap writes first and then text, in lines of helpWidth. Further lines begin with indent.
+// wrap writes the prefix first and then text, in lines of helpWidth. Further lines begin
+// with indent.
 func (p *helpPage) wrap(first, indent, text string) {
 	used := len(first[strings.LastIndex(first, "\n")+1:])
-	p.WriteString(
-		first +
-			strings.Join(breakLines(strings.Fields(text), helpWidth-used, helpWidth-len(indent)), "\n"+indent) +
-			"\n",
-	)
+	lines := breakLines(strings.Fields(text), helpWidth-used, helpWidth-len(indent))
+	p.WriteString(first + strings.Join(lines, "\n"+indent) + "\n")
 }
 
 // breakLines joins words into lines. The first line has at most firstWidth characters and the

@@ -7,14 +7,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Detail says how much of a group --help shows. --help-all describes every group. Whatever the
-// detail, commands and flags work, are completed and are suggested.
+// Detail says how much of a group --help shows. --help-all describes every group. Detail affects
+// only the help: all commands and flags work, are completed and are suggested.
 type Detail int
 
 const (
 	// Described is for everyday commands and flags, which get a line each.
 	Described Detail = iota
-	// Named is for those of an occasional task. The help lists only their names.
+	// Named is for the commands and flags of an occasional task. The help lists only their names.
 	Named
 	// OnRequest is for superseded and rare ones. Only --help-all shows them.
 	OnRequest
@@ -29,8 +29,8 @@ type Group struct {
 }
 
 // Layout groups the subcommands and the flags of commands. A key is a command's path, like
-// "keyspace", or "" for the program. What no group lists is described in a last group, so that it
-// cannot get lost.
+// "keyspace", or "" for the program. Commands and flags that no group lists appear in an extra
+// group at the end.
 type Layout struct{ Commands, Flags map[string][]Group }
 
 const layoutKey = "layout"
@@ -75,15 +75,16 @@ func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) 
 				rest.items = slices.Delete(rest.items, i, i+1)
 			}
 		}
-		filled, rest.Title = append(filled, g), "Other "+strings.ToLower(kind)
+		filled = append(filled, g)
+		rest.Title = "Other " + strings.ToLower(kind)
 	}
 	return slices.DeleteFunc(append(filled, rest), func(g filledGroup[T]) bool {
 		return len(g.items) == 0
 	})
 }
 
-// eachInLayout calls visit for c and for every command below it that does something itself, in the
-// order of the help. rare is set if the help shows that command, or one above it, only on request.
+// eachInLayout calls visit for c and every command below it that has an action, in the order of the
+// help. rare is set if the help shows that command, or one above it, only on request.
 func eachInLayout(app *cli.App, path string, c *cli.Command, visit func(path string, c *cli.Command, rare bool)) {
 	if c.Action != nil {
 		visit(path, c, false)

@@ -9,8 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// isList reports whether the placeholder of f has a comma, like HOST[,HOST]. The help and the
-// parser thus cannot disagree.
+// isList reports whether the placeholder of f has a comma, like HOST[,HOST]. Deciding by the
+// placeholder keeps the help and the parser in agreement.
 func isList(f cli.Flag) bool { return strings.Contains(describeFlag(f).placeholder, ",") }
 
 // isPath reports whether the placeholder of f names files or directories.
@@ -21,9 +21,10 @@ func SplitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// combine returns the value of a flag that was given once for each of values, and the values that
-// it overrides. Lists add up. Otherwise the last value wins, because scripts put their defaults
-// first. So does the last item KEY=VALUE of each key.
+// combine merges the values of a flag that was given one or more times. It also returns the values
+// that were overridden.
+//   - If the flag is not a list, the last value wins, because scripts put their defaults first.
+//   - Lists are concatenated. Among items of the form KEY=VALUE, the last one for each key wins.
 func combine(f cli.Flag, values []string) (value string, overridden []string) {
 	last := values[len(values)-1]
 	if len(values) == 1 || !isList(f) {
@@ -51,14 +52,14 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 		all = append(all, items...)
 	}
 
-	if len(all) == 0 { // the separators stay, so that Items refuses them
+	if len(all) == 0 { // There are only separators. Keep them, so that Items refuses the value.
 		return strings.Join(values, ""), nil
 	}
 	return strings.Join(all, ","), overridden
 }
 
-// mustBeList panics unless the flag is declared as it is read: as a list of paths, or as a list of
-// something else.
+// mustBeList panics unless the flag is declared as a list: of paths if ofPaths is set, and else of
+// other items.
 func (s *Settings) mustBeList(name string, ofPaths bool) {
 	if f := flagNamed(s.context.Command.Flags, name); !isList(f) || isPath(f) != ofPaths {
 		panic(fmt.Sprintf("flag %s of %s: Items needs a placeholder like ID[,ID], and Paths one like FILE[,FILE]",
@@ -66,8 +67,8 @@ func (s *Settings) mustBeList(name string, ofPaths bool) {
 	}
 }
 
-// Items returns the items of a list, which commas or white space separate. Separators alone are an
-// error: they are what is left of "$A,$B" if both are unset.
+// Items returns the items of a list, which commas or white space separate. A value of only
+// separators is an error, because "$A,$B" yields that if both variables are unset.
 func (s *Settings) Items(x Setting) []string {
 	s.mustBeList(x.Name, false)
 	list := SplitList(x.Value)
@@ -90,8 +91,8 @@ func (s *Settings) Paths(name string) (paths []string) {
 	return paths
 }
 
-// maxCommas is the most commas that splitPaths finds within one of several paths. It bounds the
-// work for a long list.
+// maxCommas is the most commas that splitPaths allows inside one path of a list. It bounds the work
+// for a long list.
 const maxCommas = 8
 
 // splitPaths returns the paths in text. Commas and spaces may separate paths or belong to one, so

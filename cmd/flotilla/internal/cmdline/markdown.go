@@ -36,9 +36,9 @@ type commandsPage struct {
 	rare strings.Builder
 }
 
-// MarkdownCommands returns the groups of commands, the flags common, a section for each command,
-// and a list of the rare commands. For the commands in flagNotes, by path, that text stands in
-// place of their flags.
+// MarkdownCommands returns the reference page of the commands. It has an index, the flags in
+// common, a section for each command, and a list of the rare commands. flagNotes maps the path of a
+// command to a text that replaces its list of flags.
 func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]string) string {
 	p := commandsPage{
 		app:         app,
@@ -90,7 +90,7 @@ func (p *commandsPage) writeIndex(path string, groups []filledGroup[*cli.Command
 
 func markdownAnchor(path string) string { return "#flotilla-" + strings.ReplaceAll(path, " ", "-") }
 
-// writeFamily writes a command of the top level, and those below it.
+// writeFamily writes the sections of a top-level command and its subcommands.
 func (p *commandsPage) writeFamily(top *cli.Command) {
 	fmt.Fprintf(p, "\n## flotilla %s\n", top.Name)
 	if groups := commandGroups(p.app, top.Name, top.Subcommands); len(groups) > 2 {
@@ -126,8 +126,8 @@ func (p *commandsPage) writeFamily(top *cli.Command) {
 	})
 }
 
-// ownItems returns the flags of c without the common and the shared ones.
-// Many commands word --timeout and --yes their own way, to the same effect.
+// ownItems returns the flags of c without the common and the shared ones. It also omits --timeout
+// and --yes, which many commands word differently but which mean the same everywhere.
 func (p *commandsPage) ownItems(c *cli.Command, shared []flagItem) []flagItem {
 	return slices.DeleteFunc(flagItems(c.VisibleFlags()), func(item flagItem) bool {
 		return slices.Contains(p.common, item) ||
@@ -137,8 +137,8 @@ func (p *commandsPage) ownItems(c *cli.Command, shared []flagItem) []flagItem {
 	})
 }
 
-// sharedItems returns the flags that all commands below top have, if there are several and top does
-// nothing itself.
+// sharedItems returns the flags that all subcommands of top have. It returns nil if top has an
+// action of its own, or fewer than two subcommands.
 func (p *commandsPage) sharedItems(top *cli.Command) (shared []flagItem) {
 	var lists [][]flagItem
 	eachInLayout(p.app, top.Name, top, func(_ string, c *cli.Command, _ bool) {
@@ -178,6 +178,7 @@ func (p *commandsPage) writeFlags(path string, items []flagItem) {
 	}
 }
 
+// noteRare adds the command to the list of rare commands.
 func (p *commandsPage) noteRare(path string, c *cli.Command, shared []flagItem) {
 	fmt.Fprintf(&p.rare, "- `%s`: %s", strings.TrimSpace(path+" "+c.ArgsUsage), markdownEscaper.Replace(summary(c)))
 	if own := p.ownItems(c, shared); len(own) > 0 {

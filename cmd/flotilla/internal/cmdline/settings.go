@@ -31,11 +31,12 @@ const (
 type Setting struct {
 	Name, Value string
 	Origin      Origin
-	Where       string // what to call it in an error: the flag, the variable, or file:line
+	Where       string // how errors name the source: the flag, the variable, or file:line
 
-	// what Value was joined from: each use of the flag, or each item of a list in the file
+	// parts are the pieces that Value was joined from: each use of the flag, or each item of a list
+	// in the file.
 	parts      []string
-	overridden []string // values on the command line that lost against a later one
+	overridden []string // values on the command line that a later one replaced
 }
 
 // Settings are the resolved flags and arguments of one command. The typed readers collect errors,
@@ -49,12 +50,12 @@ type Settings struct {
 	All []Setting
 
 	errs    []error
-	context *cli.Context // to resolve again
+	context *cli.Context // kept for Reload
 }
 
-// Text declares a flag with a value. Whatever its type, it is read as text and parsed by Settings,
-// so that a wrong value is reported the same way from wherever it came. If the placeholder in usage
-// has a comma, like `ID[,ID]`, the flag is a list, and adds up when it is repeated.
+// Text declares a flag with a value. Whatever its type, the value is read as text and parsed by
+// Settings, so that errors look the same for flags, variables and files. If the placeholder in
+// usage has a comma, like `ID[,ID]`, the flag is a list, and repeating it adds items.
 func Text(name, value, usage string) cli.Flag {
 	f := &cli.StringFlag{Name: name, Value: value, Usage: usage + " [$" + EnvName(name) + "]"}
 	if name == "output" {
@@ -73,7 +74,7 @@ func Toggle(name, usage string) cli.Flag {
 	return &cli.BoolFlag{Name: name, Usage: usage, DisableDefaultText: true}
 }
 
-// ConfigFlag is common to every command that has settings worth a file.
+// ConfigFlag declares --config, for the commands that can read their settings from a file.
 func ConfigFlag() cli.Flag {
 	return Text("config", "", "YAML `FILE` with any of these flags as keys")
 }
@@ -86,7 +87,7 @@ func Action(fn func(ctx context.Context, s *Settings) error) cli.ActionFunc {
 		if err != nil {
 			return err
 		}
-		if s.Command != "serve" { // serve has a log and warns there
+		if s.Command != "serve" { // serve writes the warnings to its log instead.
 			for _, warning := range s.Warnings() {
 				s.Warn(warning)
 			}
@@ -107,6 +108,7 @@ type RunError struct {
 // Unwrap returns the command's error.
 func (e *RunError) Unwrap() error { return e.error }
 
+// resolve checks the number of arguments, and finds the value of each flag of the command.
 func resolve(c *cli.Context) (*Settings, error) {
 	s := &Settings{
 		Command: strings.TrimPrefix(c.Command.HelpName, "flotilla "),
@@ -139,6 +141,8 @@ func resolve(c *cli.Context) (*Settings, error) {
 	return s, nil
 }
 
+// valueOf returns the setting of f from the first source that has one: the command line, the
+// environment, the file, or the default.
 func valueOf(c *cli.Context, f cli.Flag, given typedFlags, file configFile) Setting {
 	name := f.Names()[0]
 	if values := given[name]; len(values) > 0 {
@@ -204,11 +208,11 @@ func (s *Settings) Refuse(format string, args ...any) {
 	s.errs = append(s.errs, fmt.Errorf(format, args...))
 }
 
-// Warn writes a line to stderr about a setting that is used all the same.
+// Warn writes a warning about a setting to stderr.
 func (s *Settings) Warn(text string) { fmt.Fprintln(s.context.App.ErrWriter, "flotilla:", text) }
 
-// Warnings names what the user gave and the command ignores: overridden values of flags, and
-// variables that no command reads.
+// Warnings describes the input that the command ignores: overridden values of flags, and variables
+// that no command reads.
 func (s *Settings) Warnings() []string {
 	ofNode := s.Command == "serve" || s.Command == "config print"
 	warnings := strayVariables(s.context.App, os.Environ(), ofNode)
@@ -240,10 +244,10 @@ func (s *Settings) FromEnvOrFile(name string) bool {
 	})
 }
 
-// Text returns a setting as it stands.
+// Text returns the value of a flag, unparsed.
 func (s *Settings) Text(name string) string { return s.Find(name).Value }
 
-// On returns a toggle.
+// On returns the value of a toggle. A dangerous toggle that the environment turns on is an error.
 func (s *Settings) On(name string) bool {
 	x := s.Find(name)
 	v, ok := textutil.ParseBool(x.Value)
@@ -288,7 +292,7 @@ func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 	return v
 }
 
-// OneOf returns a word of a closed set.
+// OneOf returns the value of a flag, which must be one of words.
 func (s *Settings) OneOf(name string, words ...string) string {
 	x := s.Find(name)
 	if !slices.Contains(words, x.Value) {
@@ -305,7 +309,7 @@ func (s *Settings) Err() error {
 	return &UsageError{errors.Join(s.errs...), "see: flotilla " + s.Command + " --help"}
 }
 
-// Argument reads an argument as a number from lo to hi.
+// Argument parses the argument at index at as a number from lo to hi. what names it in the error.
 func (s *Settings) Argument(at int, what string, lo, hi uint64) uint64 {
 	n, err := strconv.ParseUint(s.Args[at], 10, 64)
 	if err != nil || n < lo || n > hi {

@@ -49,9 +49,9 @@ func (v Invocation) unknownFlag(args []string) error {
 	return Usagef("%s", v.flagHint(name, args))("unknown flag %s of flotilla %s", args[0], v.path())
 }
 
-// flagHint asks the tables of etcd's flags before it looks for a typo, because etcd's names
-// resemble flags with another meaning: --listen-client-urls is nearest to --listen, which is the
-// port for peers.
+// flagHint returns the hint for the unknown flag name. It tries the tables of etcd's flags before
+// it looks for a typo, because etcd's names resemble flags with another meaning:
+// --listen-client-urls is nearest to --listen, which is the port for peers.
 func (v Invocation) flagHint(name string, args []string) string {
 	known := flagNames(v.cmd.Flags)
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
@@ -152,7 +152,7 @@ func (v Invocation) flagBeforeCommand(commands []*cli.Command, words []string) e
 		hint = "flags follow the subcommand: flotilla " + call + " " + words[0] + " ..."
 		place = "subcommand"
 	}
-	// flotilla was put in etcd's place
+	// The user may have started flotilla with the flags of an etcd server.
 	if serve := v.app.Command("serve"); serve != nil && (v.cmd == nil || v.path() == "etcd") {
 		answers := etcdServerFlags.answerAll(flagsIn(words), flagNames(serve.Flags), withDashes)
 		if answers != "" {

@@ -69,6 +69,7 @@ func (a *archive) addJSON(name string, v any) {
 	a.add(name, func() ([]byte, error) { return bundle.RedactedJSON(v) })
 }
 
+// addPacked adds a file whose content arrived gzipped.
 func (a *archive) addPacked(name string, packed []byte) {
 	a.add(name, func() ([]byte, error) {
 		z, err := gzip.NewReader(bytes.NewReader(packed))
@@ -83,6 +84,8 @@ func (a *archive) addPacked(name string, packed []byte) {
 	})
 }
 
+// add writes the content that read returns as the file name. If read fails, the manifest lists the
+// file as missing instead.
 func (a *archive) add(name string, read func() ([]byte, error)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -110,7 +113,7 @@ func (a *archive) add(name string, read func() ([]byte, error)) {
 	a.manifest.Files = append(a.manifest.Files, name)
 }
 
-// close must follow all other calls.
+// close adds the manifest and finishes the archive. It must follow all other calls.
 func (a *archive) close() (Manifest, error) {
 	slices.Sort(a.manifest.Files)
 	slices.SortFunc(a.manifest.Missing, func(x, y Gap) int {

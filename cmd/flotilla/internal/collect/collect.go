@@ -28,7 +28,8 @@ import (
 // maxFiles bounds the number of files of one node.
 const maxFiles = 32
 
-// fileName keeps the names that a node gives inside its folder.
+// fileName matches the file names that a node may report. It keeps them from escaping the node's
+// folder in the archive.
 var fileName = regexp.MustCompile(`^\w[\w.-]{0,63}$`)
 
 // Options says how to collect a bundle.
@@ -43,8 +44,8 @@ type Options struct {
 	Program string
 }
 
-// nodeConn is what has answered at one address. An old node has only a status, and one that hangs
-// may have only an index.
+// nodeConn is the connection to one node, with the node's first two answers: its status and the
+// index of its files. An old node gives only the status, and a hung node may give only the index.
 type nodeConn struct {
 	ops.BundleNode
 	client *client.Client
@@ -54,6 +55,7 @@ type nodeConn struct {
 	err   error
 }
 
+// collector asks the nodes for their files, and writes them to the archive.
 type collector struct {
 	Options
 	*archive
@@ -95,10 +97,12 @@ func (c collector) config(addrs ...string) client.Config {
 	return client.Config{Endpoints: addrs, TLS: c.TLS}
 }
 
+// request returns the context for one request, with the timeout extended by extra.
 func (c collector) request(ctx context.Context, extra time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, c.Timeout+extra, protocol.NoAnswer(c.Timeout+extra))
 }
 
+// connectAll asks the nodes, in parallel, for their status and their index.
 func (c collector) connectAll(ctx context.Context, nodes []ops.BundleNode) (all []*nodeConn) {
 	ctx, cancel := c.request(ctx, 0)
 	defer cancel()
@@ -126,12 +130,12 @@ func (c collector) connectAll(ctx context.Context, nodes []ops.BundleNode) (all 
 func closeAll(contacts []*nodeConn) {
 	for _, n := range contacts {
 		if n.client != nil {
-			_ = n.client.Close() // it does not change the answers
+			_ = n.client.Close() // A failed Close does not affect the answers.
 		}
 	}
 }
 
-// refusal returns why there can be no bundle, or nil.
+// refusal returns the reason why no bundle can be collected from these endpoints, or nil.
 func refusal(endpoints []*nodeConn) error {
 	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.err == nil }) {
 		return nil
@@ -148,8 +152,8 @@ func refusal(endpoints []*nodeConn) error {
 	return endpoints[0].err
 }
 
-// identify returns one contact for each node among the endpoints, and the further nodes that
-// those know.
+// identify finds out which node answers at each endpoint. It returns one connection for each such
+// node, and the remaining members of the cluster, which are yet to be contacted.
 func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining []ops.BundleNode) {
 	known := map[wire.NodeID]string{}
 	for _, n := range endpoints {
@@ -176,8 +180,10 @@ func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining
 		})
 		switch {
 		case slices.ContainsFunc(nodes, func(n *nodeConn) bool { return n.ID == id }):
-		case silent >= 0: // it is not waited for a second time
-			endpoints[silent].ID, nodes = id, append(nodes, endpoints[silent])
+		case silent >= 0:
+			// This node is an endpoint that did not answer. Do not wait for it a second time.
+			endpoints[silent].ID = id
+			nodes = append(nodes, endpoints[silent])
 		default:
 			remaining = append(remaining, ops.BundleNode{ID: id, Address: known[id]})
 		}
@@ -242,7 +248,7 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 		return name == "status.json" && n.status != nil
 	})
 	c.fetch(ctx, via, folder, files, ops.BundleRequest{Node: n.ID})
-	if c.Profile > 0 { // afterwards, or the profile would show the making of the bundle
+	if c.Profile > 0 { // Record the profiles last, or they would show the making of the bundle.
 		c.fetch(ctx, via, folder, index.Recordings, ops.BundleRequest{
 			Node:      n.ID,
 			ProfileMS: uint32(c.Profile.Milliseconds()),
@@ -261,6 +267,7 @@ func (c collector) oldNode(ctx context.Context, folder string, n *nodeConn) {
 	}
 }
 
+// fetch downloads files in parallel through via, and adds them to folder.
 func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, files []string, base ops.BundleRequest) {
 	var asking sync.WaitGroup
 	for i, name := range files {
@@ -283,8 +290,8 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 	asking.Wait()
 }
 
-// download returns a compressed file. If the node could make only some of its content, there is an
-// error too.
+// download returns a gzipped file, which may arrive in several parts. If the node could produce
+// only some of the content, download returns that along with an error.
 func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleRequest) ([]byte, error) {
 	f, problem := c.ask(ctx, via, q)
 	packed := f.Gzip

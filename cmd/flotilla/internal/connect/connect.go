@@ -45,9 +45,10 @@ type Connection struct {
 	*client.Client
 	// Timeout is the time for one operation; the context handed to fn has it already.
 	Timeout time.Duration
-	// BaseCtx ends by a signal only.
+	// BaseCtx has no timeout. Only a signal ends it.
 	BaseCtx context.Context
-	Mode    string
+	// Mode is the output format, from --output.
+	Mode string
 }
 
 // WithClient connects, runs fn within the timeout, and closes.
@@ -62,7 +63,7 @@ func WithClient(
 		if err != nil {
 			return err
 		}
-		defer func() { _ = c.Close() }() // a socket that does not close changes no outcome
+		defer func() { _ = c.Close() }() // A failed Close does not affect the result.
 		return fn(ctx, c)
 	})
 }
@@ -123,7 +124,8 @@ func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	case !found && len(endpoints) == 0:
 		return nil, "", ErrNoCluster
 	case !found:
-		return nil, "", cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key")("no certificate to show")
+		usage := cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key")
+		return nil, "", usage("no certificate to show")
 	}
 	if len(endpoints) == 0 {
 		endpoints = dev.Endpoints
@@ -140,11 +142,11 @@ const (
 	// the catalog.
 	MaxParallel = 32
 	// TransferTimeoutHelp describes --timeout for the commands that move files.
-	TransferTimeoutHelp = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
+	TransferTimeoutHelp = "how long to try to reach the cluster, a `DURATION`; after that, the command fails if no data arrives for 30s"
 )
 
 // ForcedDeletionHelp describes --unsafe-force of the commands that delete.
-const ForcedDeletionHelp = "also if the group has no quorum: replicas that run but are cut off may go on taking writes, which are lost"
+const ForcedDeletionHelp = "delete even if the group has no quorum: replicas that run but are cut off may go on taking writes, which are lost"
 
 // ConfirmAndRun is Shell.ConfirmAndRun for an operation on the cluster, which gets the whole
 // timeout however long the prompt has taken.
@@ -159,14 +161,14 @@ func (c Connection) ConfirmAndRun(sh *shell.Shell, l shell.Loss, do func(context
 // UnconfirmedHint is the next step if some nodes have not confirmed a change.
 const UnconfirmedHint = "a node that runs and is cut off may still let the clients in: stop it, or reconnect it and run `flotilla cluster confirm`"
 
-// WarnUnconfirmed follows a change that takes access away, and names the nodes that may not know of
-// it. The change holds either way, so the exit code stays.
+// WarnUnconfirmed is called after a change that takes access away. It names the nodes that may not
+// know of the change. The change is committed either way, so the exit code is not affected.
 func (c Connection) WarnUnconfirmed(sh *shell.Shell) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	switch r, err := ops.Confirm.Call(ctx, c, ops.None{}); {
 	case errors.Is(err, client.ErrUsage):
-		// the nodes are older than 0.4, and stop by themselves when they are cut off
+		// The nodes are older than 0.4. They stop automatically when they are cut off.
 	case err != nil:
 		sh.PrintNotes([]string{
 			"warning: no node has confirmed this (" + escape.Line(err.Error()) + "): run `flotilla cluster confirm`",

@@ -14,7 +14,8 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// devFileName is where client commands find a running dev in the working directory.
+// devFileName is the file that "flotilla dev" writes to its working directory, so that client
+// commands can find the cluster.
 const devFileName = ".flotilla-dev.json"
 
 // DevFile is the content of devFileName.
@@ -68,7 +69,7 @@ func (d DevFile) running() bool {
 // Write stores d atomically. If another dev runs in this directory, its file stays and holder is
 // its process id.
 func (d DevFile) Write() (holder int, err error) {
-	// in a container, each start has the same id
+	// A file with our own process id is stale: in a container, each start gets the same id.
 	if other, found, _ := ReadDevFile(); found && other.PID > 0 && other.PID != os.Getpid() {
 		return other.PID, nil
 	}

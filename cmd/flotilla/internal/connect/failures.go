@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// GroupFailures keeps the first failure with each message, and lists the others by name.
+// GroupFailures shortens a list of failures, one for each keyspace. Of those with the same message
+// it keeps the first, and adds one error that names the other keyspaces.
 func GroupFailures(failures []error) (kept []error) {
 	same := map[string][]string{}
 	for _, err := range failures {
@@ -34,11 +35,13 @@ func GroupFailures(failures []error) (kept []error) {
 	return kept
 }
 
-// Severity ranks the failures of eachKeyspace.
+// Severity ranks a failure of a command that works on several keyspaces, so that the worst can
+// decide the exit code. A problem with one name ranks lowest, and an unknown outcome highest.
 func Severity(err error) int {
 	switch {
 	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !exit.HasCause[*wire.Error](err):
-		// that type is about the cluster, not the name
+		// A failed precondition with a wire.Error is about the cluster, not the name, and
+		// ranks higher.
 		return 0
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return 2

@@ -7,9 +7,10 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// BackupOf returns what the backup has of a keyspace that has lost its quorum, or that a recovery
-// has lost. It is zero for any other keyspace, and if the nodes are too old to say. The warning is
-// for an operator who is about to go on from another state.
+// BackupOf returns the newest state in the backup of a keyspace that has lost its quorum, or that a
+// recovery has lost. found is zero for any other keyspace, and if the nodes are too old to say.
+// warning says that the backup has, or may have, later writes. Print it before the operator
+// continues from another state.
 func (c Connection) BackupOf(name string) (found ops.BackupCopy, warning []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

@@ -15,9 +15,9 @@ import (
 // Reviewer is declared.Review or declared.ReviewCreation.
 type Reviewer func(context.Context, ops.Sender, declared.File) (*declared.Plan, error)
 
-// Review returns the plan of a command, which has the warnings that apply gives for the same
-// change. If the cluster does not answer in time, the plan only says so: the command may be what
-// repairs it.
+// Review returns the plan for the change that f describes, so that a command can give the same
+// warnings as "flotilla apply". If the cluster does not answer in time, the plan only says so,
+// because the command may be the one that repairs the cluster.
 func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
 	defer cancel()
@@ -26,15 +26,15 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	case err == nil:
 		return plan
 	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !f.MayCost():
-		// the request will fail, or the nodes are older than 0.4
+		// The request itself will fail, or the nodes are older than 0.4.
 		return new(declared.Plan)
-	case f.MayCost(): // so a person is asked
+	case f.MayCost(): // A cost makes the command ask for confirmation, and a notice does not.
 		return &declared.Plan{Costs: UnknownCost(err)}
 	}
 	return &declared.Plan{Notices: UnknownCost(err)}
 }
 
-// LossOf returns what a plan gives up. Notices alone are no reason to ask.
+// LossOf turns a plan into a confirmation prompt. A plan with only notices needs no confirmation.
 func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
 	return shell.Loss{
 		Question: question,
@@ -44,8 +44,8 @@ func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
 	}
 }
 
-// WarnAfter returns the loss of a command that has no --yes. It never asks, and warns once the
-// change is made.
+// WarnAfter is LossOf for a command that has no --yes. It never asks, and warns once the change
+// is made.
 func WarnAfter(plan *declared.Plan) shell.Loss {
 	return shell.Loss{Costs: plan.Warnings(), Yes: true}
 }

@@ -7,16 +7,16 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// This file finds out how a command changes who may do what in a keyspace. The sentences go into
-// Loss.Rights.
+// This file finds out how a command changes who may do what in a keyspace. The resulting sentences
+// go into shell.Loss.Rights, and are shown before the user confirms.
 
 // Effect describes what a command does to the rights in one keyspace. It returns "" if there is
 // nothing to say.
 type Effect func(name string, current ops.AccessSummary) string
 
-// Effects returns the sentences of an effect on these keyspaces. If the cluster does not answer, as
-// one before version 0.4 does not, the effect gets an Entry in which nothing is known. The command
-// goes on, and reports a failure of the cluster itself.
+// Effects calls describe for each named keyspace, and returns the sentences. If the cluster does
+// not answer, as before version 0.4, describe gets an empty AccessSummary. The error is dropped,
+// because the command's own request will report a failing cluster.
 func (c Connection) Effects(describe Effect, names ...string) (sentences []string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
 	defer cancel()
@@ -29,9 +29,9 @@ func (c Connection) Effects(describe Effect, names ...string) (sentences []strin
 	return sentences
 }
 
-// ReusedNames warns of the names that certificates of an earlier tenant still open. It asks the
-// cluster only if a person can still say no, because the result of making a keyspace has the same
-// warning.
+// ReusedNames warns if certificates of an earlier tenant would still open a new keyspace with one
+// of these names. It asks the cluster only if the user can still decline, because the result of
+// creating a keyspace carries the same warning.
 func (c Connection) ReusedNames(sh *shell.Shell, yes bool, names ...string) []string {
 	if yes || !sh.Interactive {
 		return nil

@@ -30,14 +30,14 @@ func leaseCommand(sh *shell.Shell) *cli.Command {
 			{
 				Name:      "grant",
 				ArgsUsage: "TTL",
-				Usage:     "make a lease that ends after TTL, in seconds or like 5m; -o raw prints its id alone",
+				Usage:     "make a lease that ends after TTL, in seconds or like 5m; -o raw prints only its id",
 				Flags:     etcdclient.Flags(once),
 				Action:    sh.Action(leaseGrant),
 			},
 			{
 				Name:      "keep-alive",
 				ArgsUsage: "ID",
-				Usage:     "renew a lease again and again, until Ctrl-C",
+				Usage:     "keep renewing a lease until Ctrl-C",
 				Flags:     etcdclient.Flags(etcdclient.StreamTimeoutHelp),
 				Action:    sh.Action(leaseKeepAlive),
 			},
@@ -158,7 +158,7 @@ func renewLease(ctx context.Context, conn *grpc.ClientConn, id leaseID, timeout 
 	if err != nil {
 		return 0, err
 	}
-	// if the stream has failed, Recv says why
+	// If the stream has failed, Recv says why.
 	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)})
 	r, err := stream.Recv()
 	if err == nil && r.TTL <= 0 {

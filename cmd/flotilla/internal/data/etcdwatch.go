@@ -50,7 +50,7 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 		StartRevision:  w.next,
 		ProgressNotify: true,
 	}
-	// if it fails, Recv says why
+	// If Send fails, Recv says why.
 	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 	for {
 		r, err := stream.Recv()
@@ -78,8 +78,8 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 			begun()
 			fmt.Fprintf(w.sh.Err, "watching keyspace %s from revision %d at %s\n", w.keyspace.Name, w.next, addr)
 		case len(r.Events) == 0:
-			// a progress notification, which keeps next ahead of compactions while the keys do
-			// not change
+			// This is a progress notification. It keeps next ahead of compactions while the keys do
+			// not change.
 			w.next = max(w.next, r.GetHeader().GetRevision()+1)
 		}
 
@@ -96,7 +96,8 @@ func (w *watcher) print(e *mvccpb.Event) error {
 	kind := "put"
 	message := fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))
 	if e.Type == mvccpb.DELETE {
-		kind, message = "delete", fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, printable(e.Kv.Key))
+		kind = "delete"
+		message = fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, printable(e.Kv.Key))
 	}
 	return w.sh.Show(w.keyspace.Mode, message, struct {
 		Type string `json:"type"`

@@ -21,7 +21,7 @@ import (
 // KVCommand returns "flotilla kv".
 func KVCommand(sh *shell.Shell) *cli.Command {
 	expect := cmdline.Text("expect-revision", "",
-		"only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
+		"write only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
 	consistency := cmdline.Text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
 	return &cli.Command{
 		Name:  "kv",
@@ -35,7 +35,7 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 				Action:    sh.Action(kvPut),
 			},
 			{
-				Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY",
+				Name: "get", Usage: "read KEY; -o raw prints only the value", ArgsUsage: "KEY",
 				Flags: connect.Flags(consistency), Action: sh.Action(kvGet),
 			},
 			{
@@ -58,9 +58,10 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// readExpectedRevision reads --expect-revision.
+// readExpectedRevision returns the value of --expect-revision, and whether the write is
+// conditional.
 func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
-	// often an unset variable
+	// A blank value is often an unset variable.
 	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" {
 		s.Warn("--expect-revision is blank, so the write has no condition")
 	}
@@ -95,11 +96,11 @@ func readValue(s *cmdline.Settings, sh *shell.Shell, limit int) []byte {
 func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	key := readKey(s)
 	value := readValue(s, sh, protocol.MaxValueBytes)
-	revision, only := readExpectedRevision(s)
+	revision, conditional := readExpectedRevision(s)
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		var r client.Result
 		var err error
-		if only {
+		if conditional {
 			r, err = c.PutIf(ctx, key, value, revision)
 		} else {
 			r, err = c.Put(ctx, key, value)
@@ -142,8 +143,8 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// mentionKeyspaces adds a hint to the error for a missing key. The word kv may be left out, so
-// people come here who meant a keyspace.
+// mentionKeyspaces adds a hint to the error for a missing key. "flotilla get" is short for
+// "flotilla kv get", so people who meant a keyspace may end up here.
 func mentionKeyspaces(err error, verb string, key []byte) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && errors.Is(e, client.ErrNotFound) {
 		e.Hint = fmt.Sprintf("kv shares no keys with keyspaces; for a key of a keyspace: flotilla etcd %s %s; "+
@@ -154,11 +155,11 @@ func mentionKeyspaces(err error, verb string, key []byte) error {
 
 func kvDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	key := readKey(s)
-	revision, only := readExpectedRevision(s)
+	revision, conditional := readExpectedRevision(s)
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		var r client.Result
 		var err error
-		if only {
+		if conditional {
 			r, err = c.DeleteIf(ctx, key, revision)
 		} else {
 			r, err = c.Delete(ctx, key)
@@ -208,8 +209,8 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// itemJSON is an item as scripts see it: key and value are base64 when they are not UTF-8, each
-// by itself.
+// itemJSON returns the JSON form of an item. The key and the value are each base64 if they are
+// not UTF-8.
 func itemJSON(i client.Item) any {
 	return struct {
 		Key         string          `json:"key"`
@@ -224,8 +225,8 @@ func itemJSON(i client.Item) any {
 	}
 }
 
-// printable is b for a terminal: control characters and broken text are quoted, letters of any
-// script are not.
+// printable formats b for a terminal. It quotes control characters and invalid UTF-8, but not the
+// letters of any script.
 func printable(b []byte) string {
 	q := fmt.Sprintf("%q", b)
 	if utf8.Valid(b) && q == `"`+string(b)+`"` {

@@ -5,7 +5,9 @@
 // Damage is reported as a Finding. An error means that something could not be checked; for a
 // running node it is catalog.ErrInUse.
 //
-//	err := datacheck.Verify("flotilla-data", time.Second, func(f datacheck.Finding) { fmt.Println(f) })
+//	err := datacheck.Verify("flotilla-data", time.Second, func(f datacheck.Finding) {
+//		fmt.Println(f)
+//	})
 package datacheck
 
 import (
@@ -49,7 +51,7 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s: %s", f.Part, f.Message)
 }
 
-// withKeyspaceNames returns report for findings that lack the name of their keyspace.
+// withKeyspaceNames wraps report so that it fills in the keyspace name of each finding.
 func withKeyspaceNames(view *catalog.View, report func(Finding)) func(Finding) {
 	return func(f Finding) {
 		if f.Group != nil {
@@ -101,8 +103,9 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	})
 }
 
-// verifyStarts accepts a missing file, because version 0.1 writes none. A damaged one is not
-// harmless: the node takes its directory for an older copy then, and discards it.
+// verifyStarts checks the file that records the node's starts. A missing file is fine, because
+// version 0.1 writes none. A damaged file is not harmless: the node would take its directory for an
+// older copy, and discard it.
 func verifyStarts(path string, report func(Finding)) error {
 	b, err := os.ReadFile(path)
 	if err == nil {

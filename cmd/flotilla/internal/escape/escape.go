@@ -1,5 +1,5 @@
-// Package escape keeps text from outside from being taken for commands by a terminal. It applies
-// package textutil to the output of commands, to cells of tables and to words of a shell.
+// Package escape keeps a terminal from interpreting untrusted text as control sequences. It applies
+// the escaping of package textutil to the output of commands, table cells and shell words.
 package escape
 
 import (
@@ -13,7 +13,7 @@ import (
 // Line escapes s, including its tabs and line feeds.
 func Line(s string) string { return string(escaped([]byte(s), "")) }
 
-// plainWord matches the words in which no shell finds a meaning.
+// plainWord matches the words that need no quoting in a shell.
 var plainWord = regexp.MustCompile(`^[\pL\pN_@%+=:,./-]+$`)
 
 // Word is Line for a word of a command that the reader may paste into a POSIX shell. It quotes s if

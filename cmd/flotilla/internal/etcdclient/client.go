@@ -21,7 +21,8 @@ import (
 
 const (
 	// firstTimeout is how long a node has to answer before the next is tried. Each round in which
-	// all fail adds as much again, up to maxTimeout, so that a slow network still gets through.
+	// all nodes fail adds another firstTimeout, up to maxTimeout, so that a slow network
+	// still works.
 	firstTimeout = time.Second
 	maxTimeout   = 5 * time.Second
 	// RetryBackoff keeps the client from spinning while all nodes refuse connections.
@@ -53,8 +54,8 @@ type Client struct {
 // Method is a method of a generated client, such as pb.KVClient.Put.
 type Method[Client, Request, Response any] func(Client, context.Context, Request, ...grpc.CallOption) (Response, error)
 
-// Read calls a method that changes nothing, at node after node until one answers or the
-// timeout ends.
+// Read calls a method that changes nothing, at one node after another until one answers or the
+// timeout ends. stub makes the generated client, such as pb.NewKVClient.
 func Read[C, Q, R any](
 	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
 ) (response R, err error) {
@@ -82,9 +83,9 @@ func Write[C, Q, R any](
 	return Read(ctx, k, stub, once, request)
 }
 
-// Stream runs a watch or a keep-alive at one node after another, until it fails for good or ctx
-// ends, which is no error. run calls begun once it works. The timeout holds only until the first
-// such call.
+// Stream runs a watch or a keep-alive, and moves to another node whenever it fails transiently. It
+// returns the first permanent error, or nil when ctx ends. run must call begun once the stream
+// works. The timeout applies only until the first such call.
 func (k *Client) Stream(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -115,8 +116,8 @@ func (k *Client) Stream(
 	return err
 }
 
-// atAnyNode runs call at the first node that passes the probe, and again at the next ones for as
-// long as it fails in a way that another node may not.
+// atAnyNode runs call at the first node that passes the probe. After a transient error it tries the
+// next nodes in turn, until ctx ends.
 func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) error {
 	reasons := make([]error, len(k.nodes)) // why each node has failed last
 	for ctx.Err() == nil {
@@ -136,10 +137,11 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 		if certErr := n.certErr.Load(); certErr != nil {
 			reasons[k.cursor] = certificateError{*certErr}
 		} else if ctx.Err() == nil || reasons[k.cursor] == nil {
-			// a try that the timeout cut short says less than the one before
+			// Keep the earlier reason if the timeout cut this attempt short, because it says more.
 			reasons[k.cursor] = err
 		}
 
+		// Move to the next node, and back off after each full round.
 		k.disconnect()
 		k.cursor = (k.cursor + 1) % len(k.nodes)
 		k.failures++
@@ -193,7 +195,7 @@ func (k *Client) AttemptTimeout() time.Duration {
 // disconnect closes the connection to the node in use.
 func (k *Client) disconnect() {
 	if k.conn != nil {
-		_ = k.conn.Close() // a socket that does not close changes no outcome
+		_ = k.conn.Close() // A failed Close does not affect the result.
 		k.conn = nil
 	}
 }

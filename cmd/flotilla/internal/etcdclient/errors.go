@@ -42,7 +42,7 @@ func unknownOutcome(err error) error {
 	)
 }
 
-// ErrorMessage is the text of a gRPC error without its frame.
+// ErrorMessage returns the message of a gRPC error, without gRPC's prefix or the node's.
 func ErrorMessage(err error) string {
 	return strings.TrimPrefix(status.Convert(err).Message(), "flotilla: ")
 }

@@ -22,21 +22,21 @@ import (
 // StandardPort is where etcdctl looks by default.
 const StandardPort = 2379
 
-// A watch notices within the sum of these that its node has stopped responding. gRPC does not ping
-// more often.
+// A watch notices within pingInterval + pingTimeout that its node has stopped responding. gRPC
+// allows no shorter interval.
 const (
 	pingInterval = 10 * time.Second
 	pingTimeout  = 5 * time.Second
 )
 
 // StreamTimeoutHelp is the help of --timeout for the commands that run until they are stopped.
-const StreamTimeoutHelp = "how long to try to begin, a `DURATION`; after that it looks for another node whenever it loses one"
+const StreamTimeoutHelp = "how long to try to connect, a `DURATION`; after that, the command reconnects whenever it loses its node"
 
 // Flags are common to the commands that talk to a keyspace. timeout is the help of --timeout.
 func Flags(timeout string, more ...cli.Flag) []cli.Flag {
 	more = append(
 		more,
-		cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"),
+		cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: the certificate's keyspace, else 'default')"),
 	)
 	return append(
 		append(more, EndpointFlags()...),
@@ -86,8 +86,8 @@ func WithKeyspace(
 	case nodes.NeedTLS():
 		err = nodes.LoadCertificates(dir, caFile, k.Name)
 	case s.Find("tls-dir").Origin == cmdline.FromFlag && k.Name == "" || s.Find("etcd-ca").Origin == cmdline.FromFlag:
-		// A tenant's certificate would not choose its keyspace, and the write would go to the
-		// default one.
+		// Without TLS a tenant's certificate cannot select its keyspace, so a write would go to the
+		// default keyspace.
 		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
 			"these nodes are reached without TLS, so the certificates would be ignored")
 	}

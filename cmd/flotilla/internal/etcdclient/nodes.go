@@ -81,7 +81,8 @@ func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*E
 // scheme, so those are etcd ports.
 func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoints"), "://") }
 
-// namingHost returns a host in such a URL that may choose a keyspace for etcdctl, or "".
+// namingHost returns the first host name among the URLs in --endpoints, or "". With etcdctl, the
+// first label of such a name may select a keyspace.
 func (n *Nodes) namingHost() string {
 	for _, p := range n.ports {
 		host, _, _ := net.SplitHostPort(p.addr)
@@ -94,34 +95,35 @@ func (n *Nodes) namingHost() string {
 
 // readPorts returns the nodes of --etcd-endpoints, or else those of --endpoints.
 func readPorts(s *cmdline.Settings) (nodes []port) {
-	x := s.Find("etcd-endpoints")
-	if hasURLs(s) &&
-		(!s.Given("etcd-endpoints") || x.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag) {
-		x = s.Find("endpoints")
+	source := s.Find("etcd-endpoints")
+	endpointsOverride := source.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag
+	if hasURLs(s) && (!s.Given("etcd-endpoints") || endpointsOverride) {
+		source = s.Find("endpoints")
 	}
 
-	for _, item := range s.Items(x) {
+	for _, item := range s.Items(source) {
 		addr, plain := strings.CutPrefix(strings.TrimSuffix(item, "/"), "http://")
 		addr, secure := strings.CutPrefix(addr, "https://")
 		if err := cmdline.CheckAddress(addr); err != nil {
-			s.Invalid(x, "%v", err)
+			s.Invalid(source, "%v", err)
 		}
 		nodes = append(nodes, port{
 			addr:         addr,
 			plain:        plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr),
-			etcdctlStyle: x.Name == "endpoints",
+			etcdctlStyle: source.Name == "endpoints",
 		})
 	}
 
-	// An --endpoints on the command line must not lose against a variable that may describe another
-	// cluster.
-	if len(nodes) > 0 && (x.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
+	// Use these nodes, unless they come from a variable or a file while --endpoints is on the
+	// command line. The variable may describe another cluster.
+	if len(nodes) > 0 && (source.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
 		return nodes
 	}
 
-	// The port is a guess, and anything may listen there. So these nodes are only ever dialled with
-	// TLS, which proves who answers.
-	nodes, etcdPort := nil, strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
+	// Derive the nodes from the hosts of --endpoints. The port is a guess, and anything may listen
+	// there, so these nodes are only dialled with TLS, which proves who answers.
+	nodes = nil
+	etcdPort := strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
 	for _, endpoint := range s.Addresses("endpoints") {
 		host, _, _ := net.SplitHostPort(endpoint)
 		addr := net.JoinHostPort(host, etcdPort)
@@ -195,7 +197,7 @@ func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
 		if chain := state.PeerCertificates; err != nil && n.etcdCAs != nil && len(chain) > 0 {
 			options := x509.VerifyOptions{Roots: n.etcdCAs, Intermediates: x509.NewCertPool()}
 			options.DNSName, _, _ = net.SplitHostPort(e.Addr)
-			// an empty name would not be checked
+			// An empty name would skip the check of the host.
 			options.DNSName = cmp.Or(options.DNSName, "localhost")
 			for _, c := range chain[1:] {
 				options.Intermediates.AddCert(c)

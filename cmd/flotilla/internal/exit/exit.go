@@ -152,7 +152,7 @@ func classifyClientError(err error, e *client.Error) *Error {
 	return Named(e.ExitCode(), e.Code, err, hint)
 }
 
-// certificateFlags replaces some hints of package pki by ones that name flags.
+// certificateFlags replaces some hints of package pki with hints that name flags.
 var certificateFlags = map[pki.Fault]string{
 	pki.FaultMissing:      "create it with `flotilla cert` and copy it here, or point --tls-dir at the right directory",
 	pki.FaultWrongCluster: "check --cluster, or issue a certificate for this cluster",
@@ -164,13 +164,14 @@ var certificateFlags = map[pki.Fault]string{
 // for another command.
 func classifyCertificateError(err error, e *pki.Error) *Error {
 	bare := *e
-	bare.Path = "" // without it, the text leaves the next step out
-	text, run := error(&bare), (*cmdline.RunError)(nil)
+	bare.Path = "" // Without a path, the error's text leaves out the next step.
+	var text error = &bare
+	var run *cmdline.RunError
 	if e.Path != "" {
 		text = fmt.Errorf("%s: %w", e.Path, &bare)
 	}
-	theirs := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
-	if !theirs && errors.As(err, &run) && run.Settings.FromEnvOrFile("tls-dir") {
+	aboutPeer := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
+	if !aboutPeer && errors.As(err, &run) && run.Settings.FromEnvOrFile("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.Settings.Find("tls-dir").Where)
 	}
 	return Named(Auth, "certificate", text, cmp.Or(certificateFlags[e.Fault], e.Next()))
@@ -200,7 +201,7 @@ func InterruptedHint(err error) string {
 func ClassifyFileError(err error) error {
 	switch {
 	case HasCause[*client.Error](err):
-		return err // an error of the cluster, not of the file
+		return err // The error is the cluster's, not the file's.
 	case HasCause[*flotilla.ConfigError](err):
 		return New(Usage, err, "see: flotilla snapshot restore --help")
 	case HasCause[*flotilla.NotEmptyError](err):

@@ -42,7 +42,7 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 			ArgsUsage: "NAME FILE...",
 			Usage:     "accept client certificates of the CAs in a FILE; - is standard input",
 			Flags: append(connect.Flags(),
-				cmdline.Toggle("move-clients", "also take over those of their clients that name no keyspace, wherever they land now"),
+				cmdline.Toggle("move-clients", "also route these CAs' clients here if they name no keyspace, whichever keyspace they reach now"),
 				cmdline.Toggle("dry-run", "only show what would change for the clients of other keyspaces"),
 				shell.YesFlag()),
 			Action: sh.Action(keyspaceTrust),
@@ -80,7 +80,7 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 			ArgsUsage: "NAME",
 			Usage:     "release the host name of a deleted keyspace; clients that dial it are no longer refused",
 			Flags: append(connect.Flags(), cmdline.Toggle(
-				"yes", "confirm; needed where there is no terminal to ask on",
+				"yes", "confirm; required without a terminal",
 			)),
 			Action: sh.Action(keyspaceForget),
 		},
@@ -140,6 +140,8 @@ func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 	return cas, nil
 }
 
+// keyspaceTrust makes a keyspace accept the client certificates of some CAs. It first asks the
+// cluster how that would affect the clients of other keyspaces, and has the user confirm.
 func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	var all []*x509.Certificate
@@ -164,7 +166,8 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 				Authority: ca.Raw,
 				Move:      move,
 			})
-			if errors.Is(err, client.ErrUsage) && !move && !dryRun { // the nodes are older than 0.4
+			// The nodes are older than 0.4, and cannot plan.
+			if errors.Is(err, client.ErrUsage) && !move && !dryRun {
 				break
 			} else if err != nil {
 				return err
@@ -192,6 +195,8 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
+// trust adds cas to the keyspace. With move, it also routes to this keyspace the clients of those
+// CAs that name no keyspace.
 func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.Certificate, move bool) error {
 	if err := c.TrustAuthorities(ctx, name, cas...); err != nil || !move {
 		return err
@@ -238,9 +243,9 @@ func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certif
 // colons that openssl prints.
 var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
-// namedCAs returns those among trusted that an argument of distrust names. To name none is an
-// error, because a mistake must not look as if access had been taken away. If it names none of
-// trusted, namedCAs looks among the CAs of other clusters, which issuers returns.
+// namedCAs returns the CAs that which names: a file, a fingerprint or "all". It looks among trusted
+// first, and then among the CAs of other clusters, which issuers returns. Finding none is an error,
+// because a mistake must not look as if access had been taken away.
 func namedCAs(
 	sh *shell.Shell,
 	which string,
@@ -257,7 +262,8 @@ func namedCAs(
 		if err != nil {
 			return nil, err
 		}
-		// a renewed certificate with the same key accepts the same clients
+		// Compare the keys, because a renewed certificate with the same key accepts the same
+		// clients.
 		named = func(c *x509.Certificate) bool {
 			return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
 				return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
@@ -303,13 +309,15 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 			}
 			for _, a := range named {
 				if !slices.ContainsFunc(gone, a.Equal) {
-					gone, fingerprints = append(gone, a), append(fingerprints, sha256.Sum256(a.Raw))
+					gone = append(gone, a)
+					fingerprints = append(fingerprints, sha256.Sum256(a.Raw))
 				}
 			}
 		}
 
 		if slices.Contains(s.Args[1:], "all") {
-			fingerprints = nil // also those that the node which was asked has not heard of
+			// nil means all CAs, including any that the answering node has not heard of yet.
+			fingerprints = nil
 		}
 		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool {
 			return slices.ContainsFunc(gone, ca.Equal)

@@ -11,11 +11,12 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// manyConnects marks a client that keeps reconnecting, whose port is therefore only a recent one.
+// manyConnects is the number of new connections from which a client is reported as reconnecting.
+// The port shown for such a client is only a recent one.
 const manyConnects = 10
 
-// withDetails returns t with an indented line under each row that has details. As a column, long
-// keys would make the table too wide.
+// withDetails formats t with details[i], if it is not empty, on an indented line under row i. In a
+// column, long keys would make the table too wide.
 func withDetails(t *shell.Table, details []string) string {
 	lines := strings.Split(t.String(), "\n")
 	for i, text := range details {
@@ -26,6 +27,7 @@ func withDetails(t *shell.Table, details []string) string {
 	return strings.Join(lines, "\n")
 }
 
+// clientSection returns the part of "keyspace show" that lists the busiest clients.
 func clientSection(r *diagnose.Report) string {
 	t := shell.NewTable("busiest clients, last 5m",
 		"serial", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
@@ -77,8 +79,8 @@ func userText(i diagnose.Identity) string {
 	return i.User
 }
 
-// shortSerial tells apart certificates that have the same name. It keeps both ends, because some
-// CAs count up from a random number.
+// shortSerial abbreviates a serial, which tells apart certificates with the same name. It keeps
+// both ends, because some CAs count up from a random number.
 func shortSerial(serial string) string {
 	if len(serial) <= 12 {
 		return shell.OrDash(serial)
@@ -86,6 +88,7 @@ func shortSerial(serial string) string {
 	return serial[:6] + ".." + serial[len(serial)-4:]
 }
 
+// slowSection returns the part of "keyspace show" that lists the slow requests.
 func slowSection(r *diagnose.Report) string {
 	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
 		return ""

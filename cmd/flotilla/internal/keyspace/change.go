@@ -13,7 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// describe returns the file for apply that gives each of the named keyspaces the fields of change.
+// describe returns the input for "flotilla apply" that makes the same change to each named
+// keyspace. Commands use it to get the same warnings as apply.
 func describe(change declared.Keyspace, names ...string) (f declared.File) {
 	for _, change.Name = range names {
 		f.Keyspaces = append(f.Keyspaces, change)
@@ -21,12 +22,13 @@ func describe(change declared.Keyspace, names ...string) (f declared.File) {
 	return f
 }
 
-// review returns the plan of a change of keyspaces that exist.
+// review returns the plan for making change to the named keyspaces, which exist.
 func review(c connect.Connection, change declared.Keyspace, names ...string) *declared.Plan {
 	return c.Review(declared.Review, describe(change, names...))
 }
 
-// keyspaceQuota is also "keyspace set NAME quota SIZE". So the size is the last argument.
+// keyspaceQuota serves both "keyspace quota NAME SIZE" and "keyspace set NAME quota SIZE", so it
+// takes the size from the last argument.
 func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	size := s.Args[len(s.Args)-1]
@@ -51,7 +53,8 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-// quotaText has decimal units only on a terminal, because programs compare the rest.
+// quotaText formats a quota. It uses decimal units only on a terminal, because scripts compare
+// piped output.
 func quotaText(sh *shell.Shell, quota int64) string {
 	if sh.Terminal {
 		return textutil.FormatSize(quota)
@@ -81,8 +84,9 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	})
 }
 
-// locksOutNow reports whether closing the keyspaces may lock a client out at once, which it does
-// only while Auth is off. A plan does not know that, because the question wakes a keyspace.
+// locksOutNow reports whether closing the keyspaces may lock a client out immediately, which
+// happens only while Auth is off. The plan does not say, because asking for the Auth setting wakes
+// a sleeping keyspace.
 func locksOutNow(c connect.Connection, names []string) bool {
 	return len(c.Effects(func(name string, current ops.AccessSummary) string {
 		if current.AuthOn {

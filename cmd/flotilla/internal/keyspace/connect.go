@@ -10,8 +10,8 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// fetchSnippets asks how clients reach a keyspace. It returns nothing if the node is too old to say
-// or does not answer, because the command has its result already.
+// fetchSnippets asks the cluster for examples of how clients connect to a keyspace. It returns nil
+// if the node is too old or does not answer, because the command already has its result.
 func fetchSnippets(c connect.Connection, q ops.ConnectRequest) []ops.Snippet {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
 	defer cancel()
@@ -19,8 +19,8 @@ func fetchSnippets(c connect.Connection, q ops.ConnectRequest) []ops.Snippet {
 	return lines.Snippets
 }
 
-// printHowToConnect follows the creation of a keyspace. It writes to stderr, because scripts read
-// the result on stdout.
+// printHowToConnect prints the examples for a keyspace that was just created. It writes to stderr,
+// because scripts read the result on stdout.
 func printHowToConnect(sh *shell.Shell, c connect.Connection, name string) {
 	if c.Mode == "json" {
 		return
@@ -31,7 +31,7 @@ func printHowToConnect(sh *shell.Shell, c connect.Connection, name string) {
 	}
 }
 
-// connectSection is empty if there are no snippets.
+// connectSection formats the snippets, or returns "" if there are none.
 func connectSection(name string, snippets []ops.Snippet) string {
 	if len(snippets) == 0 {
 		return ""

@@ -58,7 +58,7 @@ func copyCommand(sh *shell.Shell) *cli.Command {
 		ArgsUsage: "NAME NEW",
 		Usage:     "copy a keyspace, with its history, leases, users and quota",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, shell.YesFlag(), cmdline.Text("revision", "",
-			"with the keys as they were at revision `N`")),
+			"copy the keys as of revision `N`")),
 		Action: sh.Action(keyspaceCopy),
 	}
 }

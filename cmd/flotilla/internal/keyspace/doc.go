@@ -10,8 +10,11 @@
 //	access.go        trust, distrust, access and forget
 //	importexport.go  import and export; importprefix.go imports one prefix of a shared etcd
 //	copy.go          copy
-//	usage.go         show and top; callers.go has the clients, slow requests and expiring certificates of show
+//	usage.go         show and top
+//	callers.go       the clients, slow requests and expiring certificates in show
 //	space.go         why a keyspace is full, for show; compact
-//	follow.go        follow and compare; switch.go has switch and finish, and link.go shows the link
-//	failover.go      switch and finish with --all; summary.go folds the results of many keyspaces into one screen
+//	follow.go        follow and compare; link.go shows the link
+//	switch.go        switch and finish
+//	failover.go      switch and finish with --all
+//	summary.go       folds the results of many keyspaces into one screen
 package keyspace

@@ -17,8 +17,11 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
+// keyspaceImport creates a keyspace from a snapshot of etcd, which it streams to the cluster.
 func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name, path, quota := shell.ReadKeyspaceNames(s, 1)[0], s.Args[1], shell.ReadQuota(s)
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	path := s.Args[1]
+	quota := shell.ReadQuota(s)
 	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
 	yes, prefix := s.On("yes"), readImportPrefix(s)
 	shell.ReadOutput(s, sh)
@@ -26,7 +29,8 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		return err
 	}
 
-	in, sent := sh.In, &shell.ProgressWriter{
+	in := sh.In
+	sent := &shell.ProgressWriter{
 		Progress: sh.Progress(),
 		Verb:     "sent",
 		Next:     "the cluster checks and replicates it",
@@ -51,7 +55,8 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			imported, err = importPrefix(c, name, prefix, in, client.RestoreOptions{Quota: quota, Bump: bump}, sent)
 		} else if in := io.TeeReader(in, sent); bump > 0 {
 			imported, err = c.RestoreKeyspace(c.BaseCtx, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
-		} else { // a node of version 0.2 knows only this
+		} else {
+			// Use the plain import where possible, because a node of version 0.2 knows no other.
 			imported, err = c.ImportKeyspace(c.BaseCtx, name, in, quota)
 		}
 
@@ -78,6 +83,7 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
+// keyspaceExport saves a keyspace as a snapshot of etcd. The file appears only once it is complete.
 func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, path, force := shell.ReadKeyspaceNames(s, 1)[0], s.Args[1], s.On("force")
 	stale := s.On("stale")

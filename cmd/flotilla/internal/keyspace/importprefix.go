@@ -13,8 +13,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// readImportPrefix refuses an empty prefix, which an unset variable of a script gives, because it
-// would import every tenant.
+// readImportPrefix returns --prefix. It refuses an empty prefix, as from a script's unset variable,
+// because that would import every tenant.
 func readImportPrefix(s *cmdline.Settings) string {
 	switch x := s.Find("prefix"); {
 	case !s.Given("prefix"):
@@ -57,7 +57,7 @@ func importPrefix(
 	imported, err = c.RestoreKeyspace(
 		c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o,
 	)
-	// no node sees the file
+	// Check the request limits here, because no node sees the original file.
 	for _, excess := range keyspaces.DefaultRequestLimits().Excess(read.Largest) {
 		read.Notes = append(read.Notes, "unless the nodes' limits are raised already: "+excess)
 	}

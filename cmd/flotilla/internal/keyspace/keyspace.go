@@ -49,7 +49,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Usage:     "delete keyspaces and their data permanently",
 				Flags: connect.FlagsWithTimeoutHelp(
 					each,
-					cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
+					cmdline.Toggle("yes", "confirm the deletion; required without a terminal"),
 					cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp),
 					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name"),
 				),
@@ -60,7 +60,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				ArgsUsage: "NAME FILE",
 				Usage:     "create a keyspace from an etcd snapshot; FILE is from 'etcdctl snapshot save', and - is standard input",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, quota, shell.YesFlag(),
-					cmdline.Text("prefix", "", "take only the keys that begin with `PREFIX`, with their revisions and leases: one tenant of a shared etcd"),
+					cmdline.Text("prefix", "", "import only the keys that begin with `PREFIX`, with their revisions and leases: one tenant of a shared etcd"),
 					cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
 				Action: sh.Action(keyspaceImport),
 			},
@@ -114,9 +114,9 @@ type result struct {
 	Warning string `json:"warning,omitempty"`
 }
 
-// eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is
-// STATE". A name that is taken or missing does not stop the others. After any other failure no more
-// are begun.
+// eachKeyspace runs do for each name, several at a time, and prints each success as "keyspace NAME
+// is STATE". A name that is taken or missing does not stop the others. After any other failure it
+// starts no more calls.
 func eachKeyspace(
 	c connect.Connection,
 	sh *shell.Shell,
@@ -155,12 +155,12 @@ func eachKeyspace(
 		})
 	}
 
-	_ = running.Wait() // its error is among the failures
+	_ = running.Wait() // Its error is already in failures.
 	if accessRemoved {
 		c.WarnUnconfirmed(sh)
 	}
 
-	// The first failure decides the exit code.
+	// Put the worst failure first, because the first decides the exit code.
 	slices.SortStableFunc(failures, func(a, b error) int {
 		return connect.Severity(b) - connect.Severity(a)
 	})
@@ -186,8 +186,8 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		plan := c.Review(declared.ReviewCreation, describe(declared.Keyspace{Quota: s.Text("quota")}, names...))
 		l := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
-		// the other warnings are about earlier keyspaces of these names, and each result has
-		// its own
+		// If nobody is asked, print only the notices. The other warnings are about earlier
+		// keyspaces of these names, and each result repeats its own.
 		if l.Yes || !sh.Interactive {
 			l = shell.Loss{Costs: plan.Notices, Yes: true}
 		}
@@ -201,8 +201,8 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// createAll leaves the default quota if quota is 0. replaced are the earlier keyspaces of these
-// names that had data.
+// createAll creates the keyspaces and sets their quota, unless quota is 0. replaced lists the
+// earlier keyspaces of these names that had data.
 func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int64, replaced []ops.PastKeyspace) error {
 	earlier := map[string]string{}
 	for _, k := range replaced {
@@ -231,8 +231,8 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 	})
 }
 
-// quotaUnset is the error of a creation that is half done. Any class but an unknown outcome would
-// say that nothing was changed.
+// quotaUnset returns the error for a keyspace that was created, but whose quota could not be set.
+// It reports an unknown outcome, because any other class would say that nothing was changed.
 func quotaUnset(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message = "it was created, but may have the default quota: " + err.Error()
@@ -275,8 +275,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Yes:      yes,
 		}
 		l.Deletions, l.Costs = c.Content(names...)
-		// Scripts written for 0.3 take output on stderr for an error, so only a link's warnings
-		// remain.
+		// Scripts written for 0.3 take output on stderr for an error, so keep only the warnings
+		// about a link.
 		if yes && c.Mode == "json" {
 			l.Deletions = nil
 		}
@@ -290,8 +290,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// StateCell is the state of a group or keyspace in a table. Only a terminal gets the word that
-// status uses, because scripts compare the rest.
+// StateCell formats the state of a group or keyspace for a table. Only a terminal gets
+// "under-replicated", the word that status uses, because scripts compare piped output.
 func StateCell(sh *shell.Shell, state string) string {
 	if sh.Terminal && state == protocol.GroupShort {
 		return "under-replicated"
@@ -299,7 +299,7 @@ func StateCell(sh *shell.Shell, state string) string {
 	return shell.OrDash(state)
 }
 
-// Table lists keyspaces. What no replica has reported is a dash.
+// Table lists keyspaces. A dash marks a value that no replica has reported.
 func Table(sh *shell.Shell, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	access := slices.ContainsFunc(keyspaces, protocol.KeyspaceStatus.HasAccess)
 	t := shell.NewTable(shell.Columns(access, []string{

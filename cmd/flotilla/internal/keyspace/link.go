@@ -15,8 +15,9 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// WithLinks adds the columns of links to a table that has a row for each of the keyspaces, if any
-// of them has a link.
+// WithLinks adds the columns about links to t, which has a row for each of keyspaces. A link makes
+// a keyspace follow a source, which is an etcd or another keyspace. If no keyspace has a link, t is
+// unchanged.
 func WithLinks(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	if !slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Link != nil }) {
 		return t
@@ -42,7 +43,8 @@ func WithLinks(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table
 
 func localTime(unixMS int64) string { return time.UnixMilli(unixMS).Format(time.DateTime) }
 
-// linkLag returns a dash for a link that replays nothing.
+// linkLag formats how far a keyspace is behind its source, or returns a dash if the link is not
+// replicating.
 func linkLag(l *protocol.KeyspaceLink) string {
 	lag := time.Duration(l.LagMS) * time.Millisecond
 	if lag > time.Second {
@@ -59,8 +61,8 @@ func linkLag(l *protocol.KeyspaceLink) string {
 	return lag.String()
 }
 
-// linkDetails returns what the status leaves out of the link of k, or nothing if the keyspace does
-// not answer.
+// linkDetails fetches the details of k's link that the status leaves out. They are zero if the
+// keyspace does not answer.
 func linkDetails(c connect.Connection, k protocol.KeyspaceStatus) (details ops.Link) {
 	if k.Link != nil && k.Link.Measured {
 		ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
@@ -72,39 +74,41 @@ func linkDetails(c connect.Connection, k protocol.KeyspaceStatus) (details ops.L
 
 // linkSection is the part of keyspace show about a link. It is empty without one.
 func linkSection(k protocol.KeyspaceStatus, details ops.Link) string {
-	l, t := k.Link, &shell.Table{}
-	if l == nil {
+	link, t := k.Link, &shell.Table{}
+	if link == nil {
 		return ""
 	}
 
-	state := l.State
-	if l.SinceUnixMS > 0 {
-		state += " since " + localTime(l.SinceUnixMS)
+	state := link.State
+	if link.SinceUnixMS > 0 {
+		state += " since " + localTime(link.SinceUnixMS)
 	}
 
 	t.Row("link", state)
-	t.Row("source", strings.Join(l.Source, ","))
+	t.Row("source", strings.Join(link.Source, ","))
 	if details.Source.Credentials != "" {
 		t.Row("credentials", details.Source.Credentials)
 	}
 
-	t.Row("writes", linkWrites(l))
-	if lag := linkLag(l); lag != "-" && l.SourceRevision > 0 {
-		t.Row("lag", fmt.Sprintf("%s; the source was last seen at revision %d", lag, l.SourceRevision))
+	t.Row("writes", linkWrites(link))
+	if lag := linkLag(link); lag != "-" && link.SourceRevision > 0 {
+		t.Row("lag", fmt.Sprintf("%s; the source was last seen at revision %d", lag, link.SourceRevision))
 	} else if lag != "-" {
 		t.Row("lag", lag)
 	}
-	if l.CopiedBytes > 0 {
-		t.Row("copied", progress.Size(l.CopiedBytes))
+	if link.CopiedBytes > 0 {
+		t.Row("copied", progress.Size(link.CopiedBytes))
 	}
-	if l.ComparedUnixMS > 0 {
-		t.Row("compared", fmt.Sprintf("equal at revision %d, %s", l.ComparedRevision, localTime(l.ComparedUnixMS)))
+	if link.ComparedUnixMS > 0 {
+		t.Row("compared", fmt.Sprintf("equal at revision %d, %s",
+			link.ComparedRevision, localTime(link.ComparedUnixMS)))
 	} else {
 		t.Row("compared", "never")
 	}
 
-	for _, p := range l.Problems {
-		if p.Code == "link_diverged" && details.Reason != "" { // this text has the key
+	for _, p := range link.Problems {
+		// The detailed reason names the key that differs.
+		if p.Code == "link_diverged" && details.Reason != "" {
 			p.Text = details.Reason
 		}
 		t.Row("problem", fmt.Sprintf("%s (flotilla explain %s)", p.Text, p.Code))

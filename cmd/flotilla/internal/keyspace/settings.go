@@ -12,7 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// settingCommands are the subcommands of keyspace that correspond to those of cluster.
+// settingCommands returns the subcommands get and set, which correspond to "cluster get" and
+// "cluster set".
 func settingCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -44,8 +45,8 @@ func keyspaceGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// showQuota shows the quota like a setting, which it is to a user. It is not in the list of all,
-// which programs read.
+// showQuota shows the quota like a setting, because users think of it as one. The list of all
+// settings omits it, because scripts read that list.
 func showQuota(ctx context.Context, sh *shell.Shell, c connect.Connection, keyspace string) error {
 	k, _, err := c.ShowKeyspace(ctx, keyspace)
 	if err != nil {
@@ -64,7 +65,9 @@ func keyspaceSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	if s.Args[1] == "quota" {
 		return keyspaceQuota(ctx, sh, s)
 	}
-	keyspace, name, value, yes := shell.ReadKeyspaceNames(s, 1)[0], s.Args[1], s.Args[2], s.On("yes")
+	keyspace := shell.ReadKeyspaceNames(s, 1)[0]
+	name, value := s.Args[1], s.Args[2]
+	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		if err := c.ChangeSetting(sh, keyspace, name, value, yes); err != nil {
 			return err

@@ -24,7 +24,7 @@ func compactCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:      "compact",
 		ArgsUsage: "NAME",
-		Usage:     "discard old revisions to free space; works also at the quota",
+		Usage:     "discard old revisions to free space; works even at the quota",
 		Flags: connect.Flags(
 			cmdline.Text("revision", "", "discard the history before revision `N` (default: the current revision)"),
 			shell.YesFlag(),
@@ -37,7 +37,7 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	q := ops.CompactRequest{Keyspace: shell.ReadKeyspaceNames(s, 1)[0]}
 	before := "the current revision"
 	if s.Given("revision") {
-		// an unset variable must not discard all history
+		// An unset variable must not discard all history.
 		if strings.TrimSpace(s.Text("revision")) == "" {
 			s.Refuse("--revision is empty: give a number, or leave it out for the current revision")
 		}
@@ -75,13 +75,14 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// fetchDiagnosis asks again while the prefixes are being counted, until --timeout. A failure
-// becomes the Problem of the result, because the rest of keyspace show is still of use, for example
-// with nodes of an older version.
+// fetchDiagnosis asks the cluster how a keyspace's space is used, and who calls it. While the node
+// is still counting prefixes, it asks again until --timeout. A failure becomes d.Space.Problem,
+// because the rest of keyspace show is still useful, for example with older nodes.
 func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answered bool) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	for !answered || d.Space.Pending { // the node waits before it answers that
+	// The loop needs no sleep, because the node waits before it answers Pending.
+	for !answered || d.Space.Pending {
 		next, err := ops.Diagnose.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		if err != nil {
 			if !answered {
@@ -100,8 +101,8 @@ type shownSpace struct {
 	CompactCommand string `json:"compact_command,omitzero"`
 }
 
-// withCompactCommand repeats the flags that have chosen the cluster, so that the command can be
-// pasted into the same shell.
+// withCompactCommand adds the command that frees the history. The command repeats the flags that
+// chose the cluster, so that it can be pasted into the same shell.
 func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shownSpace {
 	if space.HistoryBytes == 0 {
 		return shownSpace{Space: space}
@@ -161,17 +162,17 @@ func percent(part, whole int64) string {
 	return fmt.Sprintf("%.0f%%", 100*float64(part)/float64(max(whole, 1)))
 }
 
-// prefixSection has the largest prefixes, and says how far they can be trusted.
+// prefixSection lists the largest key prefixes, and says how exact the figures are.
 func (s shownSpace) prefixSection() string {
-	l, about := s.Prefixes, ""
-	if l.Estimated {
+	prefixes, about := s.Prefixes, ""
+	if prefixes.Estimated {
 		about = "~"
 	}
 
 	t := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions")
-	rest := l.TotalBytes
-	for _, r := range l.Rows {
-		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), about+percent(r.Bytes(), l.TotalBytes),
+	rest := prefixes.TotalBytes
+	for _, r := range prefixes.Rows {
+		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), about+percent(r.Bytes(), prefixes.TotalBytes),
 			progress.Size(r.Bytes()), progress.Size(r.LiveBytes), progress.Size(r.HistoryBytes), r.Keys, r.Versions)
 		if r.Depth == 0 {
 			rest -= r.Bytes()
@@ -180,21 +181,21 @@ func (s shownSpace) prefixSection() string {
 
 	var lines []string
 	if t.HasRows() {
-		if rest*100 >= l.TotalBytes {
-			t.Row("(all others)", about+percent(rest, l.TotalBytes), progress.Size(rest))
+		if rest*100 >= prefixes.TotalBytes {
+			t.Row("(all others)", about+percent(rest, prefixes.TotalBytes), progress.Size(rest))
 		}
 		lines = append(lines, t.String())
-	} else if l.TotalBytes > 0 && !l.Provisional {
+	} else if prefixes.TotalBytes > 0 && !prefixes.Provisional {
 		lines = append(lines, "The keys are spread evenly: no prefix has 1% of the size.")
 	}
-	if l.Estimated {
+	if prefixes.Estimated {
 		lines = append(lines, fmt.Sprintf("Estimated from a random sample of the whole keyspace, at revision %d.",
-			l.Revision))
-	} else if l.TotalBytes > 0 && l.Revision != s.Revision {
-		lines = append(lines, fmt.Sprintf("Counted at revision %d.", l.Revision))
+			prefixes.Revision))
+	} else if prefixes.TotalBytes > 0 && prefixes.Revision != s.Revision {
+		lines = append(lines, fmt.Sprintf("Counted at revision %d.", prefixes.Revision))
 	}
 
-	if l.Provisional {
+	if prefixes.Provisional {
 		lines = append(lines, "The estimate is rough until the last compaction has finished on disk: ask again in a minute.")
 	}
 	if s.Pending {

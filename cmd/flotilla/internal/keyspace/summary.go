@@ -26,14 +26,15 @@ const (
 // and quoted keys.
 var particulars = regexp.MustCompile(`"[^"]*"|[\w.]*\d[\w.]*`)
 
-// fold is a result that several keyspaces share. Its Detail is that of the first of them.
+// fold is one kind of result that several keyspaces share, so that "keyspace switch --all" can
+// print it once. Its Detail is that of the first keyspace.
 type fold struct {
 	ops.Check
 	names []string
 }
 
-// foldResults joins the results that differ only in particulars. It keeps the order of the
-// keyspaces.
+// foldResults groups the results of all tenants (keyspaces) that differ only in particulars. It
+// keeps the order of the keyspaces.
 func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []ops.Check) (folds []*fold) {
 	byKind := map[ops.Check]*fold{}
 	for _, t := range tenants {
@@ -50,8 +51,8 @@ func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []op
 	return folds
 }
 
-// withoutName replaces the name of a keyspace where text has it after the word keyspace, or as a
-// command's last argument.
+// withoutName replaces name by NAME where text has it after the word "keyspace", or as a command's
+// last argument.
 func withoutName(text, name string) string {
 	return strings.NewReplacer(
 		"keyspace "+name+" ",
@@ -99,8 +100,8 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 	return table
 }
 
-// foldedNotes returns each kind of note once. A note names its keyspaces unless it is the same
-// for all.
+// foldedNotes returns each kind of note once. A note names its keyspaces unless all keyspaces have
+// exactly that note.
 func foldedNotes(tenants []*failover.Tenant) (notes []string) {
 	folds := foldResults(tenants, func(t *failover.Tenant) (list []ops.Check) {
 		for _, note := range t.Notes {
@@ -109,11 +110,9 @@ func foldedNotes(tenants []*failover.Tenant) (notes []string) {
 		return list
 	})
 	for _, f := range folds[:min(len(folds), maxSummaryRows)] {
+		lacksNote := func(t *failover.Tenant) bool { return !slices.Contains(t.Notes, f.Detail) }
 		switch others := f.names[1:]; {
-		case len(tenants) > 1 &&
-			!slices.ContainsFunc(tenants, func(t *failover.Tenant) bool {
-				return !slices.Contains(t.Notes, f.Detail)
-			}):
+		case len(tenants) > 1 && !slices.ContainsFunc(tenants, lacksNote):
 			notes = append(notes, f.Detail)
 		case len(others) == 0:
 			notes = append(notes, fmt.Sprintf("keyspace %s: %s", f.names[0], f.Detail))
@@ -139,8 +138,8 @@ func byName(tenants []*failover.Tenant) []*failover.Tenant {
 	})
 }
 
-// errorText leaves out the operation, which is the same for all keyspaces. It is empty if t has
-// no error.
+// errorText returns t's error without the operation, which is the same for all keyspaces. It is
+// empty if t has no error.
 func errorText(t *failover.Tenant) string {
 	if e, ok := errors.AsType[*client.Error](t.Err); ok {
 		return e.Message

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	strictYesHelp     = "confirm; needed where there is no terminal to ask on"
+	strictYesHelp     = "confirm; required without a terminal"
 	finishCost        = "nothing will fence the source again, or report that it takes writes"
 	ignoreWritersCost = "a client that stays at an etcd can still renew and read its lock there, while another takes it here"
 )
@@ -29,13 +29,13 @@ func switchCommand(sh *shell.Shell) *cli.Command {
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
 			cmdline.Toggle("all", "fail over: switch all keyspaces of the site whose standby this cluster is"),
 			followingFlag(),
-			cmdline.Toggle("partial", "with --all, switch the keyspaces that pass their checks although others do not"),
+			cmdline.Toggle("partial", "with --all, switch the keyspaces that pass their checks even if others do not"),
 			cmdline.Toggle("dry-run", "only run the checks; they change no data, but etcd commits a few entries and logs a harmless error about a lease"),
 			cmdline.Text("quiet-period", "1m", "how long the source must have had no writers of its own, a `DURATION`"),
 			cmdline.Toggle(
 				"ignore-writers",
-				"switch although the source has writers, which keep their locks at an etcd; "+
-					"with --source-lost, promote although members that no node can ask may be taking writes",
+				"switch even if the source has writers, which keep their locks at an etcd; "+
+					"with --source-lost, promote even if unreachable members may be taking writes",
 			),
 			cmdline.Toggle("source-lost", "promote a standby without its source, which loses the writes that it lacks"),
 			cmdline.Text("bump-revision", "", "with --source-lost, raise the revision by at least `N` (default: as a restore does)"),
@@ -51,7 +51,7 @@ func finishCommand(sh *shell.Shell) *cli.Command {
 		Usage:     "end the link to the source after a switch; the source stays fenced",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("yes", strictYesHelp),
 			cmdline.Toggle("all", "end the links of all keyspaces that have switched from the site"), followingFlag(),
-			cmdline.Toggle("force", "finish although the source is not known to be fenced, or has writes that the keyspace lacks")),
+			cmdline.Toggle("force", "finish even if the source is not known to be fenced, or has writes that the keyspace lacks")),
 		Action: sh.Action(keyspaceFinish),
 	}
 }
@@ -72,6 +72,9 @@ func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 	return q
 }
 
+// keyspaceSwitch makes a keyspace that follows a source take the writes itself. A planned switch
+// first fences the source, which makes it read-only. A promotion (--source-lost) goes ahead without
+// the source.
 func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	q := readSwitch(s)
 	dryRun := s.On("dry-run")
@@ -97,8 +100,8 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// confirmSwitch asks a person. For a promotion it first asks the cluster what would be lost. A
-// planned switch loses nothing, and its checks take too long to run them twice.
+// confirmSwitch asks the user. For a promotion it first asks the cluster what would be lost. A
+// planned switch loses nothing, and its checks take too long to run twice.
 func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) error {
 	l := shell.Loss{Question: "Switch to keyspace " + q.Keyspace + "?", Costs: []string{
 		"the source will refuse all writes and fail its health checks; it gets no later writes, so the way back is another migration",
@@ -138,7 +141,7 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 		checks.Row(c.Name, c.Verdict, c.Detail)
 	}
 	if failure := r.Failure(); failure != nil {
-		_ = sh.Show(mode, checks.String(), r) // the refusal matters more
+		_ = sh.Show(mode, checks.String(), r) // The refusal matters more than a failed print.
 		return exit.Named(exit.Refused, "switch_refused", failure, "do what the failed checks say, then run it again")
 	}
 

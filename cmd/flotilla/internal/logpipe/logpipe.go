@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// maxQueued bounds the bytes that wait, which are some 5,000 lines.
+	// maxQueued bounds the bytes in the queue. It is about 5,000 lines.
 	maxQueued = 1 << 20
-	// writeTimeout is how long Write waits for its line. So while the reader keeps up, a crash
-	// loses no line that was logged.
+	// writeTimeout is how long Write waits for its line to be written. As long as the reader keeps
+	// up, a crash therefore loses no line that was logged.
 	writeTimeout = 5 * time.Millisecond
 	// stalledAfter is how long one line may take before the reader counts as stalled.
 	stalledAfter = 5 * time.Second
@@ -33,16 +33,17 @@ type Writer struct {
 	queue  [][]byte
 	queued int
 	lost   int
-	// drained is closed when the goroutine ends, and is nil while there is none. since is when it
-	// began its present line.
+	// drained is closed when the drain goroutine ends, and is nil while none runs. since is when
+	// that goroutine began to write its current line.
 	drained chan struct{}
 	since   time.Time
-	// slow says that a Write has timed out. None waits then, until a line has been written quickly.
+	// slow is set after a Write has timed out. Writes then do not wait, until a line has been
+	// written quickly again.
 	slow bool
 }
 
-// New returns a Writer in front of to. When the reader has caught up after a loss, dropped is
-// called, unless it is nil. It may write.
+// New returns a Writer in front of to. Once the reader has caught up after lines were dropped,
+// dropped is called with their number, unless it is nil. dropped may write to the Writer.
 func New(to io.Writer, dropped func(lines int)) *Writer { return &Writer{to: to, dropped: dropped} }
 
 // Write implements io.Writer. It never fails, and takes a few milliseconds at most.
@@ -85,7 +86,7 @@ func (w *Writer) drain() {
 		case !more:
 			return
 		case lost == 0:
-			_, _ = w.to.Write(line) // there is nowhere to report that the log fails
+			_, _ = w.to.Write(line) // There is nowhere to report that the log fails.
 		case w.dropped != nil:
 			w.dropped(lost)
 		}
@@ -105,7 +106,9 @@ func (w *Writer) next() (line []byte, lost int, more bool) {
 		lost, w.lost = w.lost, 0
 	default:
 		close(w.drained)
-		w.drained, w.queue, w.slow = nil, nil, time.Since(w.since) >= writeTimeout
+		w.drained = nil
+		w.queue = nil
+		w.slow = time.Since(w.since) >= writeTimeout
 		return nil, 0, false
 	}
 	w.since = time.Now()

@@ -8,12 +8,12 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// Answer is what Find has for a query.
+// Answer is the result of Find.
 type Answer struct {
 	// Best are the sections to show. There are several if an error text fits several entries, and
 	// none if nothing was found.
 	Best []*Section
-	// Further also have the words of the query, the best first.
+	// Further are other sections that match the words of the query, the best first.
 	Further []*Section
 }
 
@@ -63,7 +63,7 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{Best: literal}
 	case linked != nil:
 		return Answer{Best: []*Section{linked}}
-	case atEnd: // the words of a dead link would find some other page
+	case atEnd: // The link is dead. Searching for its words would find an unrelated page.
 		return Answer{}
 	case len(literal) == 0:
 		literal = m.entries(func(s *Section) bool { return hasQuery(s.prose) })
@@ -71,8 +71,8 @@ func (m *Manual) Find(query string) Answer {
 	return bestFirst(m.search(query), literal)
 }
 
-// bestFirst returns the best of ranked, and then the entries that have the query literally. Scripts
-// rely on getting all of those.
+// bestFirst returns the top of ranked, followed by the troubleshooting entries that contain the
+// query literally. Scripts rely on getting all literal matches.
 func bestFirst(ranked, literal []*Section) Answer {
 	found := ranked[:min(len(ranked), maxRanked)]
 	for _, s := range literal {
@@ -84,9 +84,9 @@ func bestFirst(ranked, literal []*Section) Answer {
 	return Answer{Best: found[:first], Further: found[first:]}
 }
 
-// linkedBy returns the section that the last link in text leads to, and whether text ends with a
-// link. If the heading is gone, it returns the page, as a browser would. In the troubleshooting
-// guide it does not: there the heading is all that matters.
+// linkedBy returns the section that the last link in text leads to, and whether text ends with that
+// link. If the heading is gone, it returns the page, as a browser would. For the troubleshooting
+// guide it returns nil instead, because only the entry is useful there.
 func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
 	links := linkInText.FindAllStringSubmatch(text, -1)
 	if len(links) == 0 {

@@ -2,8 +2,8 @@ package manual
 
 import "strings"
 
-// moveTable maps a page or a heading that is gone to the one that has its subject now. Both are
-// relative to docs/.
+// moveTable maps a page or a heading that is gone to the one that replaces it. Both are relative
+// to docs/.
 type moveTable map[string]string
 
 // moves keeps the links working that released programs, alerts and charts print.
@@ -42,7 +42,7 @@ func (m *Manual) follow(link string) *Section {
 		return m.follow(root + to)
 	}
 	page, anchor, _ := strings.Cut(link, "#")
-	// the heading may have moved with its page
+	// The heading may have moved with its page.
 	if to, moved := moves[strings.TrimPrefix(page, root)]; moved {
 		newPage, _, _ := strings.Cut(to, "#")
 		return m.follow(root + newPage + "#" + anchor)

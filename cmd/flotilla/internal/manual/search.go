@@ -13,10 +13,10 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// What a word of the query counts, by where a section has it. The best place counts, and the text
-// adds to it.
+// The points that a section gets for a word of the query, by where the word appears. Only the best
+// place counts, and occurrences in the text add up to inText more.
 const (
-	inTitle  = 10.0 // or in a link of the contents, which words the reader's question
+	inTitle  = 10.0 // or in the text of a link to the section in the table of contents
 	inPhrase = 5.0  // in the text, beside the word that precedes or follows it in the query
 	inOuter  = 3.0  // in the title of a section or page around this one
 	inText   = 2.0  // the limit for a word that the text repeats often
@@ -30,11 +30,12 @@ const (
 // contents is the page that lists the others.
 const contents = root + "README.md"
 
-// weightOf puts the guide before the reference, and that before the internals. Pages that are
-// mostly figures have many words and few answers.
+// weightOf returns the factor for the scores of a page. It ranks the guide above the reference, and
+// the reference above the internals. Pages that are mostly figures rank low, because they have many
+// words and few answers.
 func weightOf(page string) float64 {
 	switch {
-	case page == findings.Page: // who has an error pastes it, and then needs no ranking
+	case page == findings.Page: // People paste their errors, which Find matches without ranking.
 		return 0.9
 	case path.Dir(page)+"/" == root:
 		return 1
@@ -53,7 +54,7 @@ type indexed struct {
 	// titles has the section's title, and the texts of the contents' links to it.
 	titles      [][]word
 	outerTitles []word
-	// text is the stems of the section's own text, each between spaces.
+	// text has the stems of the section's own text, each between spaces.
 	text string
 }
 
@@ -66,8 +67,8 @@ var fillers = strings.Fields(`
 	have here how i if in into is it its just know me must my need of on or our please possible s see should so some somebody someone t
 	tell that the their them there these they this to us use want was way we were what when where which who why will with would you your`)
 
-// question matches a query that is a whole question. Its author has not chosen each word, as with
-// keywords or a pasted error.
+// question matches a query that is a whole question. Its words are less deliberate than keywords or
+// a pasted error, so fewer of them must match.
 var question = regexp.MustCompile(`(?i)^(how|what|when|where|which|who|why|can|do|does|is|are|should|i|my|we|our) |\?$`)
 
 var linkTarget = regexp.MustCompile(`\(docs/[^)\s]*\)`)
@@ -94,12 +95,12 @@ func stem(form string) string {
 		}
 	}
 
-	// as in "neighbour"
+	// Unify British and American spellings, as in "neighbour".
 	if rest, british := strings.CutSuffix(form, "our"); british && len(rest) >= 3 {
 		return rest + "or"
 	}
 
-	// as in "stopped"
+	// Undo a doubled consonant, as in "stopped".
 	if n := len(form); n > 3 && form[n-1] == form[n-2] && unicode.IsLetter(rune(form[n-1])) {
 		return form[:n-1]
 	}
@@ -117,14 +118,14 @@ func joinStems(words []word) string {
 // buildIndex reads all pages.
 func (m *Manual) buildIndex() (index []*indexed) {
 	questions := map[*Section][][]word{}
-	// without contents, only the titles count
+	// Without a table of contents, only the titles count.
 	source, _ := fs.ReadFile(m.files, path.Base(contents))
 	for _, l := range link.FindAllStringSubmatch(string(source), -1) {
 		s := m.follow(root + l[2] + l[3])
 		questions[s] = append(questions[s], wordsOf(l[1]))
 	}
 
-	// only the callback could fail
+	// Only the callback could fail.
 	_ = fs.WalkDir(m.files, ".", func(name string, _ fs.DirEntry, _ error) error {
 		if path.Ext(name) != ".md" || root+name == contents {
 			return nil
@@ -149,9 +150,9 @@ func (m *Manual) buildIndex() (index []*indexed) {
 // maxQueryWords bounds the work for a pasted log.
 const maxQueryWords = 64
 
-// search returns the sections that have most of the query, the best first. A rare word counts more
-// than a common one, and a section needs two thirds of that weight. So keywords find nothing if the
-// chief one is not in the manual. For a question, a third is enough.
+// search returns the sections that match most of the query, the best first. Each word has a weight,
+// which is higher for rare words. A section must match two thirds of the total weight, so keywords
+// find nothing if the most important one is not in the manual. For a question, a third is enough.
 func (m *Manual) search(query string) []*Section {
 	words := wordsOf(query)
 	words = words[:min(len(words), maxQueryWords)]
@@ -164,6 +165,7 @@ func (m *Manual) search(query string) []*Section {
 		needed = 1.0 / 3
 	}
 
+	// Score each word in each section, and weigh the word by how few sections have it.
 	points := make([][]float64, len(words))
 	rarity := make([]float64, len(words))
 	allRarity := 0.0
@@ -178,20 +180,23 @@ func (m *Manual) search(query string) []*Section {
 			}
 		}
 		rarity[i] = math.Log(1 + float64(len(m.index))/having)
-		// probably a turn of speech, like "fourth" in "How do I add a fourth node?"
+		// A word that no page for operators has is probably a turn of speech, like "fourth" in "How
+		// do I add a fourth node?"
 		if isQuestion && !forOperators {
 			rarity[i] /= 2
 		}
 		allRarity += rarity[i]
 	}
 
+	// Add up the scores of the sections that match enough of the query.
 	var first, last []*Section
 	scores := map[*Section]float64{}
 	for at, x := range m.index {
 		var sum, share float64
 		for i := range words {
 			if p := points[i][at]; p > 0 {
-				sum, share = sum+p*rarity[i], share+rarity[i]/allRarity
+				sum += p * rarity[i]
+				share += rarity[i] / allRarity
 			}
 		}
 		if share < needed {
@@ -222,7 +227,7 @@ func (x *indexed) comesLast(query []word) bool {
 	return x.isInternal() && !slices.ContainsFunc(x.titles, hasQuery)
 }
 
-// points returns what the word query[i] counts for this section.
+// points returns the points that this section gets for the word query[i].
 func (x *indexed) points(query []word, i int) (best float64) {
 	w := query[i]
 	for _, title := range x.titles {

@@ -28,8 +28,8 @@ var frame string
 // Site serves the manual under /docs/, each page under the name of its Markdown file. The zero
 // value is ready for use.
 type Site struct {
-	// rendered maps the name of a page to its HTML. Anyone may ask for pages, so a request must not
-	// cost a rendering.
+	// rendered caches the HTML of each page by name. Anyone may ask for pages, so a request must
+	// be cheap.
 	rendered sync.Map
 }
 
@@ -42,7 +42,7 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if to, moved := moves[name]; moved {
-		// http.Redirect would make it absolute, and so drop a proxy's prefix
+		// http.Redirect would make the link absolute, which drops a proxy's prefix.
 		w.Header().Set("Location", linkFrom(name, to))
 		w.WriteHeader(http.StatusFound)
 		return
@@ -58,7 +58,7 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		page, _ = s.rendered.LoadOrStore(name, render(name, source, moves))
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_, _ = w.Write(page.([]byte)) // a client that is gone is the only error
+	_, _ = w.Write(page.([]byte)) // This fails only if the client is gone.
 }
 
 // render turns a page into HTML. All links are relative, so they also work behind a proxy that adds
@@ -68,7 +68,7 @@ func render(name string, source []byte, moves moveTable) []byte {
 	tree := markdown.Parser().Parse(text.NewReader(source))
 	var title string
 	var outside []ast.Node
-	// only the callback could fail
+	// Only the callback could fail.
 	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
 		switch n := n.(type) {
 		case *ast.Heading:
@@ -82,7 +82,7 @@ func render(name string, source []byte, moves moveTable) []byte {
 		}
 		return ast.WalkContinue, nil
 	})
-	// the program does not hold the source tree, so links into it become plain text
+	// The program does not embed the source tree, so turn links into it into plain text.
 	for _, n := range outside {
 		for n.HasChildren() {
 			n.Parent().InsertBefore(n.Parent(), n, n.FirstChild())
@@ -106,9 +106,9 @@ func linkFrom(name, target string) string {
 	return strings.Repeat("../", strings.Count(name, "/")) + target
 }
 
-// withOldAnchors adds the anchors of the headings that have moved. A browser does not send the
-// anchor, so no redirect can help. One that has moved within the page stands at its new heading.
-// Any other stands at the foot, with a link.
+// withOldAnchors adds the old anchors of headings that have moved. A redirect cannot do this,
+// because browsers do not send the anchor. If the heading has moved within the page, its old anchor
+// is put at the new heading. Otherwise the anchor is put at the foot of the page, with a link.
 func withOldAnchors(name, body string, moves moveTable) string {
 	for _, from := range slices.Sorted(maps.Keys(moves)) {
 		old, here := strings.CutPrefix(from, name+"#")

@@ -27,8 +27,8 @@ type Progress struct {
 	now  func() time.Time
 
 	lastPrinted time.Time
-	// The rate is measured for the current item, what. It began at the time since, when from bytes
-	// were done.
+	// The rate is measured for the current item. what names that item, since is when it began, and
+	// from is the number of bytes that were done by then.
 	what  string
 	since time.Time
 	from  int64
@@ -73,7 +73,7 @@ func (p *Progress) Working(text string) {
 	}
 }
 
-// Step prints a permanent line at once.
+// Step immediately prints a permanent line.
 func (p *Progress) Step(text string) {
 	p.End()
 	fmt.Fprintln(p.w, text)

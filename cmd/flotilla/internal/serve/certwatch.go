@@ -14,9 +14,10 @@ import (
 // certificatePollInterval is the time between two checks of the files of a node's certificates.
 const certificatePollInterval = 5 * time.Second
 
-// watchFiles returns a channel that receives when the files have changed and have then stayed the
-// same for one interval, so that a key and its certificate are taken together. It compares
-// contents, because a kubelet swaps a link above the files, and other tools keep their times.
+// watchFiles returns a channel that is signalled when the files have changed and have then stayed
+// the same for one interval, so that a key and its certificate are reloaded together. It compares
+// contents, because a kubelet swaps a symlink above the files, and other tools preserve
+// modification times.
 func watchFiles(ctx context.Context, interval time.Duration, paths ...string) <-chan struct{} {
 	changed := make(chan struct{}, 1)
 	loaded := sumOfFiles(paths)
@@ -33,8 +34,8 @@ func watchFiles(ctx context.Context, interval time.Duration, paths ...string) <-
 	return changed
 }
 
-// sumOfFiles takes a file that cannot be read for an empty one. The reload says what is wrong with
-// it. A directory stands for the names and contents of its files.
+// sumOfFiles returns one hash of all the files. An unreadable file counts as empty, and the reload
+// reports what is wrong with it. For a directory it hashes the names and contents of its files.
 func sumOfFiles(paths []string) [sha256.Size]byte {
 	var all []byte
 	for _, path := range paths {

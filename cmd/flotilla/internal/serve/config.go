@@ -24,7 +24,8 @@ func ConfigCommand(sh *shell.Shell) *cli.Command {
 				if err := s.Err(); err != nil {
 					return err
 				}
-				// a file for another machine may name one that is not here
+				// Check the token file only if it exists, because the settings may be for another
+				// machine.
 				if shell.Exists(o.http.tokenFile) {
 					if _, err := shell.ReadHTTPToken(o.http.tokenFile); err != nil {
 						fmt.Fprintln(sh.Err, "flotilla: serve would refuse the", err)

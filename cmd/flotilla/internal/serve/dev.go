@@ -26,7 +26,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// DevHTTPOffset is how far the HTTP port of a node of dev is above its UDP port.
+// DevHTTPOffset is the difference between the HTTP port and the UDP port of a node of
+// "flotilla dev".
 const DevHTTPOffset = 80
 
 // maxDevNodes keeps UDP and HTTP ports apart.
@@ -38,7 +39,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 		Name:  "dev",
 		Usage: "run a whole cluster in this terminal, to try things out; it listens on loopback and makes its own certificates",
 		Flags: []cli.Flag{
-			cmdline.Text("nodes", "3", "`N` nodes"),
+			cmdline.Text("nodes", "3", "run `N` nodes"),
 			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
 			cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use"),
 			cmdline.Text(
@@ -89,7 +90,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// devCluster is a cluster in one process.
+// devCluster is the cluster of "flotilla dev", whose nodes all run in this process.
 type devCluster struct {
 	sh           *shell.Shell
 	size, groups int
@@ -102,18 +103,20 @@ type devCluster struct {
 	etcd         *devEtcd
 	control      *devControl
 
-	// Once the cluster is up, only the goroutine of eventLoop uses these.
-	// nodes are those that run, and killed has the ids of those that can be restarted.
+	// nodes are the running nodes, and killed has the ids of the nodes that can be restarted. Once
+	// the cluster is up, only the goroutine of eventLoop uses these fields.
 	nodes  []*node.Node
 	killed []int
 	screen liveScreen
 }
 
+// run starts the nodes, writes the file by which client commands find them, and serves until
+// a signal.
 func (d *devCluster) run(ctx context.Context) (err error) {
 	ignoreSIGPIPE()
 	captureLibraries(d.log)
 	signals := make(chan os.Signal, 4)
-	// SIGHUP: the terminal is gone
+	// SIGHUP means that the terminal is gone.
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
 	if d.dir == "" {
@@ -125,7 +128,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	}
 
 	d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls")))
-	if err != nil { // clients may run elsewhere
+	if err != nil { // The path must be absolute, because clients may run in another directory.
 		return err
 	}
 	defer func() { err = errors.Join(err, d.stop(signals)) }()
@@ -158,7 +161,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	notFoundReason := ""
 	switch {
 	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS):
-		// as in the root directory of the image
+		// This happens in the root directory of the container image.
 		notFoundReason = "this directory cannot be written, so commands do not find this dev by themselves:"
 	case err != nil:
 		return err
@@ -294,7 +297,8 @@ func (d *devCluster) endpoints() []string {
 	return list
 }
 
-// awaitReady prints one ready line per node; true means that a signal came first.
+// awaitReady waits for the nodes, and prints a ready line for each. It returns true if a signal
+// came first.
 func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
 	for _, n := range slices.Clone(d.nodes) {
 		select {
@@ -314,7 +318,7 @@ func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
 	return false, nil
 }
 
-// stop closes all nodes at once.
+// stop closes all nodes in parallel. A further signal ends the wait.
 func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
 	defer cancel()

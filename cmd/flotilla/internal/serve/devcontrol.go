@@ -23,9 +23,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// "dev kill" and "dev restart" reach the running dev over a TCP port on loopback, with one
-// devRequest and one devReply as JSON on each connection. The port and a secret are in the dev's
-// file, which only its owner can read.
+// "dev kill" and "dev restart" reach the running "flotilla dev" over a TCP port on loopback. Each
+// connection carries one devRequest and one devReply as JSON. The port and a secret are in the file
+// that dev writes (connect.DevFile), which only its owner can read.
 
 const (
 	// devRequestTimeout and maxDevMessageBytes bound what a connection costs before it has shown
@@ -103,7 +103,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 		defer conn.Close()
 
 		var reply devReply
-		_ = conn.SetDeadline(time.Now().Add(timeout)) // it fails only on a closed connection
+		_ = conn.SetDeadline(time.Now().Add(timeout)) // This fails only on a closed connection.
 		err = json.NewEncoder(conn).Encode(devRequest{dev.Secret, id, want})
 		if err == nil {
 			err = json.NewDecoder(io.LimitReader(conn, maxDevMessageBytes)).Decode(&reply)
@@ -159,7 +159,7 @@ func (d *devCluster) listenForControl(ctx context.Context) (stop func(), _ error
 	})
 	return func() {
 		cancel()
-		_ = l.Close() // it is open
+		_ = l.Close() // The listener is open, so Close cannot fail.
 		c.running.Wait()
 	}, nil
 }
@@ -179,11 +179,12 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 		e := exit.Classify(err)
 		reply = devReply{Exit: e.Code, Error: e.Error(), Hint: e.Hint}
 	}
-	_ = json.NewEncoder(conn).Encode(reply) // the command may have given up
+	_ = json.NewEncoder(conn).Encode(reply) // The command may have given up waiting.
 }
 
-// handleRequest has the request carried out, and returns the node's state. It waits for a node to
-// be ready outside of devCluster.eventLoop, because that may need the restart of another.
+// handleRequest runs the request on devCluster.eventLoop, and returns the node's state. It waits
+// for a restarted node outside the loop, because the node may not become ready until another is
+// restarted too.
 func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state string, err error) {
 	var started *node.Node
 	done := make(chan struct{})
@@ -241,7 +242,9 @@ func (d *devCluster) kill(id int) error {
 	if n == nil {
 		return err
 	}
-	d.etcd.create() // the keyspace default is made through the first node, which may be this one
+	// Create the keyspace "default" now. That is done through the first node, which may be
+	// this one.
+	d.etcd.create()
 	d.nodes = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n })
 	d.killed = append(d.killed, id)
 	err = n.Kill()
@@ -258,7 +261,8 @@ func (d *devCluster) restart(ctx context.Context, id int) (*node.Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node %d: %w", id, err)
 	}
-	d.nodes, d.killed = append(d.nodes, n), slices.DeleteFunc(d.killed, func(other int) bool {
+	d.nodes = append(d.nodes, n)
+	d.killed = slices.DeleteFunc(d.killed, func(other int) bool {
 		return other == id
 	})
 	d.announce("node %d was started again", id)

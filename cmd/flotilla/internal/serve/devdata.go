@@ -20,8 +20,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// chooseDirs sets the directories that dev writes to, and refuses those of others. The environment
-// usually describes a real node, so it counts only if it names the data of an earlier dev.
+// chooseDirs sets the directories that "flotilla dev" writes to, and refuses directories that it
+// did not create. Environment variables usually describe a real node, so they count only if they
+// name the data of an earlier dev run.
 func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
 	choose := func(name string, own bool) string {
 		x := s.Find(name)
@@ -33,14 +34,16 @@ func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
 		return x.Value
 	}
 	data := s.Text("data")
-	d.dir, d.tlsDir = choose("data", shell.Exists(data, "node-1") && madeByDev(data)), choose("tls-dir", false)
+	d.dir = choose("data", shell.Exists(data, "node-1") && madeByDev(data))
+	d.tlsDir = choose("tls-dir", false)
 	if d.dir != "" {
 		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))
 	}
 	return d.refuseForeign()
 }
 
-// refuseForeign fails if dev would write among the data or certificates of others.
+// refuseForeign fails if dev would write into a directory with data or certificates that it did
+// not create.
 func (d *devCluster) refuseForeign() error {
 	refuse := func(flag, dir, what string) error {
 		return exit.Named(
@@ -51,8 +54,9 @@ func (d *devCluster) refuseForeign() error {
 		)
 	}
 	if d.dir != "" {
-		if shell.Exists(d.dir, "catalog.db") || (shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1",
-			"catalog.db")) && !madeByDev(d.dir) {
+		isNodeDir := shell.Exists(d.dir, "catalog.db")
+		hasDevLayout := shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1", "catalog.db")
+		if isNodeDir || hasDevLayout && !madeByDev(d.dir) {
 			return refuse("data", d.dir, "a node or a CA")
 		}
 	}
@@ -63,8 +67,8 @@ func (d *devCluster) refuseForeign() error {
 	return nil
 }
 
-// devMarkerFile is a copy of ca.crt that dev puts beside each one it writes. The name in a
-// certificate proves nothing, because a real cluster may be named dev.
+// devMarkerFile is a copy of ca.crt that dev puts beside each ca.crt that it writes. The cluster
+// name in a certificate proves nothing, because a real cluster may be named dev.
 const devMarkerFile = ".made-by-dev"
 
 func markAsDev(dir string, ca *pki.Authority) error {
@@ -80,8 +84,8 @@ func trustsOnly(dir, path string) bool {
 	return errHave == nil && errWant == nil && bytes.Equal(have, want)
 }
 
-// madeByDev reports whether dir is the data of a dev. Version 0.1 left no marker file, so its data
-// is known by name and layout.
+// madeByDev reports whether dir is the data directory of a dev run. Version 0.1 left no marker
+// file, so its data is recognized by the cluster name and the layout.
 func madeByDev(dir string) bool {
 	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
 	nodes, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), "node-*/catalog.db") // the pattern is valid
@@ -92,7 +96,7 @@ func madeByDev(dir string) bool {
 func (d *devCluster) foreignCertificates(dir string) bool {
 	switch {
 	case d.dir != "" && trustsOnly(dir, filepath.Join(d.dir, "ca", pki.CAFile)):
-		return false // a node that joined this dev may keep its certificate here
+		return false // A node that joined this dev cluster may keep its certificate here.
 	case shell.Exists(dir, pki.NodeFile) || shell.Exists(dir, pki.CAKeyFile):
 		return true
 	}
@@ -117,18 +121,23 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	_, text, _ := net.SplitHostPort(first.Addr)
 	port, err := strconv.Atoi(text)
 	if !v.Born || !found || err != nil {
-		return nil // not made by dev: opening it will report the problem
+		return nil // dev did not make this data. Opening it will report the problem.
 	}
 
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	// others may have been announced since
+	// Count the founding nodes, because others may have been added since.
 	initialNodes := len(meta.Origin.Voters) + len(meta.Origin.Learners)
 	contradicted := false
-	for _, x := range []struct {
+	stored := []struct {
 		flag string
 		now  *int
 		made int
-	}{{"nodes", &d.size, initialNodes}, {"groups", &d.groups, int(v.Settings.Groups)}, {"base-port", &d.base, port}} {
+	}{
+		{"nodes", &d.size, initialNodes},
+		{"groups", &d.groups, int(v.Settings.Groups)},
+		{"base-port", &d.base, port},
+	}
+	for _, x := range stored {
 		contradicted = contradicted || s.Given(x.flag) && *x.now != x.made
 		*x.now = x.made
 	}

@@ -28,16 +28,18 @@ const (
 	loopbackHost = "127.0.0.1"
 )
 
-// devEtcd is how dev serves etcd's API.
+// devEtcd holds the etcd ports of "flotilla dev", and creates the keyspace "default" that clients
+// reach there.
 type devEtcd struct {
-	// port is that of node 1. If it is not fixed, a free port stands in for a busy one.
+	// port is the etcd port of node 1. Unless it is fixed, a node whose port is busy takes a
+	// free one.
 	port  int
 	fixed bool
 	// host is that of --etcd-unsafe-host, or empty if the ports are on loopback.
 	host string
-	// onDemand puts off the keyspace "default" until a client connects.
+	// onDemand delays the creation of the keyspace "default" until a client connects.
 	onDemand bool
-	// create creates that keyspace, once. It is set when ready is closed.
+	// create creates that keyspace, once. It is set before ready is closed.
 	create func()
 	ready  chan struct{}
 	// bound has the address of each node that has listened. A node that is restarted must listen at
@@ -45,9 +47,11 @@ type devEtcd struct {
 	bound map[int]string
 }
 
-// newDevEtcd chooses the ports. A dev that was moved by --base-port alone leaves etcd's port to
-// others. Scripts start such a dev and count its groups, so its keyspace "default", which is one
-// more group, waits for the first client.
+// newDevEtcd chooses the etcd ports. port is --etcd-port, or 0.
+//
+// If only --base-port was changed, dev uses that number for etcd too, and leaves 2379 free. Scripts
+// start such a dev and count its groups. The keyspace "default" would be one more group, so it is
+// then created only for the first client.
 func newDevEtcd(base, port int) *devEtcd {
 	e := &devEtcd{
 		port:  etcdclient.StandardPort,
@@ -65,8 +69,9 @@ func newDevEtcd(base, port int) *devEtcd {
 // readUnsafeHost reads --etcd-unsafe-host.
 func readUnsafeHost(s *cmdline.Settings) string {
 	x := s.Find("etcd-unsafe-host")
-	if x.Value != "" && !hostLike.MatchString(x.Value) && net.ParseIP(x.Value) == nil ||
-		net.ParseIP(x.Value).IsUnspecified() {
+	ip := net.ParseIP(x.Value)
+	malformed := x.Value != "" && !hostLike.MatchString(x.Value) && ip == nil
+	if malformed || ip.IsUnspecified() {
 		s.Invalid(x, "%q is not a host that clients can dial: give a name like etcd, without a scheme or a port",
 			x.Value)
 	}
@@ -75,9 +80,9 @@ func readUnsafeHost(s *cmdline.Settings) string {
 
 var hostLike = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
 
-// expose serves other machines, unless host is empty. The nodes advertise host, so it names no
-// keyspace and leads to the default one, also after a keyspace has got that name. Any other name
-// must be that of a keyspace.
+// expose opens the etcd ports to other machines, unless host is empty. The nodes advertise host, so
+// clients that dial it reach the default keyspace, even if a keyspace has the same name as host.
+// Any other name that clients dial must be that of a keyspace.
 func (e *devEtcd) expose(host string) {
 	e.host = host
 	if host != "" {
@@ -85,7 +90,8 @@ func (e *devEtcd) expose(host string) {
 	}
 }
 
-// options are those of node i. Its clients wait for beginEtcd, or until ctx ends.
+// options returns the etcd options of node i. Its clients are held until beginEtcd has run, or
+// ctx ends.
 func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 	addr, advertise := shell.Loopback(e.port+i-1), ""
 	port := strconv.Itoa(e.port + i - 1)
@@ -157,9 +163,9 @@ func (d *devCluster) beginEtcd(ctx context.Context) {
 	}
 }
 
-// createDefault runs at every start, so it must not put an empty keyspace in the place of one that
-// the backup has. For the same reason it opens only a keyspace that it has created: its owner may
-// have closed an older one.
+// createDefault creates the keyspace "default" if it is missing. It runs at every start, so it must
+// not create an empty keyspace in place of one that the backup has. For the same reason it opens
+// the keyspace only if it has just created it: the owner may have closed an older one.
 func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

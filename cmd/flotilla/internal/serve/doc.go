@@ -5,7 +5,7 @@
 //
 //	serve.go       runs one node until a signal, and reloads it
 //	flags.go       the flags of serve; etcdflags.go has those of the etcd port
-//	node.go        starts a node from its settings, and stops it; package flotilla/internal/node assembles it
+//	node.go        starts and stops a node, which flotilla/internal/node assembles
 //	pod.go         what a node does and says only in a pod of the Helm chart
 //	memory.go      the memory limit and the tuning of the garbage collector
 //	sdnotify.go    reports to systemd
@@ -14,5 +14,7 @@
 //	health.go      asks one node over HTTP whether it is ready
 //	dev.go         runs several nodes in one process
 //	devcontrol.go  dev kill and dev restart
-//	devdata.go     the directories of dev; devetcd.go has its etcd ports, and devlive.go its display
+//	devdata.go     the directories of dev
+//	devetcd.go     the etcd ports of dev
+//	devlive.go     the display of dev
 package serve

@@ -38,19 +38,21 @@ func etcdFlags() []cli.Flag {
 			fmt.Sprintf("%dKiB", d.RequestBytes>>10),
 			"largest `SIZE` of an etcd request",
 		),
-		cmdline.Text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "`N` operations in a transaction"),
-		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections), "`N` connections of etcd clients"),
-		cmdline.Text("etcd-max-calls", strconv.Itoa(d.Calls), "`N` requests under way, and streams, of all keyspaces"),
+		cmdline.Text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "at most `N` operations in a transaction"),
+		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections), "at most `N` connections of etcd clients"),
+		cmdline.Text("etcd-max-calls", strconv.Itoa(d.Calls), "at most `N` concurrent requests and streams over all keyspaces"),
 		cmdline.Text(
 			"etcd-max-bytes",
 			fmt.Sprintf("%dMiB", d.Bytes>>20),
-			"`SIZE` of requests under way, and of unread answers, of all keyspaces",
+			"maximum `SIZE` of pending requests and unread responses over all keyspaces",
 		),
-		cmdline.Text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections per keyspace"),
+		cmdline.Text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections),
+			"at most `N` connections per keyspace"),
 		cmdline.Text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit"),
-		cmdline.Text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
-		cmdline.Text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "`N` streams per keyspace"),
-		cmdline.Text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "`N` watches per keyspace"),
+		cmdline.Text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests),
+			"at most `N` concurrent requests per keyspace"),
+		cmdline.Text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "at most `N` streams per keyspace"),
+		cmdline.Text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "at most `N` watches per keyspace"),
 		cmdline.Text("etcd-watch-progress-interval", etcd.DefaultProgressInterval.String(),
 			"`DURATION` between progress notifications to an idle watch"),
 		cmdline.Text("etcd-slow-request-threshold", etcd.DefaultSlowRequest.String(),
@@ -59,7 +61,7 @@ func etcdFlags() []cli.Flag {
 		cmdline.Text(
 			"etcd-keyspace-bytes",
 			fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20),
-			"`SIZE` of requests under way, and of unread answers, per keyspace",
+			"maximum `SIZE` of pending requests and unread responses per keyspace",
 		),
 		cmdline.Text("etcd-auto-compaction-mode", "periodic", "`MODE` of the retention: periodic or revision"),
 		cmdline.Text("etcd-auto-compaction-retention", "0",
@@ -69,15 +71,15 @@ func etcdFlags() []cli.Flag {
 
 // etcdOptions say how a node serves etcd's API.
 type etcdOptions struct {
-	// addr is where it listens. Without one, listen opens the port. If that is nil too, the node
-	// does not serve them.
+	// addr is the address to listen on. If it is empty, listen opens the port. If listen is nil
+	// too, the node does not serve etcd's API.
 	addr      string
 	listen    func() (net.Listener, error)
 	advertise string
 	config    etcd.Config
 	// certFile and keyFile are those of the operator's server certificate, or empty.
 	certFile, keyFile string
-	// retention also holds for a node that does not listen.
+	// retention also applies to a node that does not serve etcd's API.
 	retention keyspaces.Retention
 }
 
@@ -121,13 +123,16 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 	return o
 }
 
-// readEtcdSecurity reads the flags that say what clients must show, and what they are shown.
+// readEtcdSecurity reads the flags for TLS, server certificates and client authentication at the
+// etcd port.
 func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	c, asksTLS := &o.config, s.On("etcd-tls")
-	o.certFile, o.keyFile, c.CertificateDir = s.Text("etcd-cert"), s.Text("etcd-key"), s.Text("etcd-cert-dir")
+	o.certFile = s.Text("etcd-cert")
+	o.keyFile = s.Text("etcd-key")
+	c.CertificateDir = s.Text("etcd-cert-dir")
 	c.Passwords, c.UnsafePlain = s.On("etcd-passwords"), s.On("etcd-unsafe-plaintext")
-	c.Plain = c.UnsafePlain ||
-		shell.IsLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == "" && c.CertificateDir == ""
+	needsTLS := asksTLS || c.Passwords || o.certFile != "" || c.CertificateDir != ""
+	c.Plain = c.UnsafePlain || shell.IsLoopback(addr) && !needsTLS
 	switch {
 	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):
 		s.Invalid(s.Find("etcd-cert-dir"), "it needs --etcd-listen with TLS")
@@ -147,7 +152,8 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	}
 }
 
-// readRetention reads its flags as etcd does, so a period without a unit is in hours.
+// readRetention reads the auto-compaction flags as etcd does, so a period without a unit is
+// in hours.
 func readRetention(s *cmdline.Settings) keyspaces.Retention {
 	const name, maxHours = "etcd-auto-compaction-retention", 10 * 365 * 24
 	if s.OneOf("etcd-auto-compaction-mode", "periodic", "revision") == "revision" {

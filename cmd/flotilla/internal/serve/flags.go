@@ -41,16 +41,16 @@ func Flags() []cli.Flag {
 		cmdline.Text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
 		cmdline.Text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
 		cmdline.Text("initial-cluster", "",
-			"first start of a fixed set: `1=h:p,2=h:p,3=h:p`, the same at every node; later, the same nodes at new addresses"),
-		cmdline.Toggle("bootstrap", "first start of a one-node cluster; remove it afterwards"),
-		cmdline.Text("join", "", "first start into an existing cluster: `h:p[,h:p]` of members"),
+			"nodes of a new cluster, at its first start: `1=h:p,2=h:p,3=h:p`, the same at every node; later, the same nodes at new addresses"),
+		cmdline.Toggle("bootstrap", "create a one-node cluster at the first start; remove the flag afterwards"),
+		cmdline.Text("join", "", "join an existing cluster at the first start: `h:p[,h:p]` of members"),
 		cmdline.Text("join-token-file", "",
 			"`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
 		cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use; read only at the cluster's first start"),
 		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
 		cmdline.Text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
-		cmdline.Text("election-timeout", "1s", "silence after which a leader is replaced, a `DURATION`"),
+		cmdline.Text("election-timeout", "1s", "how long a leader may be silent before it is replaced, a `DURATION`"),
 		cmdline.Text("memory", "auto",
 			"`SIZE` of the memory that the node may use; auto: GOMEMLIMIT, its cgroup's limit, or 3/4 of the machine"),
 		cmdline.Text("snapshot-threshold", "64MiB", "`SIZE` of a group's log after which its state is written as a snapshot"),
@@ -58,22 +58,22 @@ func Flags() []cli.Flag {
 		cmdline.Text("snapshot-rate", "auto", "`SIZE` per second at which snapshots are written and sent; auto adapts to the load"),
 		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
 		cmdline.Text("check-interval", "1h", "time between two comparisons of a changed group's replicas, a `DURATION`; 0 is off"),
-		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
+		cmdline.Text("drain-timeout", "10s", "how long shutdown on SIGTERM or SIGINT may take, a `DURATION`; a second signal stops immediately"),
 		cmdline.Text("leave-closed", "", "keyspaces that this node neither opens nor serves, `NAME[,NAME]`; their data stays"),
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
 		cmdline.Text("cut-off-after", "auto",
 			"how long to serve without a leader of group 0, a `DURATION`; 0 is forever; auto: stop only after 5m without contact with any peer"),
 		cmdline.Text("audit-log", "", "`DIR` for the audit log: administrative changes, logins, changes of users, refusals"),
-		cmdline.Text("audit-log-size", "100MiB", "`SIZE` at which each of its three files is rotated"),
-		cmdline.Text("audit-log-files", strconv.Itoa(audit.DefaultFiles), "keep `N` rotated files of each"),
+		cmdline.Text("audit-log-size", "100MiB", "`SIZE` at which each of the audit log's three files is rotated"),
+		cmdline.Text("audit-log-files", strconv.Itoa(audit.DefaultFiles), "keep `N` rotated copies of each audit file"),
 		cmdline.Toggle("debug", "serve pprof under /debug/pprof/"),
 		cmdline.ConfigFlag(),
 	}, etcdFlags()...)
 }
 
-// FlagsShowing returns the flags of serve for another command that takes a node's settings. Its
-// help has only those that are named.
+// FlagsShowing returns the flags of serve for another command that takes a node's settings. Only
+// the named flags appear in that command's help.
 func FlagsShowing(names ...string) []cli.Flag {
 	flags := Flags()
 	for _, f := range flags {
@@ -110,7 +110,7 @@ type options struct {
 	audit       audit.Options
 }
 
-// httpOptions say how the HTTP side listens.
+// httpOptions configure the node's HTTP port.
 type httpOptions struct {
 	addr      string
 	tls       bool
@@ -147,7 +147,7 @@ func readOptions(s *cmdline.Settings) options {
 	o.etcd = readEtcdOptions(s)
 	readFirstStart(s, &o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
-	// OneOf has recorded any error
+	// OneOf records any error.
 	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...)))
 	o.http = httpOptions{
 		addr:      o.node.HTTPAddr,
@@ -246,7 +246,7 @@ func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
 
 // refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
 func refuseExposedHTTP(s *cmdline.Settings, h httpOptions) {
-	if h.addr == "" { // it would listen everywhere, on a random port
+	if h.addr == "" { // A blank address would listen on all interfaces, on a random port.
 		s.Invalid(s.Find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s",
 			s.Default("http"))
 		return
@@ -268,8 +268,8 @@ func readLeaveClosed(s *cmdline.Settings) []string {
 	return names
 }
 
-// flagsDocument returns the flags of a node for its debug bundle. level is the only one that
-// changes while the node runs.
+// flagsDocument returns a function that lists the node's flags for a debug bundle. Only the log
+// level can change while the node runs.
 func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
 	return func() any {
 		flags := map[string]any{}
@@ -277,7 +277,7 @@ func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
 			if x.Name == "log-level" {
 				x.Value = strings.ToLower(level.Level().String())
 			} else if strings.Contains(x.Name, "token") && x.Value != "" {
-				// someone may have put the token in place of its path
+				// Someone may have given the token itself in place of its path.
 				x.Value = "[redacted]"
 			}
 			flags[x.Name] = map[string]any{"value": x.Value, "from": x.Origin}

@@ -39,15 +39,15 @@ func HealthCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// healthFlags include the flags of serve, so that a node's own file can be given. Those without
-// effect are hidden.
+// healthFlags include the flags of serve, so that a node's own configuration file can be given. The
+// flags that have no effect here are hidden.
 func healthFlags() []cli.Flag {
 	flags := []cli.Flag{
 		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
 		cmdline.Toggle("whole", "ask also whether all nodes are up and no group is under-replicated, so that the next node may be stopped"),
-		cmdline.Text("wait", "0s", "ask again for up to this `DURATION`, until the answer is yes"),
+		cmdline.Text("wait", "0s", "ask again for up to this `DURATION`, until the node is healthy"),
 		cmdline.Toggle("before-stop", "as --whole, for a hook that precedes this node's stop: its own replicas do not count"),
-		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
+		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP API"),
 		cmdline.Toggle("http-tls", "the node serves HTTPS"),
 		cmdline.Text("http-token-file", "", "`FILE` with the node's bearer token; without it the checks are not listed"),
 		cmdline.Text("tls-dir", "", "`DIR` with a node's or a client's certificate, for --http-tls (default: the node's)"),
@@ -122,9 +122,9 @@ func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 const (
 	// healthPollInterval is the time between two queries of --wait.
 	healthPollInterval = time.Second
-	// stopLinger is how long --before-stop keeps a node running after a yes. If all nodes are
-	// stopped together, as by an uninstall, the others get their yes in that time, and do not wait
-	// for this one to come back.
+	// stopLinger is how long --before-stop keeps a node running after a healthy answer. If all
+	// nodes are stopped together, as by an uninstall, the others get their healthy answers in that
+	// time, and do not wait for this node to come back.
 	stopLinger = 3 * time.Second
 	// maxStopFailures is how many times in a row --before-stop must find its node down before it
 	// gives up.
@@ -133,8 +133,8 @@ const (
 
 var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether all nodes and replicas are up")
 
-// isDown reports whether the node has given no answer, or fails a check without which it is of use
-// to no group.
+// isDown reports whether the node has not answered, or fails a check that makes it useless to
+// every group.
 func (h nodeHealth) isDown() bool {
 	return len(h.Checks) == 0 || slices.ContainsFunc(h.Checks, func(line string) bool {
 		check, _, _ := strings.Cut(line, ":")
@@ -148,7 +148,7 @@ type healthQuery struct {
 	timeout, wait           time.Duration
 }
 
-// await asks until the answer is yes or q.wait has passed, and returns the last answer.
+// await asks until the node is healthy or q.wait has passed, and returns the last answer.
 func (q healthQuery) await(
 	ctx context.Context,
 	ask func(context.Context, healthQuery) (nodeHealth, error),
@@ -157,11 +157,12 @@ func (q healthQuery) await(
 		h, err := ask(ctx, q)
 		if h.Healthy {
 			if q.beforeStop {
-				_ = syncutil.Sleep(ctx, stopLinger) // the answer stands
+				_ = syncutil.Sleep(ctx, stopLinger) // An interruption does not change the answer.
 			}
 			return h, nil
 		}
-		if q.beforeStop { // the restart may be what repairs this node
+		// Stop waiting if this node itself stays down, because the restart may be what repairs it.
+		if q.beforeStop {
 			if own, err := ask(ctx, healthQuery{timeout: q.timeout}); !own.isDown() {
 				failures = 0
 			} else {
@@ -194,7 +195,7 @@ func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
 
 	_, port, _ := net.SplitHostPort(addr)
 	if shell.DialableHost(addr) == "" {
-		// Go listens on both families for either wildcard
+		// For either wildcard, Go listens on both IPv4 and IPv6.
 		addr = net.JoinHostPort("127.0.0.1", port)
 	}
 
@@ -213,15 +214,14 @@ func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.base.Scheme, p.transport.TLSClientConfig = "https", pki.NewSource(credentials).DialNode(
-			"http/1.1", wire.NoNode,
-		)
+		p.base.Scheme = "https"
+		p.transport.TLSClientConfig = pki.NewSource(credentials).DialNode("http/1.1", wire.NoNode)
 	}
 	return p, nil
 }
 
-// anyCredentials loads the client certificate in dir if there is one, and else that of whichever
-// node it holds.
+// anyCredentials loads the client certificate in dir if there is one, and else the node
+// certificate.
 func anyCredentials(dir string) (*pki.Credentials, error) {
 	if _, err := os.Stat(filepath.Join(dir, pki.ClientFile)); err == nil {
 		return pki.LoadClient(dir, "")
@@ -255,7 +255,7 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	}
 
 	code, header, body, err := p.get(ctx, path)
-	// only the list of checks needs authorization
+	// Only the list of checks needs authorization, so ask again without it.
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live {
 		code, header, body, err = p.get(ctx, terse)
 	}

@@ -66,13 +66,13 @@ const (
 	// minGarbage is the least allocation that is worth a collection.
 	minGarbage = 16 << 20
 	// secondReleasePolls is the number of polls after which memory is returned a second time. By
-	// then idle groups have dropped their recent writes. That frees memory but allocates too little
-	// to cause a return by itself.
+	// then, idle groups have dropped their recent writes. That frees memory, but allocates too
+	// little to trigger a return.
 	secondReleasePolls = 100
 )
 
 // returnIdleMemory returns unused memory to the system whenever the process is idle, until ctx
-// ends. By itself the runtime keeps twice the live heap. The library does not do this, because the
+// ends. Otherwise the runtime keeps twice the live heap. The library does not do this, because the
 // heap belongs to its caller.
 func returnIdleMemory(ctx context.Context) {
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
@@ -80,7 +80,8 @@ func returnIdleMemory(ctx context.Context) {
 	for ticks.Sleep(ctx, heapPollInterval) == nil {
 		metrics.Read(heap)
 		if idle.due(heap[0].Value.Uint64(), heap[1].Value.Uint64()) {
-			runtime.GC() // a sync.Pool keeps its contents through one collection
+			// Collect twice, because a sync.Pool keeps its contents through one collection.
+			runtime.GC()
 			debug.FreeOSMemory()
 		}
 	}
@@ -88,10 +89,11 @@ func returnIdleMemory(ctx context.Context) {
 
 // idleDetector decides when to return memory.
 type idleDetector struct {
-	// bytes ever allocated, as of the last poll and the last return
+	// lastAllocated and lastReleased are the total bytes allocated as of the last poll and the
+	// last return.
 	lastAllocated, lastReleased uint64
-	quiet                       int // polls in a row
-	// all polls so far, and the one from which the second return is due, or 0
+	quiet                       int // consecutive polls with little allocation
+	// polls counts all polls. nextRelease is the poll from which the second return is due, or 0.
 	polls, nextRelease int
 }
 

@@ -89,9 +89,10 @@ func readyLine(n *node.Node) string {
 
 const failedCloseTimeout = 10 * time.Second
 
-// stopNode closes the node within the drain time; a second signal ends the process at once. If the
-// node has failed, the cause may hang its closing too. So stopNode returns after failedCloseTimeout
-// more, and the supervisor can start a new process.
+// stopNode closes the node within the drain timeout. A second signal ends the wait immediately.
+//
+// If the node has failed, the same cause may hang Close. stopNode then gives up after a further
+// failedCloseTimeout, so that the supervisor can start a new process.
 func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain)
 	defer cancel()
@@ -113,7 +114,8 @@ func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *
 		case err := <-done:
 			if errors.Is(err, context.DeadlineExceeded) {
 				log.Warn("not everything was finished within the drain timeout", "error", err)
-				// what is durable stays durable; the rest was refused or is unknown to its callers
+				// This is no failure. Acknowledged writes are durable, and the others were refused
+				// or have an unknown outcome.
 				return nil
 			}
 			log.Info("stopped")

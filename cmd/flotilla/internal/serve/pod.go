@@ -16,15 +16,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// startInPod is node.Start in a pod of the Helm chart. A node without data says so while it waits
-// to join, because the chart's jobs recover or restore only on that evidence.
+// startInPod is node.Start in a pod of the Helm chart. While a node without data waits to join, it
+// announces on its HTTP port that it is empty. The chart's jobs recover or restore the cluster only
+// on that evidence.
 func startInPod(ctx context.Context, cfg node.Config, release shell.Release) (*node.Node, error) {
 	host := &cfg.Host
 	l, ok := cfg.HTTPListener.(*net.TCPListener)
 	if ok && len(host.Join) > 0 && !helm.HoldsData(filepath.Dir(host.Dir), host.NodeID) {
 		host.Logger.Warn("this pod has no data, and waits until a quorum of the other nodes takes it in",
 			"next", release.DisasterAdvice())
-		// otherwise the start fails, and says why
+		// If the certificate cannot be loaded, node.Start fails and says why.
 		if identity, err := pki.OpenNode(host.TLSDir, host.Cluster, host.NodeID); err == nil {
 			cfg.HTTPListener = helm.AnnounceEmpty(
 				l, identity, slog.NewLogLogger(host.Logger.Handler(), slog.LevelDebug),
@@ -35,7 +36,8 @@ func startInPod(ctx context.Context, cfg node.Config, release shell.Release) (*n
 	return n, adviseInPod(err, release)
 }
 
-// adviseInPod replaces the advice to change a node's flags or directory, which the roster sets.
+// adviseInPod replaces hints to change a node's flags or directory. In a pod the operator cannot
+// follow them, because the chart sets both.
 func adviseInPod(err error, release shell.Release) error {
 	var hint string
 	contradiction, _ := errors.AsType[*flotilla.ContradictionError](err)

@@ -54,9 +54,9 @@ func (d *systemd) reload(fn func() error) {
 	d.send("READY=1\nSTATUS=" + status)
 }
 
-// ended puts the error that ends the process into the status, and returns it. Under systemd a
-// denied file gets an exit code after which the unit does not restart, because it needs an
-// operator.
+// ended puts the error that ends the process into the status, and returns it. Under systemd, a
+// permission error gets an exit code that keeps the unit from restarting, because an operator must
+// fix it.
 func (d *systemd) ended(err error) error {
 	if err == nil || os.Getenv("NOTIFY_SOCKET") == "" {
 		return err
@@ -82,7 +82,7 @@ func (d *systemd) send(state string) {
 	}
 	conn, err := net.Dial("unixgram", path)
 	if err == nil {
-		// a manager that does not read must not block the node
+		// A service manager that does not read must not block the node.
 		_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
 		_, err = conn.Write([]byte(state))
 		err = errors.Join(err, conn.Close())

@@ -51,7 +51,9 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
 	log, stalled := sh.QueuedLogger(o.logFormat, level)
-	o.flags, o.logStalled, sh.Out = flagsDocument(s.All, level), stalled, sh.Queue(sh.Out, nil)
+	o.flags = flagsDocument(s.All, level)
+	o.logStalled = stalled
+	sh.Out = sh.Queue(sh.Out, nil)
 	captureLibraries(log)
 	for _, warning := range s.Warnings() {
 		log.Warn(warning)
@@ -89,7 +91,8 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 			manager.ready(readyLine(n))
 		case <-n.Host.Failed():
 			err := n.Host.Err()
-			// the node lost its disk, or data that it needs
+			// The node has lost its disk, or data that it needs. Restart it, so that it
+			// joins again.
 			if errors.Is(err, flotilla.ErrSuperseded) {
 				log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again",
 					"reason", err)
@@ -123,7 +126,8 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 // ignores SIGPIPE. Commands that only print keep that default.
 func ignoreSIGPIPE() { signal.Ignore(syscall.SIGPIPE) }
 
-// startUnlessStopped is startNode, cut short by a signal: a node that joins waits for its cluster.
+// startUnlessStopped is startNode, but a signal interrupts it. A joining node may wait long for its
+// cluster.
 func startUnlessStopped(ctx context.Context, o options, log *slog.Logger) (*node.Node, error) {
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
@@ -152,17 +156,17 @@ func renew(n *node.Node) (retry <-chan time.Time) {
 	return nil
 }
 
-// reload is what SIGHUP does: certificates are read again, and the log level from environment
-// and file.
+// reload handles SIGHUP. It reads the certificates again, and the log level from the environment
+// and the configuration file.
 func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.Logger) error {
 	certErr := n.ReloadCertificates()
-	fresh, err := s.Reload() // the file may have changed
+	fresh, err := s.Reload() // The file may have changed.
 	if err == nil {
 		x := fresh.Find("log-level")
 		var l slog.Level
 		err = l.UnmarshalText([]byte(x.Value))
 		if err == nil {
-			// so that the next line is logged if either level allows it
+			// Log the change if either the old or the new level allows it.
 			level.Set(min(l, level.Level()))
 			log.Info("log level", "level", l, "from", x.Origin)
 			level.Set(l)
@@ -174,7 +178,8 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 	return errors.Join(certErr, err)
 }
 
-// captureLibraries turns what net/http and quic-go write through package log into warnings of log.
+// captureLibraries redirects what net/http and quic-go write through package log to log, as
+// warnings.
 func captureLibraries(log *slog.Logger) {
 	slog.SetLogLoggerLevel(slog.LevelWarn)
 	slog.SetDefault(log.With("from", "library"))

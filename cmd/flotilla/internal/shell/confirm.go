@@ -14,12 +14,12 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Loss is the redundancy, data or history that a command is about to give up, and the rights that
-// it changes on the way.
+// Loss describes what a command is about to give up (redundancy, data or history), and the access
+// rights that it changes. It is the input of a confirmation prompt.
 type Loss struct {
 	Question string
-	// Costs say how much is lost, a sentence each. A loss without costs, deletions or rights is
-	// none, unless it is strict.
+	// Costs say how much is lost, a sentence each. Without costs, deletions or rights nothing is
+	// asked, unless Strict is set.
 	Costs []string
 	// Deletions name the data that the command deletes, such as "3 keys of keyspace a". They are
 	// printed after the costs, in the tense that fits.
@@ -27,8 +27,8 @@ type Loss struct {
 	// Rights say who gains or loses a right as a side effect, a sentence each. They are always
 	// printed before the command acts.
 	Rights []string
-	// Strict is for a command that needs --yes where there is no terminal. It cannot be added to a
-	// released command, whose scripts must keep working.
+	// Strict makes the command always ask, and require --yes without a terminal. It cannot be added
+	// to a released command, whose scripts must keep working.
 	Strict bool
 	// Yes says that the user has agreed on the command line.
 	Yes bool
@@ -42,9 +42,9 @@ func YesFlag() cli.Flag {
 	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up, or rights change; nothing is asked without a terminal")
 }
 
-// ConfirmAndRun runs do, which causes the loss l. A person is told the costs and asked first.
-// Otherwise the costs are printed as warnings afterwards, so that a script finds only the error on
-// stderr if do fails. ctx is as for Confirm.
+// ConfirmAndRun runs do, which causes the loss l. On a terminal it first prints the costs and asks,
+// unless l.Yes is set. If it does not ask, it prints the costs as warnings afterwards, so that a
+// script finds only the error on stderr if do fails. ctx is as for Confirm.
 func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
 	asks := !l.Yes && (l.Strict || sh.Interactive && !l.isEmpty())
 	if asks {
@@ -110,8 +110,8 @@ func (sh *Shell) Confirm(ctx context.Context, question string) error {
 
 	fmt.Fprintf(sh.Err, "%s [y/N] ", question)
 	answer := make(chan string, 1)
-	go func() { // may block until the process exits
-		// after an error, what was read so far decides
+	go func() { // This goroutine may block until the process exits.
+		// After a read error, use what was read so far.
 		line, _ := bufio.NewReaderSize(sh.In, maxAnswer).ReadSlice('\n')
 		answer <- strings.ToLower(strings.TrimSpace(string(line)))
 	}()

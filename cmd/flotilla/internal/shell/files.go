@@ -27,7 +27,7 @@ type ProgressWriter struct {
 	Progress    *progress.Progress
 	Verb        string
 	Done, Total int64
-	Next        string // what is waited for after the last byte, if anything
+	Next        string // what to show as being waited for after the last byte, if anything
 }
 
 // Write implements io.Writer.
@@ -53,7 +53,7 @@ func SizeOf(f *os.File) int64 {
 func Interruptible(ctx context.Context, r io.Reader) io.Reader {
 	from, to := io.Pipe()
 	context.AfterFunc(ctx, func() { to.CloseWithError(ctx.Err()) })
-	go func() { // may block until the process exits
+	go func() { // This goroutine may block until the process exits.
 		// The wrapper hides the WriteTo of a file, which would cut it into small pieces.
 		_, err := io.CopyBuffer(to, struct{ io.Reader }{r}, make([]byte, protocol.MaxPieceBytes))
 		to.CloseWithError(err)

@@ -15,8 +15,8 @@ func (sh *Shell) Queue(w io.Writer, dropped func(lines int)) *logpipe.Writer {
 }
 
 // QueuedLogger returns a logger on stderr that never waits for its reader, and a function that
-// reports whether the reader has stalled. The command's error takes the same way, so that a node
-// that has failed can exit.
+// reports whether the reader has stalled. It also routes sh.Err through the queue, so that printing
+// the final error cannot keep a failed node from exiting.
 func (sh *Shell) QueuedLogger(format string, level slog.Leveler) (log *slog.Logger, stalled func() bool) {
 	q := sh.Queue(sh.Err, func(lines int) {
 		log.Error("lines of this log were dropped, because it was not read", "lines", lines)

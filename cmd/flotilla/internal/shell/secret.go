@@ -81,22 +81,24 @@ func ReadHTTPToken(file string) ([]byte, error) {
 func KeepPrivate(w io.Writer) {
 	if f, ok := escape.Bypass(w).(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
-			_ = f.Chmod(0o600) // if it fails, ReadSecret names the mode
+			_ = f.Chmod(0o600) // If this fails, ReadSecret later reports the mode.
 		}
 	}
 }
 
-// ReadOwnFile returns the text of a file that user owns. In a shared directory anybody can leave a
-// file, and it would decide where a command sends its data and whom it trusts. The open file is
-// checked, so it cannot be swapped meanwhile.
+// ReadOwnFile returns the text of a file, and fails unless user owns it. In a shared directory
+// anybody could leave a file that decides where a command sends its data and whom it trusts. The
+// owner is checked on the open file, so the file cannot be swapped meanwhile.
 func ReadOwnFile(path string, user int) (string, error) {
-	// somebody's pipe must not block the command
+	// Use O_NONBLOCK, so that somebody's named pipe cannot block the command.
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
-	for _, stat := range []func() (fs.FileInfo, error){f.Stat, func() (fs.FileInfo, error) { return os.Lstat(path) }} {
+	// Check the owner of the file, and that of a symlink which leads to it.
+	lstat := func() (fs.FileInfo, error) { return os.Lstat(path) }
+	for _, stat := range []func() (fs.FileInfo, error){f.Stat, lstat} {
 		info, err := stat()
 		if err != nil {
 			return "", err

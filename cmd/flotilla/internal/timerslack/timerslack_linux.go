@@ -17,11 +17,11 @@ const (
 	wide = 500 * time.Microsecond
 )
 
-// Widen sets the slack of all threads, if it can. A program built with cgo needs CAP_SYS_NICE
-// for that.
+// Widen raises the timer slack of all threads, if it can. A program built with cgo needs
+// CAP_SYS_NICE for that.
 //
-// With one processor it does nothing: all goroutines then wait until the runtime notices that a
-// system call blocks.
+// With one processor it does nothing. There, all goroutines wait until the runtime notices that a
+// system call blocks, and more slack would prolong that wait.
 func Widen() {
 	if current() != usual || runtime.GOMAXPROCS(0) == 1 {
 		return
@@ -30,6 +30,7 @@ func Widen() {
 	if errno != unix.ENOTSUP {
 		return
 	}
+	// With cgo, AllThreadsSyscall is not supported, so set each thread's slack through /proc.
 	threads, _ := os.ReadDir("/proc/self/task")
 	for _, thread := range threads {
 		_ = os.WriteFile("/proc/"+thread.Name()+"/timerslack_ns", []byte(strconv.Itoa(int(wide))), 0)

@@ -15,9 +15,9 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
-	"flotilla/server/survey"
 )
 
 func quotaText(t *task) string { return fmt.Sprint(t.keyspace.Quota, " bytes") }
@@ -182,8 +182,8 @@ func (s *Server) auditHTTP(r *http.Request, why string) {
 func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 	if err := s.cfg.Audit.Err(); err != nil {
 		return []protocol.Finding{
-			emit.OnNode(self, findings.AuditFailing, fmt.Sprintf("node %d cannot write its audit log: %v", self, err),
-				"check the disk of --audit-log; the node goes on serving, and counts the lines that it loses"),
+			emit.OnNode(self, findings.AuditFailing, phrase.Of("node %d cannot write its audit log: %v", self, err),
+				phrase.Next("check_disk", "check the disk of --audit-log; the node goes on serving, and counts the lines that it loses")),
 		}
 	}
 
@@ -196,6 +196,7 @@ func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 	if len(asking) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("node %d has no audit log for the writes of %s", self, survey.Names("keyspace", asking))
-	return []protocol.Finding{emit.OnNode(self, findings.AuditOff, text, "start it with --audit-log DIR")}
+	text := phrase.Of("node %d has no audit log for the writes of %s", self, phrase.Keyspaces(asking))
+	next := phrase.Next("turn_on", "start it with --audit-log DIR")
+	return []protocol.Finding{emit.OnNode(self, findings.AuditOff, text, next)}
 }

@@ -25,6 +25,12 @@ const labelledKeyspaces = 100
 
 // forVersion returns a copy of st without the fields that a client of version v cannot decode.
 func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
+	if v < protocol.VersionFacts {
+		st.Findings = slices.Clone(st.Findings)
+		for i := range st.Findings {
+			st.Findings[i].Facts = findings.Facts{}
+		}
+	}
 	if v < protocol.VersionKeyspaces {
 		st.Keyspaces = nil
 		st.KeyspaceTotals = protocol.KeyspaceTotals{}
@@ -49,7 +55,6 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 		for i := range st.Nodes {
 			st.Nodes[i].Zone = ""
 		}
-		st.Findings = slices.Clone(st.Findings)
 		for i := range st.Findings {
 			st.Findings[i].From = wire.NoNode
 			st.Findings[i].To = wire.NoNode

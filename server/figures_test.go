@@ -12,6 +12,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
@@ -153,6 +156,17 @@ func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
 	}
 	if f := forVersion(st, protocol.VersionAccess).Findings[0]; f.From != 2 || f.To != 3 {
 		t.Errorf("got %+v", f)
+	}
+}
+
+func TestOnlyNewClientsGetFacts(t *testing.T) {
+	found := emit.About(3, findings.NodeSilent, phrase.Words("silent"), phrase.Next("wait", "wait"))
+	st := protocol.Status{Findings: []protocol.Finding{found}}
+	if f := forVersion(st, protocol.VersionCommands).Findings[0]; f.Facts != (findings.Facts{}) {
+		t.Errorf("version 0.5 cannot decode %+v", f)
+	}
+	if f := forVersion(st, protocol.VersionFacts).Findings[0]; f != found {
+		t.Errorf("got %+v, want %+v", f, found)
 	}
 }
 

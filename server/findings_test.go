@@ -48,10 +48,12 @@ func TestRefusedGrowthHasAMetric(t *testing.T) {
 	}
 }
 
+func noNames(flotilla.GroupID) string { return "" }
+
 func TestADiskFaultHasANextStep(t *testing.T) {
 	var now time.Time
 	for fault, want := range map[error]string{syscall.ENOSPC: "enlarge", flotilla.ErrReverted: "rejoins"} {
-		got := findingsOf(1, flotilla.Health{Disk: fault}, 0, pki.Expiry{At: now.AddDate(1, 0, 0)}, now)
+		got := findingsOf(1, flotilla.Health{Disk: fault}, 0, pki.Expiry{At: now.AddDate(1, 0, 0)}, now, noNames)
 		if len(got) != 1 || !strings.Contains(got[0].Next, want) {
 			t.Errorf("%v: %v, want a step with %q", fault, got, want)
 		}
@@ -70,6 +72,7 @@ func TestAMissingVoteOnAFillingDiskPointsToTheDisk(t *testing.T) {
 			c.free,
 			pki.Expiry{At: now.AddDate(1, 0, 0)},
 			now,
+			noNames,
 		)
 		last := got[len(got)-1]
 		if last.Code != "rebuilding" || strings.Contains(last.Next, "disk space") != c.short {
@@ -86,7 +89,7 @@ func TestReplicasThatDifferAreFindings(t *testing.T) {
 		Spared:   []flotilla.GroupID{6},
 	}
 	var got []string
-	for _, f := range findingsOf(1, health, -1, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
+	for _, f := range findingsOf(1, health, -1, pki.Expiry{At: now.AddDate(1, 0, 0)}, now, noNames) {
 		got = append(got, f.Level+" "+f.Code+" "+f.Text[strings.LastIndex(f.Text, "group"):])
 	}
 	want := []string{

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -76,7 +76,11 @@ func (c *newReplicas) update(
 
 // findings has a warning for each node whose new replicas are overdue. A node that is not reached
 // has a finding of its own.
-func (c *newReplicas) findings(reached []wire.NodeID, now time.Time) (list []protocol.Finding) {
+func (c *newReplicas) findings(
+	reached []wire.NodeID,
+	now time.Time,
+	nameOf func(wire.GroupID) string,
+) (list []protocol.Finding) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	overdue := map[wire.NodeID][]wire.GroupID{}
@@ -86,10 +90,10 @@ func (c *newReplicas) findings(reached []wire.NodeID, now time.Time) (list []pro
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(overdue)) {
-		list = append(list, emit.Finding(findings.ReplicaLagging,
-			fmt.Sprintf("node %d is far behind in %s: new replicas have not caught up in %.0f minutes",
-				node, groupNames(overdue[node]), catchUpLimit.Minutes()),
-			"if it does not catch up, check that node's disk and network"))
+		reason := phrase.Of("new replicas have not caught up in %.0f minutes", catchUpLimit.Minutes())
+		text := phrase.Of("node %d is far behind in %s: %s",
+			node, phrase.Groups(overdue[node], nameOf), phrase.Detail(reason))
+		list = append(list, emit.About(node, findings.ReplicaLagging, text, findings.CheckLaggingNode))
 	}
 	return list
 }

@@ -31,7 +31,7 @@ func TestNewReplicaThatStaysBehindIsAWarning(t *testing.T) {
 		local := []flotilla.GroupStatus{{ID: 7, Voters: nodes{1, 2, 3}, Behind: step.behind}}
 		c.update(local, func(wire.GroupID) nodes { return nodes{1, 2, 4} }, now)
 		var got strings.Builder
-		for _, f := range c.findings(step.reached, now) {
+		for _, f := range c.findings(step.reached, now, noNames) {
 			text, _, _ := strings.Cut(f.Text, ":")
 			got.WriteString(f.Level + " " + text)
 		}

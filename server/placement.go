@@ -1,7 +1,6 @@
 package server
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 
@@ -12,14 +11,14 @@ import (
 	"flotilla/internal/cluster/voters"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // placementFindings returns the warnings about zones, settings that cannot be met, and nodes that
 // are not replaced. Their texts do not say which node has found them, so a survey has each once.
 func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.Finding) {
-	warn := func(kind *findings.Kind, text, next string) {
+	warn := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 		list = append(list, emit.Finding(kind, text, next))
 	}
 	conditions := placement.Conditions{
@@ -29,36 +28,46 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
 		warn(
 			findings.ZoneAtRisk,
-			fmt.Sprintf("the loss of zone %s would cost the quorum of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
-			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least",
+			phrase.Of("the loss of zone %s would cost the quorum of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
+			phrase.Next("add_zones", "replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least"),
 		)
 	}
 
 	for _, setting := range []struct {
-		groups     []wire.GroupID
-		text, next string
+		groups []wire.GroupID
+		format string
+		next   phrase.Step
 	}{
-		{unmet.Voters, "too few nodes take replicas for the replication of ", "let more nodes join, or lower the setting replication"},
-		{unmet.ReadReplicas, "too few nodes are up and take replicas for the read replicas of ", "start nodes or let more join, or lower the setting read-replicas"},
-		{unmet.LeaderZones, "no node is up and takes replicas in the leader zones of ", "start a node there, or change the setting leader-zones"},
+		{
+			unmet.Voters, "too few nodes take replicas for the replication of %s",
+			phrase.Next("replication", "let more nodes join, or lower the setting replication"),
+		},
+		{
+			unmet.ReadReplicas, "too few nodes are up and take replicas for the read replicas of %s",
+			phrase.Next("read_replicas", "start nodes or let more join, or lower the setting read-replicas"),
+		},
+		{
+			unmet.LeaderZones, "no node is up and takes replicas in the leader zones of %s",
+			phrase.Next("leader_zones", "start a node there, or change the setting leader-zones"),
+		},
 	} {
 		if len(setting.groups) > 0 {
-			warn(findings.WishUnmet, setting.text+tenantNames(v, setting.groups), setting.next)
+			warn(findings.WishUnmet, phrase.Of(setting.format, tenantNames(v, setting.groups)), setting.next)
 		}
 	}
 
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
 		warn(
 			findings.Maintenance,
-			"in maintenance, and not replaced if down: "+survey.Names("node", nodes),
-			"when the work is done, run `flotilla cluster set maintenance none`",
+			phrase.Of("in maintenance, and not replaced if down: %s", phrase.Nodes(nodes)),
+			phrase.Next("end_maintenance", "when the work is done, run `flotilla cluster set maintenance none`"),
 		)
 	}
 
 	list = append(list, redundancyFindings(v)...)
 	if v.Wishes().ReplaceAfter == catalog.Never {
-		warn(findings.ReplacementOff, "the replicas of a dead node are not replaced",
-			"turn that on with `flotilla cluster set replace-after 15m`")
+		warn(findings.ReplacementOff, phrase.Words("the replicas of a dead node are not replaced"),
+			phrase.Next("turn_on", "turn that on with `flotilla cluster set replace-after 15m`"))
 	}
 	if v.ReplaceAfter() == 0 {
 		return list
@@ -68,8 +77,8 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	if deferred := conditions.Held(v); len(deferred) > 0 && conditions.Decides(meta.Members.Voters) {
 		warn(
 			findings.ReplacementHeld,
-			"down together with others, and so not replaced: "+survey.Names("node", deferred),
-			"start them; remove those that are gone for good with `flotilla member remove`",
+			phrase.Of("down together with others, and so not replaced: %s", phrase.Nodes(deferred)),
+			phrase.Next("start_or_remove", "start them; remove those that are gone for good with `flotilla member remove`"),
 		)
 	}
 	return list
@@ -111,16 +120,17 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 		}
 	}
 
-	warn := func(groups []wire.GroupID, text, next string) {
+	warn := func(groups []wire.GroupID, risk phrase.Phrase, next phrase.Step) {
 		if len(groups) > 0 {
-			list = append(list, emit.Finding(findings.LowRedundancy, text+tenantNames(v, groups), next))
+			text := phrase.Of("%s of %s", risk, tenantNames(v, groups))
+			list = append(list, emit.Finding(findings.LowRedundancy, text, next))
 		}
 	}
-	const three = "run at least three nodes that are not drained, and set replication to 3"
-	warn(single, "with one voter, the loss of one disk would lose the data of ", three)
-	warn(pairs, "with two voters, the loss of one node would cost the quorum of ", three)
-	warn(reduced, fmt.Sprintf("%d nodes are left to hold replicas, fewer than the replication of ", eligible),
-		"let more nodes join, or lower the setting replication")
+	three := phrase.Next("three_voters", "run at least three nodes that are not drained, and set replication to 3")
+	warn(single, phrase.Words("with one voter, the loss of one disk would lose the data"), three)
+	warn(pairs, phrase.Words("with two voters, the loss of one node would cost the quorum"), three)
+	warn(reduced, phrase.Of("%d nodes are left to hold replicas, fewer than the replication", eligible),
+		phrase.Next("replication", "let more nodes join, or lower the setting replication"))
 	return list
 }
 
@@ -128,29 +138,30 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	for _, id := range nodes {
 		list = append(list, emit.OnNode(id, findings.NodeFlapping,
-			fmt.Sprintf("node %d keeps restarting or losing its connections, and gets no leaderships until it stays up",
+			phrase.Of("node %d keeps restarting or losing its connections, and gets no leaderships until it stays up",
 				id),
-			"see its log, its memory limit and its network"))
+			phrase.Next("see_log", "see its log, its memory limit and its network")))
 	}
 	return list
 }
 
 // tenantNames lists groups for people. If there are keyspaces among them, it names those and only
 // counts the rest.
-func tenantNames(v *catalog.View, ids []wire.GroupID) string {
+func tenantNames(v *catalog.View, ids []wire.GroupID) phrase.Phrase {
 	var names []string
 	for _, id := range ids {
 		if g, _ := v.FindGroup(id); g.Name != "" {
 			names = append(names, g.Name)
 		}
 	}
-	switch others := len(ids) - len(names); {
-	case len(names) == 0:
-		return survey.Names("group", ids)
-	case others == 1:
-		return survey.Names("keyspace", names) + ", and of 1 other group"
-	case others > 1:
-		return fmt.Sprintf("%s, and of %d other groups", survey.Names("keyspace", names), others)
+	if len(names) == 0 {
+		return phrase.Groups(ids, keyspaceNamesIn(v))
 	}
-	return survey.Names("keyspace", names)
+	switch others := len(ids) - len(names); {
+	case others == 1:
+		return phrase.Of("%s, and of %d other group", phrase.Keyspaces(names), others)
+	case others > 1:
+		return phrase.Of("%s, and of %d other groups", phrase.Keyspaces(names), others)
+	}
+	return phrase.Keyspaces(names)
 }

@@ -294,7 +294,7 @@ func TestLowDiskIsAWarning(t *testing.T) {
 		lowDiskBytes:     "",
 	} {
 		var got strings.Builder
-		for _, f := range findingsOf(1, flotilla.Health{}, free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
+		for _, f := range findingsOf(1, flotilla.Health{}, free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now, noNames) {
 			got.WriteString(f.Level + " " + f.Code)
 		}
 		if got.String() != want {

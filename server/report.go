@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/peeraddr"
@@ -18,6 +19,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/status/headroom"
+	"flotilla/internal/util/phrase"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -42,12 +44,12 @@ func (n node) report() *protocol.Status {
 	disk := n.host.DiskUsage()
 	expiry := n.host.TLS().Current().Expiry()
 	s := n.statusOf(from)
-	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
+	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now(), keyspaceNamesIn(view))
 	s.Findings = slices.Concat(
 		s.Findings,
 		placementFindings(view, reached),
 		flappingFindings(health.Flapping),
-		n.added.findings(reached, time.Now()),
+		n.added.findings(reached, time.Now(), keyspaceNamesIn(view)),
 	)
 	if len(health.Awaited) == 0 { // a new cluster gets its level once all its founders have started
 		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
@@ -145,6 +147,14 @@ func unhealthyReplicas(
 	return list
 }
 
+// keyspaceNamesIn returns a function that gives the name of a group, or "" if it is no keyspace.
+func keyspaceNamesIn(v *catalog.View) func(wire.GroupID) string {
+	return func(id wire.GroupID) string {
+		g, _ := v.FindGroup(id)
+		return g.Name
+	}
+}
+
 // findingsOf returns what is wrong with the node itself.
 func findingsOf(
 	self wire.NodeID,
@@ -152,13 +162,14 @@ func findingsOf(
 	free int64,
 	expiry pki.Expiry,
 	now time.Time,
+	nameOf func(wire.GroupID) string,
 ) (list []protocol.Finding) {
-	report := func(kind *findings.Kind, text, next string) {
+	report := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
 	if len(h.Awaited) > 0 {
-		report(findings.FoundersAwaited, "the first start waits for "+survey.Names("node", h.Awaited),
-			"start every node of the initial cluster with the same list")
+		report(findings.FoundersAwaited, phrase.Of("the first start waits for %s", phrase.Nodes(h.Awaited)),
+			phrase.Next("start_founders", "start every node of the initial cluster with the same list"))
 	}
 
 	for _, id := range h.Foreign {
@@ -168,42 +179,44 @@ func findingsOf(
 		list = append(list, survey.Reverted(id))
 	}
 	if h.Alive != nil {
-		report(findings.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
+		report(findings.NodeFailed, phrase.Of("node %d does not work: %v", self, phrase.Detail(h.Alive)),
+			phrase.Next("see_log", "see its log"))
 	}
 
 	low := 0 <= free && free < lowDiskBytes
 	if h.Disk != nil {
-		report(findings.Disk, fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
+		report(findings.Disk, phrase.Of("node %d: %v", self, phrase.Detail(h.Disk)), diskRemedy(h.Disk))
 	} else if low {
 		report(
 			findings.DiskLow,
-			fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30),
-			"enlarge that disk, or remove other files from it",
+			phrase.Of("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30),
+			phrase.Next("free_disk", "enlarge that disk, or remove other files from it"),
 		)
 	} else if h.Filling {
 		report(
 			findings.DiskFilling,
-			fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
-			"replicas move by themselves if another node has space; if this lasts, enlarge the disk or add a node",
+			phrase.Of("node %d has little disk space left for the size of its replicas", self),
+			phrase.Next("wait_or_enlarge", "replicas move by themselves if another node has space; if this lasts, enlarge the disk or add a node"),
 		)
 	}
 
 	if h.SlowDisk && h.Disk == nil {
 		report(
 			findings.DiskSlow,
-			fmt.Sprintf("node %d has a slow disk, and hands its leaderships to other nodes", self),
-			"check that disk, and what else uses it",
+			phrase.Of("node %d has a slow disk, and hands its leaderships to other nodes", self),
+			phrase.Next("check_disk", "check that disk, and what else uses it"),
 		)
 	}
 	if len(h.Rebuilding) > 0 {
-		next := "wait, and keep the other nodes running"
+		const wait = "wait, and keep the other nodes running"
+		next := phrase.Next("wait", wait)
 		if low || h.Filling {
-			next += fmt.Sprintf("; if node %d lacks the disk space for a snapshot, its log says how much is needed",
-				self)
+			next = phrase.Next("wait_or_free_disk", fmt.Sprintf(
+				"%s; if node %d lacks the disk space for a snapshot, its log says how much is needed", wait, self))
 		}
 		report(
 			findings.Rebuilding,
-			fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)),
+			phrase.Of("node %d does not vote yet in %s", self, phrase.Groups(h.Rebuilding, nameOf)),
 			next,
 		)
 	}
@@ -211,36 +224,38 @@ func findingsOf(
 	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
 		report(
 			findings.ReplicasDisagree,
-			"the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
-			`start the members that are down; if all run, choose a replica to keep`,
+			phrase.Of("the replicas differ, and no majority of them agrees, in %s", phrase.Groups(h.Disputed, nameOf)),
+			phrase.Next("start_or_choose", "start the members that are down; if all run, choose a replica to keep"),
 		)
 	}
 	if len(h.Spared) > 0 {
 		report(
 			findings.ReplicaOutvoted,
-			fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
-			`its log says why; move earlier files out of its diverged/, free disk space, or start missing voters`,
+			phrase.Of("node %d differs from a majority, and still serves, in %s",
+				self, phrase.Groups(h.Spared, nameOf)),
+			phrase.Next("see_log", "its log says why; move earlier files out of its diverged/, free disk space, or start missing voters"),
 		)
 	}
 
 	if len(h.Diverged) > 0 {
 		report(
 			findings.ReplicaDiverged,
-			fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
-			"that replica is or was rebuilt; look for the cause with the files in diverged/ of that data directory, then remove them",
+			phrase.Of("node %d has differed from a majority in %s", self, phrase.Groups(h.Diverged, nameOf)),
+			phrase.Next("inspect_files", "that replica is or was rebuilt; look for the cause with the files in diverged/ of that data directory, then remove them"),
 		)
 	}
 
-	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", self)
+	renew := phrase.Next("renew_certificate",
+		fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", self))
 	if expiry.Authority {
-		renew = expiry.Next()
+		renew = phrase.Next("renew_ca", expiry.Next())
 	}
 
 	warning := expiry.Warning(now)
 	if now.After(expiry.At) {
-		report(findings.CertificateExpired, warning, renew)
+		report(findings.CertificateExpired, phrase.Of("%s", warning), renew)
 	} else if warning != "" {
-		report(findings.CertificateExpiring, warning, renew)
+		report(findings.CertificateExpiring, phrase.Of("%s", warning), renew)
 	}
 	return list
 }
@@ -252,17 +267,18 @@ func upgradeFindings(at level.Level) []protocol.Finding {
 		return nil
 	}
 	return []protocol.Finding{emit.Finding(findings.UpgradePending,
-		fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features are off",
+		phrase.Of("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features are off",
 			at, level.Top, at.Release()),
-		"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")}
+		phrase.Next("finalize", "once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`"))}
 }
 
 // diskRemedy returns the next step for the fault of a disk, as flotilla.Health.Disk gives it.
-func diskRemedy(fault error) string {
+func diskRemedy(fault error) phrase.Step {
 	if errors.Is(fault, flotilla.ErrReverted) {
-		return survey.Reverted(wire.NoNode).Next
+		return phrase.Next("wait", survey.Reverted(wire.NoNode).Next)
 	}
-	return "if the disk is full, enlarge it, or delete a keyspace or other files on it; if it hangs, check the device"
+	return phrase.Next("free_or_check_disk",
+		"if the disk is full, enlarge it, or delete a keyspace or other files on it; if it hangs, check the device")
 }
 
 // httpAddress returns where others find the HTTP listener of the node at the address peer. It is ""

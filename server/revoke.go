@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -22,8 +21,8 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // This file takes access away at the native port and at HTTP (ADR 0025).
@@ -231,14 +230,13 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 		}
 	}
 	if len(suspended) > 0 {
-		text := " are suspended, and refuse all clients"
-		name := "NAME"
+		format := "%s are suspended, and refuse all clients"
 		if len(suspended) == 1 {
-			text = " is suspended, and refuses all clients"
-			name = suspended[0]
+			format = "%s is suspended, and refuses all clients"
 		}
-		list = append(list, emit.Finding(findings.KeyspaceSuspended, survey.Names("keyspace", suspended)+text,
-			"let the clients in again with `flotilla keyspace resume "+name+"`"))
+		text := phrase.Of(format, phrase.Keyspaces(suspended))
+		next := phrase.Next("resume", "let the clients in again with `flotilla keyspace resume {keyspace}`")
+		list = append(list, emit.Finding(findings.KeyspaceSuspended, text, next.For(suspended...)))
 	}
 
 	for _, r := range carry.Reports(s.view()) {
@@ -246,8 +244,8 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	}
 	if s.contact.Err() != nil {
 		list = append(list, emit.OnNode(self, findings.NodeCutOff,
-			fmt.Sprintf("node %d refuses clients, because it has had no contact with the cluster for too long", self),
-			"bring other nodes back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0"))
+			phrase.Of("node %d refuses clients, because it has had no contact with the cluster for too long", self),
+			phrase.Next("restore_contact", "bring other nodes back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0")))
 	}
 	return list
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 )
 
@@ -66,8 +67,11 @@ func replies() []Reply {
 	survey := &Status{
 		Verdict: Degraded,
 		Findings: []Finding{
-			{LevelFault, "disk", "full", "make room", 2, 0, 0},
-			{LevelFault, "link_down", "cut", "mend", 0, 2, 3},
+			{LevelFault, "disk", "full", "make room", 2, 0, 0, findings.Facts{}},
+			{LevelFault, "link_down", "cut", "mend", 0, 2, 3, findings.Facts{}},
+			{LevelFault, "replica_stuck", "stuck: why", "look", 0, 0, 0, findings.Facts{
+				ID: 1<<64 - 1, Subject: 3, Step: "see_log", Target: "a", Short: "stuck", Detail: "why",
+			}},
 		},
 		Summary: Summary{5, 4, 3, 2, 1},
 		Keyspaces: []KeyspaceStatus{{

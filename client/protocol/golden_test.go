@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
@@ -44,7 +45,7 @@ func statusOfVersion(v Version) *Status {
 	if v >= VersionSurvey {
 		s.Verdict = Degraded
 		s.Summary = Summary{5, 4, 20_000, 2, 1}
-		s.Findings = []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0}}
+		s.Findings = []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0, findings.Facts{}}}
 		s.Traffic = []Second{{1, 300, 70_000}, {}}
 		s.AllTransfers = []NodeTransfer{{7, s.Transfers[0]}}
 		n, g := &s.Nodes[0], &s.Groups[0]

@@ -103,6 +103,10 @@ type Finding struct {
 	// VersionAccess on.
 	From wire.NodeID `json:"from,string,omitzero" record:",optional"`
 	To   wire.NodeID `json:"to,string,omitzero" record:",optional"`
+	// Facts lets flotilla merge, group and shorten findings without reading Text and Next. It
+	// travels from VersionFacts on. Other programs should not read it, and leave it zero in the
+	// findings that they make.
+	Facts findings.Facts `json:"-" record:",optional"`
 }
 
 // MarshalJSON adds the field "runbook", the link to the finding's entry in the manual. It is

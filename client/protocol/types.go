@@ -1,6 +1,8 @@
 package protocol
 
-import "flotilla/internal/admin/ops"
+import (
+	"flotilla/internal/admin/ops"
+)
 
 // ALPN is the application protocol that clients ask for in the TLS handshake.
 const ALPN = "flotilla-client/1"
@@ -8,7 +10,7 @@ const ALPN = "flotilla-client/1"
 // The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 1
-	VersionMax Version = 6
+	VersionMax Version = 7
 	// VersionTransfers is the first one in which a status may have transfers.
 	VersionTransfers Version = 2
 	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an
@@ -24,6 +26,8 @@ const (
 	VersionAccess Version = 5
 	// VersionCommands is the first version with KindCommand.
 	VersionCommands Version = ops.CommandsSince
+	// VersionFacts is the first version in which a finding may have Facts.
+	VersionFacts Version = 7
 )
 
 // Version is a version of the protocol, agreed on in the hellos.

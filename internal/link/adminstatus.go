@@ -12,8 +12,8 @@ import (
 	"flotilla/internal/link/source"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/textutil"
-	"flotilla/server/survey"
 )
 
 // behindAfter is the lag from which a link has a problem. It outlasts an election at either end.
@@ -22,29 +22,38 @@ const behindAfter = 30 * time.Second
 // These problems are not a Kind.
 var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 
+// problemKind is a kind of finding about a link, with the text of its next step.
+type problemKind struct {
+	*findings.Kind
+	next string
+}
+
+func isKnownProblem(code string) bool {
+	return slices.ContainsFunc(problems, func(p problemKind) bool { return p.Code == code })
+}
+
 // problems has the kind and the next step of every finding about a link, the most severe first.
-var problems = []protocol.Finding{
-	emit.Finding(findings.SourceDisarmed, "", "stop whatever has lifted the fence, or shut the source down; `flotilla keyspace switch NAME` checks the fence"),
-	emit.Finding(findings.SourceStillFenced, "", "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"),
-	emit.Finding(
+var problems = []problemKind{
+	{findings.SourceDisarmed, "stop whatever has lifted the fence, or shut the source down; `flotilla keyspace switch {keyspace}` checks the fence"},
+	{findings.SourceStillFenced, "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"},
+	{
 		findings.SourceWritten,
-		"",
-		"copy what you need from the source; then make it the standby of this cluster, "+
-			"or shut it down for good and run `flotilla keyspace finish NAME --force`",
-	),
-	emit.Finding(findings.SourceUnfenced, "", "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish NAME --force`"),
-	emit.Finding(findings.LinkDiverged, "", "`flotilla keyspace show NAME` names the key; check the source, then copy it again with `flotilla keyspace follow NAME`"),
-	emit.Finding(findings.SourceRestored, "", "the keyspace may have writes that the source has lost; to give them up, run `flotilla keyspace follow NAME --anew`"),
-	emit.Finding(findings.SourceMoved, "", "find out where the clients write, and follow that with `flotilla keyspace follow NAME --from URLS --anew`"),
-	emit.Finding(findings.SourceReplaced, "", "correct the URLs with `flotilla keyspace follow NAME --from URLS`, or add --anew to give up the copy for one of that cluster"),
-	emit.Finding(findings.SourceSuspended, "", "resume the keyspace at its cluster, or take over with `flotilla keyspace switch NAME --source-lost`"),
-	emit.Finding(findings.SourceCredentials, "", "correct the files in the directory of credentials on every node; no restart is needed"),
-	emit.Finding(findings.LinkQuota, "", "raise the quota with `flotilla keyspace quota NAME SIZE`"),
-	emit.Finding(findings.SourceUnreachable, "", "check the source and the network to it; the keyspace catches up by itself once the source answers"),
-	emit.Finding(findings.LinkStalled, "", "see the node's log; it keeps trying"),
-	emit.Finding(findings.LinkBehind, "", "check the bandwidth to the source, and the disks and CPU of the keyspace's nodes"),
-	emit.Finding(findings.LinkVoters, "", "correct the credentials or the firewall at that node, so that it can lead the keyspace"),
-	emit.Finding(findings.SourceMembers, "", "start the member that is down, or name every member with `flotilla keyspace follow NAME --from URLS`"),
+		"copy what you need from the source; then make it the standby of this cluster, " +
+			"or shut it down for good and run `flotilla keyspace finish {keyspace} --force`",
+	},
+	{findings.SourceUnfenced, "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish {keyspace} --force`"},
+	{findings.LinkDiverged, "`flotilla keyspace show {keyspace}` names the key; check the source, then copy it again with `flotilla keyspace follow {keyspace}`"},
+	{findings.SourceRestored, "the keyspace may have writes that the source has lost; to give them up, run `flotilla keyspace follow {keyspace} --anew`"},
+	{findings.SourceMoved, "find out where the clients write, and follow that with `flotilla keyspace follow {keyspace} --from URLS --anew`"},
+	{findings.SourceReplaced, "correct the URLs with `flotilla keyspace follow {keyspace} --from URLS`, or add --anew to give up the copy for one of that cluster"},
+	{findings.SourceSuspended, "resume the keyspace at its cluster, or take over with `flotilla keyspace switch {keyspace} --source-lost`"},
+	{findings.SourceCredentials, "correct the files in the directory of credentials on every node; no restart is needed"},
+	{findings.LinkQuota, "raise the quota with `flotilla keyspace quota {keyspace} SIZE`"},
+	{findings.SourceUnreachable, "check the source and the network to it; the keyspace catches up by itself once the source answers"},
+	{findings.LinkStalled, "see the node's log; it keeps trying"},
+	{findings.LinkBehind, "check the bandwidth to the source, and the disks and CPU of the keyspace's nodes"},
+	{findings.LinkVoters, "correct the credentials or the firewall at that node, so that it can lead the keyspace"},
+	{findings.SourceMembers, "start the member that is down, or name every member with `flotilla keyspace follow {keyspace} --from URLS`"},
 }
 
 // led describes the links that this node leads, by name.
@@ -104,7 +113,7 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	l.LagMS = max(r.Lag.Milliseconds(), 0)
 	l.LagConfirmed = r.Confirmed
 	add := func(code, text string) {
-		if !slices.ContainsFunc(problems, func(f protocol.Finding) bool { return f.Code == code }) {
+		if !isKnownProblem(code) {
 			code = string(Stalled)
 		}
 		// these never quote a key
@@ -173,23 +182,23 @@ func (a Admin) Findings() []protocol.Finding {
 func SiteUnreachable(ports []string) protocol.Finding {
 	return emit.Finding(
 		findings.SourceUnreachable,
-		"the source of this standby does not answer, or lacks a quorum, at "+strings.Join(ports, ","),
-		"check that cluster and the network to it; `flotilla keyspace list` shows each lag; if it is lost, see `flotilla keyspace switch --all --source-lost`",
+		phrase.Of("the source of this standby does not answer, or lacks a quorum, at %s", strings.Join(ports, ",")),
+		phrase.Next("check_site", "check that cluster and the network to it; `flotilla keyspace list` shows each lag; if it is lost, see `flotilla keyspace switch --all --source-lost`"),
 	)
 }
 
 // findingsOf describes the links in led. declared has the ports of the source whose standby the
 // cluster is.
 func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ...string) (list []protocol.Finding) {
-	for _, f := range problems {
+	for _, p := range problems {
 		var names, texts []string
 		for _, k := range led {
-			text, found := problemOf(k.Link, f.Code)
+			text, found := problemOf(k.Link, p.Code)
 			if !found {
 				continue
 			}
 			ports, keyspace := source.CutKeyspace(k.Link.Source)
-			if Kind(f.Code) != Unreachable || keyspace == "" || !slices.Equal(ports, declared) {
+			if Kind(p.Code) != Unreachable || keyspace == "" || !slices.Equal(ports, declared) {
 				names = append(names, k.Name)
 				texts = append(texts, text)
 			} else if site := SiteUnreachable(declared); !slices.Contains(list, site) {
@@ -200,16 +209,15 @@ func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ..
 		if len(names) == 0 {
 			continue
 		}
-		f.Node, f.Text = self, fmt.Sprintf("keyspace %s, led by node %d: %s", names[0], self, texts[0])
-		switch {
-		case len(names) == 1:
-			f.Next = strings.ReplaceAll(f.Next, "NAME", names[0])
-		case Kind(f.Code) == Written:
-			f.Text += "; `flotilla keyspace show NAME` names what is lacking in " + survey.Names("keyspace", names[1:])
-		default:
-			f.Text += "; likewise " + survey.Names("keyspace", names[1:])
+		text := phrase.Of("keyspace %s, led by node %d: %s", names[0], self, texts[0])
+		if len(names) > 1 {
+			format := "%s; likewise %s"
+			if Kind(p.Code) == Written {
+				format = "%s; `flotilla keyspace show NAME` names what is lacking in %s"
+			}
+			text = phrase.Of(format, text, phrase.Keyspaces(names[1:]))
 		}
-		list = append(list, f)
+		list = append(list, emit.OnNode(self, p.Kind, text, phrase.Next(p.Code, p.next).For(names...)))
 	}
 	return list
 }

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/quictransport/pki"
 )
 
@@ -51,9 +51,9 @@ func (n *Node) compareTrust(before *pki.Credentials) {
 
 func (n *Node) trustReplaced() protocol.Finding {
 	return emit.OnNode(n.Host.NodeID(), findings.AuthoritiesReplaced,
-		fmt.Sprintf("a reload has replaced every CA that node %d trusted: nodes and clients of the old ones cannot connect to it again",
+		phrase.Of("a reload has replaced every CA that node %d trusted: nodes and clients of the old ones cannot connect to it again",
 			n.Host.NodeID()),
-		"put the old CA back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node")
+		phrase.Next("restore_ca", "put the old CA back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node"))
 }
 
 func (n *Node) reloadEtcdCertificate() error {

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 
 	"flotilla"
@@ -13,6 +12,7 @@ import (
 	"flotilla/internal/link"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 )
 
 func (n *Node) linkAdmin() link.Admin {
@@ -38,18 +38,18 @@ func (n *Node) findings() []protocol.Finding {
 
 	for _, flag := range n.checksOff {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.ChecksOff,
-			fmt.Sprintf("node %d runs with %s 0, so damage to its replicas may go unnoticed", n.Host.NodeID(), flag),
-			"restart it without that setting"))
+			phrase.Of("node %d runs with %s 0, so damage to its replicas may go unnoticed", n.Host.NodeID(), flag),
+			phrase.Next("restart", "restart it without that setting")))
 	}
 	if n.logStalled != nil && n.logStalled() {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.LogStalled,
-			fmt.Sprintf("the log of node %d is not being read", n.Host.NodeID()),
-			"check what reads its stderr; the node goes on serving, and counts the lines that it drops"))
+			phrase.Of("the log of node %d is not being read", n.Host.NodeID()),
+			phrase.Next("check_reader", "check what reads its stderr; the node goes on serving, and counts the lines that it drops")))
 	}
 	if n.reloadFailed.Load() {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.CertificateNotReloaded,
-			fmt.Sprintf("node %d has refused its certificate files, and keeps the old certificate", n.Host.NodeID()),
-			"its log says why; correct the files now, because it would not start with them"))
+			phrase.Of("node %d has refused its certificate files, and keeps the old certificate", n.Host.NodeID()),
+			phrase.Next("correct_files", "its log says why; correct the files now, because it would not start with them")))
 	}
 	return list
 }

@@ -10,8 +10,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // A life that a recovery has left behind may have keyspaces and revocations that the recovered
@@ -150,30 +150,33 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 }
 
 // describe returns the text and the advice of the warning, or "" if there is none.
-func (b *leftBehind) describe(view *catalog.View) (text, next string) {
+func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phrase.Step, found bool) {
 	review := b.review.Load()
 	if review == nil {
-		return "", ""
+		return text, next, false
 	}
 
-	var names, parts []string
+	var names []string
+	var parts []phrase.Phrase
 	for _, k := range review.Keyspaces {
 		if holder, _ := view.Keyspace(k.Name); holder < k.Group {
 			names = append(names, k.Name)
 		}
 	}
 	if len(names) > 0 {
-		parts = append(parts, survey.Names("keyspace", names))
+		parts = append(parts, phrase.Keyspaces(names))
 	}
 	if len(review.LaterCatalogs) > 0 {
-		parts = append(parts, "a later catalog, perhaps with revocations")
+		parts = append(parts, phrase.Words("a later catalog, perhaps with revocations"))
 	}
 	if len(parts) == 0 {
-		return "", ""
+		return text, next, false
 	}
 
-	return fmt.Sprintf("the backup's earlier life %s has what a recovery has lost: %s",
-			strings.Join(review.Lives(), " or "), strings.Join(parts, ", and ")),
-		fmt.Sprintf("run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends this warning",
-			ops.NodeList(view.Recovery().Gone))
+	text = phrase.Of("the backup's earlier life %s has what a recovery has lost: %s",
+		strings.Join(review.Lives(), " or "), phrase.Join(parts, ", and "))
+	next = phrase.Next("repeat_recovery", fmt.Sprintf(
+		"run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends this warning",
+		ops.NodeList(view.Recovery().Gone)))
+	return text, next, true
 }

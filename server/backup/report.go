@@ -12,8 +12,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // keyspaceStatus returns how far the backup of a keyspace has come, or nil unless there is a backup
@@ -87,43 +87,41 @@ func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 // Findings returns the warnings about the backup, for server.Config.Findings.
 func (s *Shipper) Findings() (list []protocol.Finding) {
 	self := s.host.NodeID()
-	warn := func(kind *findings.Kind, text, next string) {
+	warn := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
 	if names, worst := s.laggingKeyspaces(); len(names) > 0 {
 		behind := time.Duration(worst) * time.Second
 		warn(
 			findings.BackupBehind,
-			fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
-			fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self),
+			phrase.Of("the backup is up to %v behind in %s", behind, phrase.Keyspaces(names)),
+			phrase.Next("check_bucket",
+				fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self)),
 		)
 	}
 
 	if names := s.audits.incompleteGroups(); len(names) > 0 {
 		warn(
 			findings.BackupIncomplete,
-			"the bucket has lost objects, so the backup cannot restore "+abbreviateNames(names),
-			"find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again",
+			phrase.Of("the bucket has lost objects, so the backup cannot restore %s", abbreviateNames(names)),
+			phrase.Next("stop_deletions", "find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again"),
 		)
 	}
 	if names := s.audits.mixedKeyspaces(); len(names) > 0 {
 		warn(
 			findings.BackupIncomplete,
-			"the backup mixes two histories, so it cannot restore the latest state of "+survey.Names("keyspace", names),
-			"continue in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier points in time",
+			phrase.Of("the backup mixes two histories, so it cannot restore the latest state of %s", phrase.Keyspaces(names)),
+			phrase.Next("move_backup", "continue in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier points in time"),
 		)
 	}
 
-	if text, next := s.leftBehind.describe(s.host.View()); text != "" {
+	if text, next, found := s.leftBehind.describe(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
-		warn(
-			findings.BackupFailing,
-			fmt.Sprintf("node %d: nothing is uploaded, because the backup has another history of this cluster: %s",
-				self, fork),
-			newIncarnationAdvice,
-		)
+		reason := phrase.Of("nothing is uploaded, because the backup has another history of this cluster: %s", fork)
+		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(reason)),
+			phrase.Next("move_or_finalize", newIncarnationAdvice))
 	} else if why := s.workErrors.first(
 		workShipping,
 		workKeyspace,
@@ -135,8 +133,8 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		workFinalFlushes,
 		workLeftBehind,
 	); why != "" {
-		warn(findings.BackupFailing, fmt.Sprintf("node %d: %s", self, why),
-			"fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying")
+		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(why)),
+			phrase.Next("fix_or_move", "fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying"))
 	}
 	return list
 }

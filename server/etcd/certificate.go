@@ -3,7 +3,6 @@ package etcd
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"fmt"
 	"net/url"
 	"slices"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/quictransport/pki"
 )
 
@@ -60,8 +60,8 @@ func (s *Server) Findings() (found []protocol.Finding) {
 		return s.notices.findings(self)
 	}
 
-	warn := func(kind *findings.Kind, next, format string, args ...any) {
-		found = append(found, emit.OnNode(self, kind, fmt.Sprintf(format, args...), next))
+	warn := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
+		found = append(found, emit.OnNode(self, kind, text, next))
 	}
 	advertised := s.advertised(self)
 	host := advertised.Hostname()
@@ -69,20 +69,22 @@ func (s *Server) Findings() (found []protocol.Finding) {
 		s.cfg.certificateFor(
 			serverNameFor(advertised), &s.host.TLS().Current().Certificate,
 		).Leaf.VerifyHostname(host) != nil {
-		warn(findings.EtcdHost, "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise",
-			"node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host)
+		warn(findings.EtcdHost,
+			phrase.Of("node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host),
+			phrase.Next("issue_certificate", "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise"))
 	}
 	if s.cfg.Certificate != nil {
 		if leaf := s.cfg.Certificate.Current().Leaf; renewalOverdue(leaf) {
-			warn(findings.EtcdCertificate, "replace the files of --etcd-cert and --etcd-key, and send SIGHUP",
-				"the certificate that node %d shows to etcd clients expires on %s", self,
-				leaf.NotAfter.UTC().Format(time.RFC3339))
+			ends := leaf.NotAfter.UTC().Format(time.RFC3339)
+			warn(findings.EtcdCertificate,
+				phrase.Of("the certificate that node %d shows to etcd clients expires on %s", self, ends),
+				phrase.Next("replace_files", "replace the files of --etcd-cert and --etcd-key, and send SIGHUP"))
 		}
 	}
 
 	for _, problem := range s.listener.keyspaceCerts.problems() {
-		warn(findings.EtcdCertificate, "correct the files in --etcd-cert-dir, and send SIGHUP",
-			"at node %d, %s", self, problem)
+		warn(findings.EtcdCertificate, phrase.Of("at node %d, %s", self, problem),
+			phrase.Next("correct_directory", "correct the files in --etcd-cert-dir, and send SIGHUP"))
 	}
 	return slices.Concat(found, s.clientCertificateFindings(), s.notices.findings(self))
 }

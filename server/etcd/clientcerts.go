@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/tenant/certauth"
-	"flotilla/server/survey"
+	"flotilla/internal/util/phrase"
 )
 
 const (
@@ -120,26 +119,28 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 	}
 
 	first, self := earliest[0], s.host.NodeID()
-	of := "the cluster"
-	verb := "expires"
+	of := phrase.Words("the cluster")
+	verb := phrase.Words("expires")
 	ends := time.UnixMilli(first.EndsUnixMS)
-	next := "renew it and have the client reconnect"
+	const renew = "renew it and have the client reconnect"
+	next := phrase.Next("renew", renew)
 	if first.Keyspace != "" {
-		of = "keyspace " + first.Keyspace
-		next += fmt.Sprintf("; `flotilla keyspace show %s` names the client", first.Keyspace)
+		of = phrase.Of("keyspace %s", first.Keyspace)
+		next = phrase.Next("renew_in_keyspace", renew+"; `flotilla keyspace show {keyspace}` names the client").
+			For(first.Keyspace)
 	}
 	if time.Until(ends) <= 0 {
-		verb = "expired"
+		verb = phrase.Words("expired")
 	}
 
-	text := fmt.Sprintf("a client of %s uses node %d with a certificate that %s on %s (serial %.40s)",
+	text := phrase.Of("a client of %s uses node %d with a certificate that %s on %s (serial %.40s)",
 		of, self, verb, ends.UTC().Format(time.RFC3339), first.Serial)
 	if count > 1 {
 		var names []string
 		for _, c := range earliest {
 			names = append(names, cmp.Or(c.Keyspace, "(none)"))
 		}
-		text += fmt.Sprintf("; %d certificates are due for renewal, in %s", count, survey.Names("keyspace", names))
+		text = phrase.Of("%s; %d certificates are due for renewal, in %s", text, count, phrase.Keyspaces(names))
 	}
 	return []protocol.Finding{emit.OnNode(self, findings.ClientCertificate, text, next)}
 }

@@ -10,6 +10,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 )
 
 // Some calls show that a client's access is set up wrongly, and the client cannot be told. This
@@ -159,30 +160,31 @@ func (m *notices) findings(node flotilla.NodeID) (found []protocol.Finding) {
 }
 
 func (n notice) finding(node flotilla.NodeID) protocol.Finding {
-	f := emit.OnNode(node, n.kind, "", "")
+	var text phrase.Phrase
+	var next phrase.Step
 	switch n.kind {
 	case findings.KeyspaceMismatch:
-		f.Text = fmt.Sprintf("a client of node %d dials keyspace %s with a certificate for keyspace %s, so it reads and writes %[3]s",
+		text = phrase.Of("a client of node %d dials keyspace %s with a certificate for keyspace %s, so it reads and writes %[3]s",
 			node, n.detail, n.keyspace)
-		f.Next = fmt.Sprintf("have it dial the host name of %s, or copy its keys and give it a certificate of `flotilla cert client --keyspace %s`",
+		advice := fmt.Sprintf("have it dial the host name of %s, or copy its keys and give it a certificate of `flotilla cert client --keyspace %s`",
 			n.keyspace, n.detail)
+		next = phrase.Next("dial_or_copy", advice, n.keyspace, n.detail)
 	case findings.PasswordsLockedOut:
-		f.Text = fmt.Sprintf("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open",
+		text = phrase.Of("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open",
 			node, n.keyspace)
-		f.Next = lockoutAdvice(n.keyspace)
+		next = phrase.Next("enable_auth_or_open", lockoutAdvice(n.keyspace), n.keyspace)
 	case findings.UnsafeForProxy:
-		f.Text = fmt.Sprintf(
+		text = phrase.Of(
 			"users of keyspace %s log in at node %d over the certificate of serial %s: if it is a proxy's, "+
 				"callers who do not log in have all its rights",
 			n.keyspace,
 			node,
 			n.detail,
 		)
-		f.Next = fmt.Sprintf(
-			"give a proxy a certificate of `flotilla cert client --role proxy --keyspace %s` and revoke this one; "+
+		next = phrase.Next("use_proxy_certificate",
+			"give a proxy a certificate of `flotilla cert client --role proxy --keyspace {keyspace}` and revoke this one; "+
 				"for any other client, renew it",
-			n.keyspace,
-		)
+		).For(n.keyspace)
 	}
-	return f
+	return emit.OnNode(node, n.kind, text, next)
 }

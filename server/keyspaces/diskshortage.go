@@ -12,7 +12,8 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/status/headroom"
-	"flotilla/server/survey"
+	"flotilla/internal/status/serving"
+	"flotilla/internal/util/phrase"
 )
 
 const (
@@ -118,12 +119,13 @@ func (n *Node) shortageFindings() []protocol.Finding {
 
 	// The text has no figures, so that all nodes say the same and status shows it once. The list
 	// that may be cut off comes last.
-	text := "disks are nearly full on " + survey.Names("node", slices.Collect(maps.Keys(short)))
+	text := phrase.Of("disks are nearly full on %s", phrase.Nodes(slices.Collect(maps.Keys(short))))
 	if largestNames != nil {
-		text += " (largest there: " + survey.Names("keyspace", largestNames) + ")"
+		text = phrase.Of("%s (largest there: %s)", text, phrase.Keyspaces(largestNames))
 	}
-	text += ": puts and grants are refused in " + survey.Names("keyspace", slices.Collect(maps.Values(refused)))
-	return []protocol.Finding{emit.Finding(findings.GrowthRefused, text, freeSpaceAdvice)}
+	refusing := phrase.Keyspaces(slices.Collect(maps.Values(refused)))
+	text = phrase.Of("%s: puts and grants are refused in %s", text, refusing)
+	return []protocol.Finding{emit.Finding(findings.GrowthRefused, text, serving.DisksFull.Next)}
 }
 
 func majorityAnswered(reports map[flotilla.NodeID]diskReport, ids []flotilla.NodeID) bool {

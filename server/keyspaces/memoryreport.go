@@ -11,7 +11,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/budget"
-	"flotilla/server/survey"
+	"flotilla/internal/util/phrase"
 )
 
 const (
@@ -85,22 +85,22 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 		return nil
 	}
 	r, self := n.memoryReport(), n.host.NodeID()
-	report := func(kind *findings.Kind, text, next string) {
+	report := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
-	const remedy = "have them close watches and connections, or use other nodes; or raise --memory"
+	remedy := phrase.Next("free_memory", "have them close watches and connections, or use other nodes; or raise --memory")
 	if r.nodeFull {
 		report(
 			findings.MemoryFull,
-			fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
+			phrase.Of("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
 				self, n.tenants.budget.Limit()>>20, n.nameLargest(r.used, "%s with %.1f MiB", 1<<20)),
 			remedy,
 		)
 	} else if r.atShare != nil {
 		report(
 			findings.MemoryShare,
-			fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
-				survey.Names("keyspace", r.atShare), self),
+			phrase.Of("the clients of %s have used up their share of the memory budget of node %d",
+				phrase.Keyspaces(r.atShare), self),
 			remedy,
 		)
 	}
@@ -108,9 +108,9 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	if len(r.overflow) > 0 {
 		report(
 			findings.LeasesOverflow,
-			fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
+			phrase.Of("node %d has more leases than it can time in memory, so these may expire late: %s",
 				self, n.nameLargest(r.overflow, "%.0[2]f of %[1]s", 1)),
-			"look for a client that leaks leases, and revoke them; or raise --memory",
+			phrase.Next("revoke_leases", "look for a client that leaks leases, and revoke them; or raise --memory"),
 		)
 	}
 	return list

@@ -1,7 +1,6 @@
 package keyspaces
 
 import (
-	"fmt"
 	"time"
 
 	"flotilla"
@@ -9,7 +8,7 @@ import (
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
-	"flotilla/server/survey"
+	"flotilla/internal/util/phrase"
 )
 
 const (
@@ -40,8 +39,8 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 			continue
 		}
 		list = append(list, emit.OnNode(self, findings.Panic.FaultIf(time.Since(r.Last) < panicIsFault),
-			fmt.Sprintf("node %d: %v (%d so far)", self, r.Fault, r.Count),
-			`this is a bug: report it with the stack in that node's log`))
+			phrase.Of("node %d: %v (%d so far)", self, r.Fault, r.Count),
+			phrase.Next("report_bug", "this is a bug: report it with the stack in that node's log")))
 	}
 
 	var closed []string
@@ -52,9 +51,9 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 	}
 	if closed != nil {
 		list = append(list, emit.OnNode(self, findings.LeftClosed,
-			fmt.Sprintf("node %d has left closed %s", self, survey.Names("keyspace", closed)),
-			"its replica there does not vote, so keep the other nodes running; "+
-				"once the cause is fixed, start the node without --leave-closed; or restore or delete the keyspace"))
+			phrase.Of("node %d has left closed %s", self, phrase.Keyspaces(closed)),
+			phrase.Next("reopen", "its replica there does not vote, so keep the other nodes running; "+
+				"once the cause is fixed, start the node without --leave-closed; or restore or delete the keyspace")))
 	}
 	return list
 }

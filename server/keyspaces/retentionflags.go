@@ -2,7 +2,6 @@ package keyspaces
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/util/phrase"
 )
 
 // compareFlagsInterval is how often a node with a retention in its flags asks for the others'. If
@@ -56,9 +56,9 @@ func differenceOf(flags map[flotilla.NodeID]retention.Policy) *protocol.Finding 
 	for _, id := range ids {
 		if first := ids[0]; flags[id] != flags[first] {
 			return new(emit.Finding(findings.CompactionDiffers,
-				fmt.Sprintf("the nodes differ in --etcd-auto-compaction-retention: a keyspace keeps %s while node %d leads it, and %s while node %d does",
+				phrase.Of("the nodes differ in --etcd-auto-compaction-retention: a keyspace keeps %s while node %d leads it, and %s while node %d does",
 					flags[first].Kept(), first, flags[id].Kept(), id),
-				"choose one value with `flotilla cluster set compaction`, which overrides the flags, or start all nodes with the same flags"))
+				phrase.Next("choose_one", "choose one value with `flotilla cluster set compaction`, which overrides the flags, or start all nodes with the same flags")))
 		}
 	}
 	return nil

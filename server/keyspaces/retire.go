@@ -12,11 +12,11 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/ticks"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // A restore moves a name in group 0, but the group that had the name commits without group 0. So a
@@ -101,9 +101,9 @@ func (n *Node) replacedFindings() []protocol.Finding {
 		return nil
 	}
 	return []protocol.Finding{emit.Finding(findings.ReplacedKept,
-		"writes that were acknowledged around a restore or a failover may be only in "+survey.Names("keyspace", kept),
-		"stop or reconnect any of its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes "+
-			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it")}
+		phrase.Of("writes that were acknowledged around a restore or a failover may be only in %s", phrase.Keyspaces(kept)),
+		phrase.Next("copy_and_look", "stop or reconnect any of its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes "+
+			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it"))}
 }
 
 // proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was

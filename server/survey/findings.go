@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -26,40 +26,50 @@ const NodeFailed = findings.NodeFailedCode
 
 // Foreign is the finding for a member at whose address a node of another cluster answers.
 func Foreign(id wire.NodeID) protocol.Finding {
-	return emit.Finding(findings.NodeForeign,
-		fmt.Sprintf("node %d runs, but belongs to another cluster", id),
-		"after a restore, stop every node of the old cluster, and let one that was restored alone join with an empty data directory; "+
-			"at a first start, give all nodes the same list and CA, and empty data directories")
+	return emit.About(id, findings.NodeForeign,
+		phrase.Of("node %d runs, but belongs to another cluster", id),
+		phrase.Next("rejoin", "after a restore, stop every node of the old cluster, and let one that was restored alone join with an empty data directory; "+
+			"at a first start, give all nodes the same list and CA, and empty data directories"))
 }
 
 // Reverted is the finding for a member that has stopped taking part because its data directory went
 // back in time.
 func Reverted(id wire.NodeID) protocol.Finding {
-	return emit.Finding(findings.NodeReverted,
-		fmt.Sprintf("node %d runs, but its data directory is an older copy", id),
-		"keep all nodes running: it rejoins by itself once every group has a quorum without it")
+	return emit.About(id, findings.NodeReverted,
+		phrase.Of("node %d runs, but its data directory is an older copy", id),
+		phrase.Next("wait", "keep all nodes running: it rejoins by itself once every group has a quorum without it"))
 }
 
-// groupFindings has the finding for groups in the state that its code ends with. Their names follow
-// the text.
-var groupFindings = []protocol.Finding{
-	emit.Finding(findings.GroupLeaderless, "no leader in ", ""),
-	emit.Finding(findings.GroupStuck, "no progress in ", "see the leader's log, and check its disk"),
-	emit.Finding(findings.GroupElecting, "an election is under way in ", "ask again in a few seconds"),
-	emit.Finding(findings.GroupShort, "too few working replicas in ", "stop no further node until this has passed"),
-	emit.Finding(findings.GroupUnknown, "no report from any replica of ", "ask a node that has a replica"),
-}
-
-// replicaFindings has the finding for a node's replicas in a state.
-var replicaFindings = map[string]struct {
-	kind       *findings.Kind
-	text, next string
+// groupFindings has the finding for the groups in each state. The format takes the list of groups.
+var groupFindings = []struct {
+	state  string
+	kind   *findings.Kind
+	format string
+	next   phrase.Step
 }{
-	protocol.ReplicaOutOfService: {findings.ReplicaOutOfService, "out of service", "see the node's log"},
-	protocol.ReplicaStuck:        {findings.ReplicaStuck, "stuck", "see the node's log"},
-	protocol.ReplicaLagging:      {findings.ReplicaLagging, "far behind", "if it does not catch up, check that node's disk and network"},
+	// see leaderlessAdvice
+	{protocol.GroupLeaderless, findings.GroupLeaderless, "no leader in %s", phrase.Step{}},
+	{protocol.GroupStuck, findings.GroupStuck, "no progress in %s", phrase.Next("see_log", "see the leader's log, and check its disk")},
+	{protocol.GroupElecting, findings.GroupElecting, "an election is under way in %s", phrase.Next("wait", "ask again in a few seconds")},
+	{protocol.GroupShort, findings.GroupShort, "too few working replicas in %s", phrase.Next("wait", "stop no further node until this has passed")},
+	{protocol.GroupUnknown, findings.GroupUnknown, "no report from any replica of %s", phrase.Next("ask_replica", "ask a node that has a replica")},
 }
 
+var seeNodeLog = phrase.Next("see_log", "see the node's log")
+
+// replicaFindings has the finding for a node's replicas in each state. The format takes the node
+// and the list of groups.
+var replicaFindings = map[string]struct {
+	kind   *findings.Kind
+	format string
+	next   phrase.Step
+}{
+	protocol.ReplicaOutOfService: {findings.ReplicaOutOfService, "node %d is out of service in %s", seeNodeLog},
+	protocol.ReplicaStuck:        {findings.ReplicaStuck, "node %d is stuck in %s", seeNodeLog},
+	protocol.ReplicaLagging:      {findings.ReplicaLagging, "node %d is far behind in %s", findings.CheckLaggingNode},
+}
+
+// levels has the levels of findings, the worst first.
 var levels = []string{protocol.LevelOutage, protocol.LevelFault, protocol.LevelWarning}
 
 // evaluate gives the view its findings and its verdict. Within a level, causes come before their
@@ -71,14 +81,34 @@ func (m *merger) evaluate() {
 		}
 	}
 
-	m.checkNodes()
-	m.checkReplicas()
 	nameOf := m.view.Names()
+	m.checkNodes()
+	m.checkReplicas(nameOf)
 	m.adviseRecovery(nameOf)
 	m.checkCatalog()
 	m.checkRemovals(nameOf)
 	m.checkMajorities(nameOf)
 	m.checkKeyspaces()
+	m.checkGroups(nameOf)
+
+	// The long texts, and the errors that any text quotes, have only the ids of groups so far.
+	for i := range m.view.Findings {
+		f := &m.view.Findings[i]
+		f.Text = NameGroups(f.Text, nameOf)
+		f.Facts.Short = NameGroups(f.Facts.Short, nameOf)
+		f.Facts.Detail = NameGroups(f.Facts.Detail, nameOf)
+	}
+
+	all := m.view.Findings
+	slices.SortStableFunc(all, func(a, b protocol.Finding) int {
+		return slices.Index(levels, a.Level) - slices.Index(levels, b.Level)
+	})
+	m.view.Verdict = Verdict(all)
+	m.view.Findings = all[:min(len(all), protocol.MaxFindings)]
+}
+
+// checkGroups adds one finding for each state of groups that needs attention.
+func (m *merger) checkGroups(nameOf func(wire.GroupID) string) {
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
 		if g.State != protocol.GroupShort || g.Short > m.votersLeftClosed(&g) {
@@ -87,23 +117,15 @@ func (m *merger) evaluate() {
 	}
 
 	for _, f := range groupFindings {
-		if ids := byState[strings.TrimPrefix(f.Code, "group_")]; len(ids) > 0 {
-			if f.Code == findings.GroupLeaderless.Code {
-				f.Next = m.leaderlessAdvice(nameOf)
-			}
-			f.Text += Names("group", ids)
-			m.add(f)
+		ids := byState[f.state]
+		if len(ids) == 0 {
+			continue
 		}
+		if f.state == protocol.GroupLeaderless {
+			f.next = m.leaderlessAdvice(nameOf)
+		}
+		m.addFinding(f.kind, phrase.Of(f.format, phrase.Groups(ids, nameOf)), f.next)
 	}
-
-	for i := range m.view.Findings {
-		m.view.Findings[i].Text = NameGroups(m.view.Findings[i].Text, nameOf)
-	}
-	all := m.view.Findings
-	slices.SortStableFunc(all, func(a, b protocol.Finding) int {
-		return slices.Index(levels, a.Level) - slices.Index(levels, b.Level)
-	})
-	m.view.Findings, m.view.Verdict = all[:min(len(all), protocol.MaxFindings)], Verdict(all)
 }
 
 // Verdict returns the overall health that the worst of the findings calls for.
@@ -120,27 +142,29 @@ func Verdict(found []protocol.Finding) string {
 	return verdict
 }
 
-func (m *merger) addFinding(kind *findings.Kind, text, next string) {
+func (m *merger) addFinding(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 	m.add(emit.Finding(kind, text, next))
 }
 
-// has reports whether the view has a finding with the text of f. Nodes of other versions may word
-// its next step differently.
-func (m *merger) has(f protocol.Finding) bool {
-	return slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool {
-		return old.Text == f.Text
-	})
-}
-
-// add adds f, unless the view has it.
+// add adds f, unless another node has reported the same.
 func (m *merger) add(f protocol.Finding) {
-	if !m.has(f) {
+	if !slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool { return emit.Same(old, f) }) {
 		m.view.Findings = append(m.view.Findings, f)
 	}
 }
 
-const startOrRemove = "start what has stopped; remove a node that is gone for good with `flotilla member remove`"
+// hasFinding reports whether the view has a finding of this kind about a node.
+func (m *merger) hasFinding(kind *findings.Kind, node wire.NodeID) bool {
+	return slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool {
+		return f.Code == kind.Code && emit.Subject(f) == node
+	})
+}
 
+var startOrRemove = phrase.Next("start_or_remove",
+	"start what has stopped; remove a node that is gone for good with `flotilla member remove`")
+
+// checkNodes finds the nodes that are down or gave no report, the links that are down, and versions
+// that differ.
 func (m *merger) checkNodes() {
 	var refused *pki.Error
 	var down, listed []wire.NodeID
@@ -149,23 +173,24 @@ func (m *merger) checkNodes() {
 		switch {
 		case n.State == "removed":
 			continue
-		case m.has(Foreign(n.ID)), m.has(Reverted(n.ID)): // it has not stopped
+		case m.hasFinding(findings.NodeForeign, n.ID), m.hasFinding(findings.NodeReverted, n.ID):
+			// The node is out of reach, but it has not stopped.
 		case !n.Reached && n.State == "listed":
 			listed = append(listed, n.ID)
 		case !n.Reached:
 			down = append(down, n.ID)
 		case errors.As(m.failures[n.ID], &refused): // its old connections outlive its certificate
-			m.addFinding(findings.CertificateRefused, fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused),
-				"check its certificate and its clock; after a renewal, send SIGHUP there")
+			m.add(emit.About(n.ID, findings.CertificateRefused,
+				phrase.Of("new connections to node %d fail: %v", n.ID, refused),
+				phrase.Next("check_certificate", "check its certificate and its clock; after a renewal, send SIGHUP there")))
 		case errors.Is(m.failures[n.ID], ErrNoAnswer):
-			m.addFinding(findings.NodeSilent, fmt.Sprintf("node %d did not report in time", n.ID),
-				"if this lasts, check whether it is paused or overloaded, and that its firewall lets in UDP from any port")
+			m.add(emit.About(n.ID, findings.NodeSilent,
+				phrase.Of("node %d did not report in time", n.ID),
+				phrase.Next("check_node", "if this lasts, check whether it is paused or overloaded, and that its firewall lets in UDP from any port")))
 		case m.failures[n.ID] != nil:
-			m.addFinding(
-				findings.NoReport,
-				fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.failures[n.ID]),
-				"ask that node itself, or see its log",
-			)
+			m.add(emit.About(n.ID, findings.NoReport,
+				phrase.Of("node %d is up but gave no report: %v", n.ID, m.failures[n.ID]),
+				phrase.Next("ask_node", "ask that node itself, or see its log")))
 		case m.reports[n.ID] != nil:
 			m.checkLinks(m.reports[n.ID])
 		}
@@ -177,27 +202,28 @@ func (m *merger) checkNodes() {
 	if len(down) > 0 {
 		next := startOrRemove
 		if 2*m.view.Summary.NodesUp <= m.view.Summary.Nodes {
-			next = "start what has stopped; if all nodes run, this one is cut off, so ask another"
+			next = phrase.Next("start_or_ask_another",
+				"start what has stopped; if all nodes run, this one is cut off, so ask another")
 		}
-		m.addFinding(findings.NodeDown, "no contact with "+Names("node", down), next)
+		m.addFinding(findings.NodeDown, phrase.Of("no contact with %s", phrase.Nodes(down)), next)
 	}
 	if len(listed) > 0 {
 		m.addFinding(
 			findings.NodeListed,
-			"added, but not started yet: "+Names("node", listed),
-			"start it with --join, or remove it with `flotilla member remove`",
+			phrase.Of("added, but not started yet: %s", phrase.Nodes(listed)),
+			phrase.Next("start_or_remove", "start it with --join, or remove it with `flotilla member remove`"),
 		)
 	}
 
 	if len(versions) > 1 {
-		var parts []string
+		var parts []phrase.Phrase
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
-			parts = append(parts, v+" on "+Names("node", versions[v]))
+			parts = append(parts, phrase.Of("%s on %s", v, phrase.Nodes(versions[v])))
 		}
 		m.addFinding(
 			findings.Versions,
-			"versions differ: "+strings.Join(parts, "; "),
-			"finish the upgrade, one node at a time",
+			phrase.Of("versions differ: %s", phrase.Join(parts, "; ")),
+			phrase.Next("finish_upgrade", "finish the upgrade, one node at a time"),
 		)
 	}
 }
@@ -207,7 +233,7 @@ func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
 	if f.Code != findings.LinkDown.Code || f.From != wire.NoNode {
 		return f.From, f.To, f.Code == findings.LinkDown.Code
 	}
-	// version 0.2 has them only in these words
+	// Release 0.2 sends the two nodes only in these words.
 	_, err := fmt.Sscanf(f.Text, "no connection between nodes %d and %d", &a, &b)
 	return a, b, err == nil
 }
@@ -219,8 +245,8 @@ func (m *merger) checkLinks(r *protocol.Status) {
 			a, b := min(r.Node, n.ID), max(r.Node, n.ID)
 			f := emit.Finding(
 				findings.LinkDown,
-				fmt.Sprintf("no connection between nodes %d and %d", a, b),
-				"check the network between them",
+				phrase.Of("no connection between nodes %d and %d", a, b),
+				phrase.Next("check_network", "check the network between them"),
 			)
 			f.From, f.To = a, b
 			m.add(f)
@@ -230,7 +256,7 @@ func (m *merger) checkLinks(r *protocol.Status) {
 
 // checkReplicas adds one finding for each node and replica state, with the first reason given. An
 // unhealthy voter is always a fault.
-func (m *merger) checkReplicas() {
+func (m *merger) checkReplicas(nameOf func(wire.GroupID) string) {
 	type key struct {
 		node  wire.NodeID
 		state string
@@ -241,12 +267,13 @@ func (m *merger) checkReplicas() {
 	reasons := map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
-			k := (key{r.Node, r.State})
+			k := key{r.Node, r.State}
 			if replicaFindings[r.State].kind != nil && !m.reportedLeftClosed(r) && !isCatchingUp(&g, r) {
 				if groups[k] == nil {
 					order = append(order, k)
 				}
-				groups[k], reasons[k] = append(groups[k], g.ID), cmp.Or(reasons[k], r.Reason)
+				groups[k] = append(groups[k], g.ID)
+				reasons[k] = cmp.Or(reasons[k], r.Reason)
 				votes[k] = votes[k] || slices.Contains(g.Voters, r.Node)
 			}
 		}
@@ -254,14 +281,14 @@ func (m *merger) checkReplicas() {
 
 	for _, k := range order {
 		f := replicaFindings[k.state]
-		text := fmt.Sprintf("node %d is %s in %s", k.node, f.text, Names("group", groups[k]))
+		text := phrase.Of(f.format, k.node, phrase.Groups(groups[k], nameOf))
 		if reasons[k] != "" {
-			text += ": " + reasons[k]
+			text = phrase.Of("%s: %s", text, phrase.Detail(reasons[k]))
 		}
 		if reasons[k] == protocol.ReasonBorrowing {
-			f.next = "wait for the repair, and keep the other nodes running"
+			f.next = phrase.Next("wait", "wait for the repair, and keep the other nodes running")
 		}
-		m.addFinding(f.kind.FaultIf(votes[k]), text, f.next)
+		m.add(emit.About(k.node, f.kind.FaultIf(votes[k]), text, f.next))
 	}
 }
 
@@ -278,6 +305,8 @@ func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 // alone can replace a replica. Waiting repairs such a group only if enough of them are getting the
 // state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
+	// The groups in lost will not regain a quorum by waiting. names has their keyspaces, and
+	// replaced has those keyspaces that a restore has replaced.
 	var lost, repairing []wire.GroupID
 	var names, replaced []string
 	onlyKeyspaces, someDown := true, false
@@ -303,32 +332,36 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	if len(repairing) > 0 {
 		m.addFinding(
 			findings.MajorityOutOfService,
-			"most replicas of "+Names("group", repairing)+" are out of service, and are being repaired",
-			"wait for the repair, and keep the other nodes running, because one may have the only intact replica",
+			phrase.Of("most replicas of %s are out of service, and are being repaired", phrase.Groups(repairing, nameOf)),
+			phrase.Next("wait", "wait for the repair, and keep the other nodes running, because one may have the only intact replica"),
 		)
 	}
 
-	var next string
+	var next phrase.Step
 	switch {
 	case len(lost) == 0:
 		return
 	case len(replaced) == len(lost):
-		next = "a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete " +
-			replaced[0] + "`"
+		next = phrase.Next("delete_replaced",
+			"a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete {keyspace}`",
+		).For(replaced[0])
 	case onlyKeyspaces: // the other tenants need not be stopped
-		next = withName("fix what their nodes log, and restart them: one intact replica repairs the others; "+
-			"if none is intact, run `flotilla keyspace restore NAME`, which needs a backup or a saved file", names)
+		const repair = "fix what their nodes log, and restart them: one intact replica repairs the others; " +
+			"if none is intact, run `flotilla keyspace restore {keyspace}`, which needs a backup or a saved file"
+		next = phrase.Next("restore_keyspace", repair)
 		if someDown { // a restore would lose writes that the replica there may still have
-			next = "first start their nodes that are down; then " + next
+			next = phrase.Next("start_then_restore_keyspace", "first start their nodes that are down; then "+repair)
 		}
+		next = next.For(names...)
 	default:
-		next = "if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " +
-			"stop all nodes, and give their data directories to `flotilla cluster restore`"
+		next = phrase.Next("restore_cluster",
+			"if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+
+				"stop all nodes, and give their data directories to `flotilla cluster restore`")
 	}
 
 	m.addFinding(
 		findings.MajorityOutOfService,
-		"most replicas of "+Names("group", lost)+" are out of service, so no quorum is left",
+		phrase.Of("most replicas of %s are out of service, so no quorum is left", phrase.Groups(lost, nameOf)),
 		next,
 	)
 }
@@ -347,34 +380,4 @@ func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, notFetching [
 		}
 	}
 	return out, notFetching
-}
-
-// maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits
-// protocol.MaxTextBytes.
-const (
-	maxNames     = 16
-	maxNameBytes = 384
-)
-
-// Names lists ids for people: "group 1", or "groups 1, 2".
-func Names[ID ~uint64 | ~string](noun string, ids []ID) string {
-	var names []string
-	bytesLeft := maxNameBytes
-	for _, id := range slices.Sorted(slices.Values(ids))[:min(len(ids), maxNames)] {
-		name := fmt.Sprint(id)
-		bytesLeft -= len(name)
-		if bytesLeft < 0 {
-			break
-		}
-		names = append(names, name)
-	}
-
-	list := strings.Join(names, ", ")
-	if more := len(ids) - len(names); more > 0 {
-		list += fmt.Sprintf(" and %d more", more)
-	}
-	if len(ids) == 1 {
-		return noun + " " + list
-	}
-	return noun + "s " + list
 }

@@ -1,13 +1,62 @@
 package survey
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
+
+func TestWordingChangesNoMerge(t *testing.T) {
+	disagree := func(format string, group wire.GroupID) protocol.Finding {
+		return emit.Finding(findings.ReplicasDisagree, phrase.Of(format, group), phrase.Next("choose", format))
+	}
+	foreign := Foreign(5)
+	foreign.Text = "a stranger answers in the place of node 5"
+
+	w := healthy(1)
+	w.stop(5)
+	w[1].Findings = []protocol.Finding{disagree("the replicas of %d differ", 1), foreign}
+	w[2].Findings = []protocol.Finding{disagree("there is no agreement in %d", 1)}
+	w[3].Findings = []protocol.Finding{disagree("there is no agreement in %d", 0)}
+	checkTexts(t, w.mergeAt(4),
+		"the replicas of 1 differ", foreign.Text, "there is no agreement in 0", "too few working replicas in group 0")
+}
+
+func TestFindingsOfOlderNodesAreMerged(t *testing.T) {
+	old := func(f protocol.Finding) protocol.Finding {
+		f.Facts = findings.Facts{}
+		return f
+	}
+	slow := func(node wire.NodeID) protocol.Finding {
+		return emit.OnNode(node, findings.DiskSlow, phrase.Of("node %d is slow", node), phrase.Next("check", "check"))
+	}
+
+	w := healthy(1)
+	w.stop(5)
+	w[1].Findings = []protocol.Finding{old(Foreign(5)), old(slow(1))}
+	w[2].Findings = []protocol.Finding{Foreign(5), old(slow(2))}
+	w[3].Findings = []protocol.Finding{slow(3)}
+	checkTexts(t, w.mergeAt(4),
+		Foreign(5).Text, "node 1 is slow", "node 2 is slow", "node 3 is slow", "too few working replicas in group 0")
+}
+
+func checkTexts(t *testing.T, view *protocol.Status, want ...string) {
+	t.Helper()
+	var got []string
+	for _, f := range view.Findings {
+		got = append(got, f.Text)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
 
 // A restore would throw away the writes that the repair is about to bring back.
 func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {

@@ -10,9 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A replica lags if it or its leader reports that it is behind (multiraft.GroupStatus.Behind).
-// Nodes of older releases report no such thing, so it also lags beyond maxLag entries. Nodes report
-// at slightly different moments, so a busy group always shows some lag.
+// maxLag is the number of entries beyond which a replica counts as lagging. A replica also lags if
+// it or its leader reports that it is behind (multiraft.GroupStatus.Behind), but nodes of older
+// releases do not report that. Nodes report at slightly different moments, so a busy group always
+// shows some lag.
 const maxLag = 5000
 
 // replicaReports combines what the replicas of one group report.
@@ -27,36 +28,39 @@ type replicaReports struct {
 	overdue bool
 }
 
-func (m *merger) collectReports(id wire.GroupID) (t replicaReports) {
+// collectReports combines the reports on one group. It ignores replicas that are empty or out of
+// service.
+func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 	for _, node := range m.reporters {
 		g := groupIn(m.reports[node], id)
-		t.overdue = t.overdue || g.State == protocol.GroupLeaderless
+		combined.overdue = combined.overdue || g.State == protocol.GroupLeaderless
 		if g.Term == 0 || problemIn(g, node).State == protocol.ReplicaOutOfService {
 			continue
 		}
-		if t.furthest == nil || g.Applied > t.furthest.Applied {
-			t.furthest = g
+		if combined.furthest == nil || g.Applied > combined.furthest.Applied {
+			combined.furthest = g
 		}
-		if g.Term > t.term || g.Term == t.term && t.leader == wire.NoNode {
-			t.term, t.leader = g.Term, g.Leader
+		if g.Term > combined.term || g.Term == combined.term && combined.leader == wire.NoNode {
+			combined.term, combined.leader = g.Term, g.Leader
 		}
-		t.commit = max(t.commit, g.Commit)
+		combined.commit = max(combined.commit, g.Commit)
 	}
 
-	if self := groupIn(m.reports[t.leader], id); self.Term == t.term && self.Leader != t.leader {
-		t.leader = wire.NoNode // it has stepped down, and its followers do not know yet
+	if self := groupIn(m.reports[combined.leader], id); self.Term == combined.term && self.Leader != combined.leader {
+		// The leader has stepped down, and its followers do not know yet.
+		combined.leader = wire.NoNode
 	}
-	return t
+	return combined
 }
 
 // mergeGroup completes g, which is a copy from the report with the newest catalog.
 func (m *merger) mergeGroup(g *protocol.GroupStatus) {
-	t, own := m.collectReports(g.ID), groupIn(m.own, g.ID)
-	g.Term, g.Commit, g.Applied = t.term, t.commit, 0
-	if t.furthest != nil {
-		g.Voters = t.furthest.Voters
-		g.Learners = t.furthest.Learners
-		g.Applied = t.furthest.Applied
+	combined, own := m.collectReports(g.ID), groupIn(m.own, g.ID)
+	g.Term, g.Commit, g.Applied = combined.term, combined.commit, 0
+	if combined.furthest != nil {
+		g.Voters = combined.furthest.Voters
+		g.Learners = combined.furthest.Learners
+		g.Applied = combined.furthest.Applied
 	}
 
 	members := slices.Concat(g.Voters, g.Learners)
@@ -67,31 +71,31 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	g.Leader = wire.NoNode
 	g.Replicas = make([]protocol.ReplicaStatus, len(members))
 	for i, node := range members {
-		g.Replicas[i] = m.replica(g.ID, node, &t)
+		g.Replicas[i] = m.replica(g.ID, node, &combined)
 	}
 
 	about := func(node wire.NodeID) voters.Facts { return reported.Replica(g, node) }
-	if slices.Contains(members, t.leader) && about(t.leader).Works() {
-		g.Leader = t.leader
+	if slices.Contains(members, combined.leader) && about(combined.leader).Works() {
+		g.Leader = combined.leader
 	}
 
 	tally := voters.Count(g.Voters, about)
 	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
 	g.Short = max(g.VotersDue-tally.Working, 0)
-	g.State = stateOf(g, &t)
+	g.State = stateOf(g, &combined)
 	if !tally.HasQuorum() {
-		// whatever a sleeping leader still believes
+		// A sleeping leader may not have noticed that it has lost its quorum.
 		g.Leader = wire.NoNode
 		g.State = protocol.GroupLeaderless
 	}
 }
 
 // stateOf returns the state of a group that has a majority.
-func stateOf(g *protocol.GroupStatus, t *replicaReports) string {
+func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 	switch {
-	case t.furthest == nil:
+	case combined.furthest == nil:
 		return protocol.GroupUnknown
-	case g.Leader == wire.NoNode && t.overdue:
+	case g.Leader == wire.NoNode && combined.overdue:
 		return protocol.GroupLeaderless
 	case g.Leader == wire.NoNode:
 		return protocol.GroupElecting
@@ -107,16 +111,17 @@ func stateOf(g *protocol.GroupStatus, t *replicaReports) string {
 	return protocol.GroupOK
 }
 
-func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *replicaReports) protocol.ReplicaStatus {
+// replica returns the state of the replica of group id on one node.
+func (m *merger) replica(id wire.GroupID, node wire.NodeID, combined *replicaReports) protocol.ReplicaStatus {
 	report := m.reports[node]
 	g := groupIn(report, id)
 	r := problemIn(g, node)
 	if report == nil || report.Verdict == "" {
-		// the leader knows who refuses its messages
-		r = problemIn(groupIn(m.reports[t.leader], id), node)
+		// The node says nothing about its replica, but the leader knows who refuses its messages.
+		r = problemIn(groupIn(m.reports[combined.leader], id), node)
 	}
 	if g.Term != 0 {
-		r.Applied, r.Lag = g.Applied, uint64(t.commit-min(g.Applied, t.commit))
+		r.Applied, r.Lag = g.Applied, uint64(combined.commit-min(g.Applied, combined.commit))
 	}
 
 	switch {
@@ -130,7 +135,7 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *replicaReports) p
 	case g.Term == 0:
 		r.State = protocol.ReplicaEmpty
 	case r.Lag > maxLag,
-		r.Lag > 0 && problemIn(groupIn(m.reports[t.leader], id), node).State == protocol.ReplicaLagging:
+		r.Lag > 0 && problemIn(groupIn(m.reports[combined.leader], id), node).State == protocol.ReplicaLagging:
 		r.State = protocol.ReplicaLagging
 	default:
 		r.State = protocol.ReplicaOK

@@ -8,6 +8,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/serving"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
@@ -43,6 +44,9 @@ func (m *merger) mergeKeyspaces() {
 		}
 	}
 
+	// Add up the clients' usage over all nodes, and take the other figures from the best replica.
+	// For each keyspace, led says that the figures are its leader's, and reported has the state
+	// that came with them.
 	led := make([]bool, len(list))
 	disksFull := make([]bool, len(list))
 	reported := make([]string, len(list))
@@ -54,13 +58,13 @@ func (m *merger) mergeKeyspaces() {
 			}
 
 			sum := &list[i]
-			// in an idle cluster, only the nodes that lack space know
+			// In an idle cluster, only the nodes that lack space know that the disks are full.
 			disksFull[i] = disksFull[i] || k.State == protocol.GroupDisksFull
 			sum.Watches += k.Watches
 			sum.Usage.Connections += k.Usage.Connections
 			sum.Usage.Recent.Add(k.Usage.Recent)
 			sum.Usage.Refused.Add(k.Usage.Refused)
-			// a deposed leader may report one too
+			// A deposed leader may still report a backup, so the current leader's report wins.
 			if k.Backup != nil && (sum.Backup == nil || groupIn(m.view, k.Group).Leader == id) {
 				sum.Backup = k.Backup
 			}
@@ -86,12 +90,12 @@ func (m *merger) mergeKeyspaces() {
 		m.noteRefusal(&list[i], reported[i])
 	}
 	m.view.Keyspaces, m.view.KeyspaceTotals = list, Totals(list)
-	// those that did not fit the report
+	// The count includes the keyspaces that did not fit into the report.
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
 }
 
-// noteRefusal gives k the state in which its nodes refuse writes, if any. If its group has no
-// leader, that state stays, and then only the finding names a fence.
+// noteRefusal gives k the state in which its nodes refuse writes, if they report one. A keyspace
+// without a leader keeps its state, and then only the finding keyspace_fenced shows a fence.
 func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
 	if state != "" && serving.HasLeader(k.State) {
 		k.State = state
@@ -101,8 +105,8 @@ func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
 	}
 }
 
-// checkKeyspaces only warns. A full keyspace is not a fault of the cluster, and must not delay a
-// rolling restart.
+// checkKeyspaces adds the findings about full and fenced keyspaces. All are warnings, because such
+// a keyspace is not a fault of the cluster, and must not delay a rolling restart.
 func (m *merger) checkKeyspaces() {
 	var full, filling []string
 	for _, k := range m.view.Keyspaces {
@@ -115,21 +119,24 @@ func (m *merger) checkKeyspaces() {
 	if len(full) > 0 {
 		m.addFinding(
 			findings.KeyspaceFull,
-			"the quota is used up, so puts are refused in "+Names("keyspace", full),
-			withName(serving.Full.Next, full),
+			phrase.Of("the quota is used up, so puts are refused in %s", phrase.Keyspaces(full)),
+			serving.Full.Next.For(full...),
 		)
 	}
 
 	if len(filling) > 0 {
 		m.addFinding(
 			findings.KeyspaceFilling,
-			"80% of the quota or more is used in "+Names("keyspace", filling),
-			withName(serving.FreeQuota, filling),
+			phrase.Of("80%% of the quota or more is used in %s", phrase.Keyspaces(filling)),
+			serving.FreeQuota.For(filling...),
 		)
 	}
 	if len(m.fenced) > 0 {
-		m.addFinding(findings.KeyspaceFenced, "fenced by a switch, and refusing writes: "+Names("keyspace", m.fenced),
-			withName(serving.Fenced.Next, m.fenced))
+		m.addFinding(
+			findings.KeyspaceFenced,
+			phrase.Of("fenced by a switch, and refusing writes: %s", phrase.Keyspaces(m.fenced)),
+			serving.Fenced.Next.For(m.fenced...),
+		)
 	}
 }
 
@@ -165,7 +172,7 @@ func Busiest(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatu
 // TroubledFirst is like Busiest, but begins with the keyspaces that need attention.
 func TroubledFirst(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
 	return slices.SortedFunc(slices.Values(list), func(a, b protocol.KeyspaceStatus) int {
-		return cmp.Or(problem(b)-problem(a), busier(a, b))
+		return cmp.Or(severity(b)-severity(a), busier(a, b))
 	})[:min(len(list), limit)]
 }
 
@@ -174,7 +181,9 @@ func busier(a, b protocol.KeyspaceStatus) int {
 		cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
 }
 
-func problem(k protocol.KeyspaceStatus) int {
+// severity says how urgently k needs attention, from 0 (not at all) to 4 (it has no working
+// leader).
+func severity(k protocol.KeyspaceStatus) int {
 	switch obstacle := serving.Check(k); {
 	case obstacle == serving.NoQuorum, obstacle == serving.Stuck:
 		return 4

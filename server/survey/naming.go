@@ -6,8 +6,13 @@ import (
 	"strings"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
+
+// Names lists ids for people: "group 1", or "groups 1, 2". It spells out only so many that a
+// finding with the list fits protocol.MaxTextBytes, and counts the rest.
+func Names[ID ~uint64 | ~string](noun string, ids []ID) string { return phrase.List(noun, ids).Long }
 
 var (
 	groupsInText = regexp.MustCompile(`\bgroup \d+\b( \()?|\bgroups \d+(, \d+)+\b|\bin groups \d+(, \d+)*\b( \()?`)
@@ -18,6 +23,8 @@ var (
 // (team-a)". name returns "" for a group that is not a keyspace. Working on the finished text also
 // covers the reasons of lower layers and the findings of older nodes. It adds no name that would
 // take the text beyond protocol.MaxTextBytes, and none before a bracket.
+//
+// The result is only for display: nothing in flotilla reads the names back.
 func NameGroups(text string, name func(wire.GroupID) string) string {
 	bytesLeft := protocol.MaxTextBytes - len(text)
 	return groupsInText.ReplaceAllStringFunc(text, func(list string) string {

@@ -15,7 +15,7 @@ import (
 var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	"name":  func(*protocol.KeyspaceStatus) float64 { return 0 },
 	"load":  work,
-	"state": func(k *protocol.KeyspaceStatus) float64 { return float64(problem(*k)) },
+	"state": func(k *protocol.KeyspaceStatus) float64 { return float64(severity(*k)) },
 	"size":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.SizeBytes) },
 	"keys":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.Keys) },
 	"reads": func(k *protocol.KeyspaceStatus) float64 {
@@ -53,9 +53,9 @@ var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 // clients' proposals, whichever are more: a replica applies writes that came through other nodes,
 // and the renewal of a lease makes no revision.
 func work(k *protocol.KeyspaceStatus) float64 {
-	l := &k.Usage.Recent
-	return float64(l.Reads+l.Refusals)/protocol.LoadSeconds +
-		max(k.WritesPerSecond, float64(l.Writes)/protocol.LoadSeconds)
+	recent := &k.Usage.Recent
+	return float64(recent.Reads+recent.Refusals)/protocol.LoadSeconds +
+		max(k.WritesPerSecond, float64(recent.Writes)/protocol.LoadSeconds)
 }
 
 // Sorted returns a copy of list with the highest of a figure first, such as "reads". The order

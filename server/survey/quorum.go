@@ -9,14 +9,17 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/voters"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
 // This file has the advice on a lost quorum. All findings that it causes name the same command,
 // with the same nodes.
 
-const deleteReplaced = "no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; " +
-	"once you have checked the data there, use `flotilla keyspace delete NAME --unsafe-force`"
+var deleteReplaced = phrase.Next("delete_replaced",
+	"no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; "+
+		"once you have checked the data there, use `flotilla keyspace delete {keyspace} --unsafe-force`")
 
 // maxGoneBytes bounds the ids in a command, so that its advice fits protocol.MaxTextBytes.
 const maxGoneBytes = 256
@@ -52,9 +55,10 @@ func (m *merger) recoverCommand() string {
 	return "`flotilla cluster recover --gone " + ids + "`"
 }
 
-func (m *merger) startOrRecover() string {
-	return "start the nodes that are down, which loses nothing; if they are gone for good, make sure that they are off, and run " +
-		m.recoverCommand()
+// recoveryStep returns the step of package findings with this name, for the absent nodes.
+func (m *merger) recoveryStep(name string) phrase.Step {
+	step, _ := findings.RecoveryStep(name, m.recoverCommand())
+	return step
 }
 
 // needsRecovery reports whether absent nodes have the quorum of a group that is still in use.
@@ -75,23 +79,16 @@ func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
 	}
 	for i := range m.view.Findings {
 		f := &m.view.Findings[i]
-		if f.Code == findings.ReplacementHeld.Code || f.Code == findings.NodeDown.Code && f.Next == startOrRemove {
-			f.Next = m.startOrRecover()
+		advisesRemoval := f.Code == findings.NodeDown.Code && f.Facts.Step == startOrRemove.Name
+		if advisesRemoval || f.Code == findings.ReplacementHeld.Code {
+			emit.SetNext(f, m.recoveryStep(findings.StartOrRecover))
 		}
 	}
 }
 
-// withName fills in the NAME of a next step that is for a single keyspace.
-func withName(next string, keyspaces []string) string {
-	if len(keyspaces) != 1 || keyspaces[0] == "" {
-		return next
-	}
-	return strings.ReplaceAll(next, "NAME", keyspaces[0])
-}
-
 // leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a
 // recovery only if absent nodes are the cause.
-func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
+func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step {
 	var down, removed, unexplained bool
 	var replaced []string
 	absent := m.absent()
@@ -111,23 +108,25 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
 
 	switch {
 	case down:
-		return m.startOrRecover()
+		return m.recoveryStep(findings.StartOrRecover)
 	case removed:
 		return m.recoverRemoved()
 	case len(replaced) > 0 && !unexplained:
-		return withName(deleteReplaced, replaced)
+		return deleteReplaced.For(replaced...)
 	}
-	return "a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes"
+	return phrase.Next("follow_others",
+		"a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes")
 }
 
-func (m *merger) recoverRemoved() string {
-	advice := "waiting does not help: make sure that the removed nodes are off, and run " + m.recoverCommand()
-	if slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool {
+// recoverRemoved returns the step for groups whose quorum was on removed nodes.
+func (m *merger) recoverRemoved() phrase.Step {
+	othersDown := slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool {
 		return !n.Reached && n.State != "removed" && n.State != "listed"
-	}) {
-		advice += "; first start the other nodes that are down if you can, and leave those out"
+	})
+	if othersDown {
+		return m.recoveryStep(findings.RecoverRemovedAndDown)
 	}
-	return advice
+	return m.recoveryStep(findings.RecoverRemoved)
 }
 
 // checkCatalog names the remedy if the nodes that are down leave group 0 without a majority.
@@ -135,8 +134,9 @@ func (m *merger) checkCatalog() {
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
-			m.addFinding(findings.CatalogWithoutMajority, "group 0 has no majority, so the cluster cannot be changed",
-				m.startOrRecover())
+			m.addFinding(findings.CatalogWithoutMajority,
+				phrase.Words("group 0 has no majority, so the cluster cannot be changed"),
+				m.recoveryStep(findings.StartOrRecover))
 		}
 	}
 }
@@ -155,12 +155,15 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 		}
 	}
 
-	const text = "removed nodes held the quorum of "
+	report := func(groups []wire.GroupID, next phrase.Step) {
+		text := phrase.Of("removed nodes held the quorum of %s", phrase.Groups(groups, nameOf))
+		m.addFinding(findings.MajorityRemoved, text, next)
+	}
 	if len(inUse) > 0 {
-		m.addFinding(findings.MajorityRemoved, text+Names("group", inUse), m.recoverRemoved())
+		report(inUse, m.recoverRemoved())
 	}
 	if len(replaced) > 0 {
-		m.addFinding(findings.MajorityRemoved, text+Names("group", replaced), withName(deleteReplaced, names))
+		report(replaced, deleteReplaced.For(names...))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
@@ -30,8 +31,9 @@ func (s situation) findings() []protocol.Finding {
 			}}
 		}
 		if len(s.down) > 1 {
-			r.Findings = append(r.Findings, emit.Finding(findings.ReplacementHeld, "down together with others",
-				"use `flotilla member remove`"))
+			held := emit.Finding(findings.ReplacementHeld, phrase.Words("down together with others"),
+				phrase.Next("remove", "use `flotilla member remove`"))
+			r.Findings = append(r.Findings, held)
 		}
 		for _, id := range s.listed {
 			r.Nodes = append(r.Nodes, protocol.NodeStatus{ID: id, State: "listed"})
@@ -113,7 +115,9 @@ func TestAdviceFitsWithManyLostNodes(t *testing.T) {
 	m := merger{view: &protocol.Status{}}
 	for id := range wire.NodeID(protocol.MaxNodes) {
 		m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: wire.MaxNodeID - id, State: "down"})
-		if a, b := m.startOrRecover(), m.recoverRemoved(); max(len(a), len(b)) > protocol.MaxTextBytes {
+		a := m.recoveryStep(findings.StartOrRecover).String()
+		b := m.recoverRemoved().String()
+		if max(len(a), len(b)) > protocol.MaxTextBytes {
 			t.Fatalf("too long:\n%s\n%s", a, b)
 		}
 	}

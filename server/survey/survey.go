@@ -17,15 +17,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// merger holds the input of Merge, and the view as it grows.
+// merger holds the input of Merge, and the view as it grows. A report is the status that one node
+// gives of itself, and the view is the merged status of the cluster.
 type merger struct {
+	// own is the report of the answering node. reports has it too.
 	own       *protocol.Status
 	reports   map[wire.NodeID]*protocol.Status
 	reporters []wire.NodeID // sorted
-	failures  map[wire.NodeID]error
-	up        map[wire.NodeID]bool
-	view      *protocol.Status
-	// fenced has the names of the keyspaces from which another has taken over.
+	// failures says why the nodes that were asked gave no report.
+	failures map[wire.NodeID]error
+	// up has the nodes that have reported, or that some reporter is connected to.
+	up   map[wire.NodeID]bool
+	view *protocol.Status
+	// fenced has the names of the keyspaces that refuse writes because another keyspace has taken
+	// over from them.
 	fenced []string
 }
 
@@ -114,6 +119,8 @@ func (m *merger) receives(node, sender wire.NodeID, g wire.GroupID) bool {
 	})
 }
 
+// mergeNode completes n, which is a copy from the report with the newest catalog. What the node
+// says about itself takes precedence.
 func (m *merger) mergeNode(n *protocol.NodeStatus) {
 	self := nodeIn(m.reports[n.ID], n.ID)
 	n.Report, n.Version = self.Report, cmp.Or(self.Version, n.Version)

@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/link"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 	"flotilla/server/keyspaces"
 )
@@ -132,8 +133,8 @@ func (k *Keeper) Findings() []protocol.Finding {
 		return r.findings
 	}
 	return []protocol.Finding{
-		emit.Finding(findings.StandbyIncomplete, "the standby has not been compared with its source yet",
-			"wait a few seconds"),
+		emit.Finding(findings.StandbyIncomplete, phrase.Words("the standby has not been compared with its source yet"),
+			phrase.Next("wait", "wait a few seconds")),
 	}
 }
 
@@ -149,7 +150,7 @@ func (k *Keeper) Collector() prometheus.Collector {
 func (k *Keeper) publish(d catalog.Standby, list ...protocol.Finding) {
 	old := cmp.Or(k.report.Swap(&report{d, list}), &report{})
 	for _, f := range list {
-		if !slices.ContainsFunc(old.findings, func(o protocol.Finding) bool { return o.Next == f.Next }) {
+		if !slices.ContainsFunc(old.findings, func(o protocol.Finding) bool { return emit.SameStep(o, f) }) {
 			k.cfg.Logger.Warn("the standby is not as declared", "problem", f.Code, "detail", f.Text)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/survey"
 )
@@ -247,8 +248,10 @@ func unreadable(d catalog.Standby, err error) protocol.Finding {
 	case source.Unreachable, source.NoLeader:
 		return link.SiteUnreachable(d.Of)
 	}
-	return emit.Finding(findings.StandbyIncomplete, "new keyspaces and changes of access are not copied: "+err.Error(),
-		"correct `standby` in the file of `flotilla apply`, or the directory of credentials on every node")
+	return emit.Finding(findings.StandbyIncomplete,
+		phrase.Of("new keyspaces and changes of access are not copied: %v", err),
+		phrase.Next("correct_declaration",
+			"correct `standby` in the file of `flotilla apply`, or the directory of credentials on every node"))
 }
 
 // publishUnlessEnded keeps the errors of a cancelled pass out of the status and the log.

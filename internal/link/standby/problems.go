@@ -2,90 +2,104 @@ package standby
 
 import (
 	"slices"
-	"strings"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
-	"flotilla/server/survey"
+	"flotilla/internal/util/phrase"
 )
 
 // cause is one reason why the declaration is not true for some keyspaces. Its text follows their
-// names, and NAME in next stands for one.
+// names.
 type cause struct {
 	// kind is nil if the keyspace's link has a finding for it already.
-	kind       *findings.Kind
-	text, next string
+	kind *findings.Kind
+	text phrase.Phrase
+	next phrase.Step
 }
 
 var (
 	ownData = cause{
-		findings.StandbyConflict, "both this cluster and its source have data under the name, so it is not protected",
-		"keep the data here with `flotilla keyspace copy` and delete the keyspace, or list it under `except` in the declaration",
+		findings.StandbyConflict,
+		phrase.Words("both this cluster and its source have data under the name, so it is not protected"),
+		phrase.Next("own_data", "keep the data here with `flotilla keyspace copy` and delete the keyspace, or list it under `except` in the declaration"),
 	}
 	emptyInTheWay = cause{
-		findings.StandbyConflict, "an empty keyspace has the name here, so that of the source is not protected",
-		"run `flotilla keyspace delete NAME` here, after which it is copied, or list it under `except` in the declaration",
+		findings.StandbyConflict,
+		phrase.Words("an empty keyspace has the name here, so that of the source is not protected"),
+		phrase.Next("empty_in_the_way", "run `flotilla keyspace delete {keyspace}` here, after which it is copied, or list it under `except` in the declaration"),
 	}
 	followsAnother = cause{
 		findings.StandbyConflict,
-		"the name belongs to the copy of another source here, so that of the declared one is not protected",
-		"delete the keyspace here, or list it under `except` in the declaration",
+		phrase.Words("the name belongs to the copy of another source here, so that of the declared one is not protected"),
+		phrase.Next("follows_another", "delete the keyspace here, or list it under `except` in the declaration"),
 	}
 	notFencedYet = cause{
 		findings.StandbyConflict,
-		"the other cluster has taken over and has not fenced this one yet, so both take writes",
-		"keep clients away from this cluster, and see why the other does not reach it in `flotilla status` there",
+		phrase.Words("the other cluster has taken over and has not fenced this one yet, so both take writes"),
+		phrase.Next("not_fenced_yet", "keep clients away from this cluster, and see why the other does not reach it in `flotilla status` there"),
 	}
 	bothFollow = cause{
-		findings.StandbyConflict, "it is a follower at both clusters, so neither takes writes",
-		"run `flotilla keyspace switch NAME --source-lost` at the cluster with the higher revision",
+		findings.StandbyConflict,
+		phrase.Words("it is a follower at both clusters, so neither takes writes"),
+		phrase.Next("both_follow", "run `flotilla keyspace switch {keyspace} --source-lost` at the cluster with the higher revision"),
 	}
 	bothFenced = cause{
-		findings.StandbyConflict, "it is fenced at both clusters, so neither takes writes",
-		"unless a third cluster has taken over, run `etcdctl alarm disarm` at the one with the higher revision",
+		findings.StandbyConflict,
+		phrase.Words("it is fenced at both clusters, so neither takes writes"),
+		phrase.Next("both_fenced", "unless a third cluster has taken over, run `etcdctl alarm disarm` at the one with the higher revision"),
 	}
 	boundElsewhere = cause{
 		findings.StandbyConflict,
-		"one of its CAs is bound to another keyspace here, in which its clients would land after a failover",
-		"have the clients name their keyspace, or run `flotilla keyspace trust NAME FILE --move-clients` here",
+		phrase.Words("one of its CAs is bound to another keyspace here, in which its clients would land after a failover"),
+		phrase.Next("bound_elsewhere", "have the clients name their keyspace, or run `flotilla keyspace trust {keyspace} FILE --move-clients` here"),
 	}
 	deletedThere = cause{
-		findings.StandbyOrphan, "it was deleted at the source, and the copy here stays as it was",
-		"if that was on purpose, run `flotilla keyspace delete NAME` here; if not, take over with `flotilla keyspace switch NAME --source-lost`",
+		findings.StandbyOrphan,
+		phrase.Words("it was deleted at the source, and the copy here stays as it was"),
+		phrase.Next("deleted_there", "if that was on purpose, run `flotilla keyspace delete {keyspace}` here; if not, take over with `flotilla keyspace switch {keyspace} --source-lost`"),
 	}
 	missingThere = cause{
-		findings.StandbyOrphan, "the source lacks it, as after it was rebuilt, so the copy here may be the only one",
-		"take over with `flotilla keyspace switch --all --source-lost`, or restore the source",
+		findings.StandbyOrphan,
+		phrase.Words("the source lacks it, as after it was rebuilt, so the copy here may be the only one"),
+		phrase.Next("missing_there", "take over with `flotilla keyspace switch --all --source-lost`, or restore the source"),
 	}
 	sourceFollows = cause{
-		findings.StandbyIncomplete, "it is a follower at the source, so it has no copy here",
-		"it is copied once it has switched there; or list it under `except` in the declaration",
+		findings.StandbyIncomplete,
+		phrase.Words("it is a follower at the source, so it has no copy here"),
+		phrase.Next("source_follows", "it is copied once it has switched there; or list it under `except` in the declaration"),
 	}
 	sourceFenced = cause{
-		findings.StandbyIncomplete, "it is fenced at the source, so it has no copy here",
-		"if the tenant has left, delete the keyspace at the source; if not, run `etcdctl alarm disarm` there",
+		findings.StandbyIncomplete,
+		phrase.Words("it is fenced at the source, so it has no copy here"),
+		phrase.Next("source_fenced", "if the tenant has left, delete the keyspace at the source; if not, run `etcdctl alarm disarm` there"),
 	}
 	unanswered = cause{
-		findings.StandbyIncomplete, "no replica answers at one of the two clusters", "see `flotilla status` at both",
+		findings.StandbyIncomplete,
+		phrase.Words("no replica answers at one of the two clusters"),
+		phrase.Next("unanswered", "see `flotilla status` at both"),
 	}
 	copying = cause{
 		findings.StandbyIncomplete,
-		"the first copy is not complete, so a failover would lack it",
-		"wait; `flotilla keyspace list` shows the progress",
+		phrase.Words("the first copy is not complete, so a failover would lack it"),
+		phrase.Next("copying", "wait; `flotilla keyspace list` shows the progress"),
 	}
 	heldBack = cause{
 		findings.StandbyIncomplete,
-		"the source was rebuilt or restored and has other access rules than the copy, so no copy takes over its quota, settings or access for now",
-		"repeat at the source what it has lost, such as a distrust or a suspension, and then apply the declaration again",
+		phrase.Words("the source was rebuilt or restored and has other access rules than the copy, so no copy takes over its quota, settings or access for now"),
+		phrase.Next("held_back", "repeat at the source what it has lost, such as a distrust or a suspension, and then apply the declaration again"),
 	}
-	diverged = cause{text: "the copy has diverged"}
-	replaced = cause{text: "the copy is of an earlier keyspace than the one that the source has under the name"}
+	diverged = cause{text: phrase.Words("the copy has diverged")}
+	replaced = cause{text: phrase.Words("the copy is of an earlier keyspace than the one that the source has under the name")}
 )
 
 // failed returns the cause for work that is tried again. err is that of one of the keyspaces.
 func failed(work string, err error) cause {
-	return cause{findings.StandbyIncomplete, work + ": " + err.Error(), "remove the cause; the cluster keeps trying"}
+	return cause{
+		findings.StandbyIncomplete,
+		phrase.Of("%s: %v", work, err),
+		phrase.Next("remove_cause", "remove the cause; the cluster keeps trying"),
+	}
 }
 
 // problems has the keyspaces of each cause, so that a thousand of them make one finding. The zero
@@ -106,15 +120,12 @@ func (p *problems) add(c cause, names ...string) {
 	p.names[c] = append(p.names[c], names...)
 }
 
-func (p *problems) describe(c cause) (text, next string) {
-	switch names := p.names[c]; len(names) {
-	case 0:
+func (p *problems) describe(c cause) (text phrase.Phrase, next phrase.Step) {
+	names := p.names[c]
+	if len(names) == 0 {
 		return c.text, c.next
-	case 1:
-		return "keyspace " + names[0] + ": " + c.text, strings.ReplaceAll(c.next, "NAME", names[0])
-	default:
-		return survey.Names("keyspace", names) + ": " + c.text, c.next
 	}
+	return phrase.Of("%s: %s", phrase.Keyspaces(names), c.text), c.next.For(names...)
 }
 
 func (p *problems) findings() (list []protocol.Finding) {
@@ -130,7 +141,11 @@ func (p *problems) findings() (list []protocol.Finding) {
 func (p *problems) sentences() (list []string) {
 	for _, c := range p.causes {
 		text, next := p.describe(c)
-		list = append(list, strings.TrimSuffix(text+"; "+next, "; "))
+		if next.Name == "" {
+			list = append(list, text.Long)
+		} else {
+			list = append(list, text.Long+"; "+next.String())
+		}
 	}
 	return list
 }

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/property"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/textutil"
 )
 
@@ -78,7 +79,10 @@ func withValue(command, value string) string {
 }
 
 // Report says that one property is missing, and what to do about it.
-type Report struct{ Text, Next string }
+type Report struct {
+	Text phrase.Phrase
+	Next phrase.Step
+}
 
 // Reports has a Report for each property that the cluster or any of its keyspaces is missing.
 func Reports(v *catalog.View) (reports []Report) {
@@ -87,7 +91,7 @@ func Reports(v *catalog.View) (reports []Report) {
 		if m.Keyspace != "" {
 			tenants[m.Name] = append(tenants[m.Name], m)
 		} else if p := property.Cluster.Find(m.Name); p != nil {
-			reports = append(reports, report(p, "the cluster", m))
+			reports = append(reports, report(p, phrase.Words("the cluster"), m))
 		}
 	}
 
@@ -97,21 +101,37 @@ func Reports(v *catalog.View) (reports []Report) {
 			names = append(names, m.Keyspace)
 		}
 		if len(names) == 1 {
-			reports = append(reports, report(p, Keyspaces(names), tenants[p.Name][0]))
+			reports = append(reports, report(p, keyspaceList(names), tenants[p.Name][0]))
 		} else if len(names) > 1 {
-			reports = append(reports, report(p, Keyspaces(names), catalog.Missing{Keyspace: "NAME"}))
+			reports = append(reports, report(p, keyspaceList(names), catalog.Missing{Keyspace: "NAME"}))
 		}
 	}
 	return reports
 }
 
-func report(p *property.Property, whose string, m catalog.Missing) Report {
-	text := fmt.Sprintf("missing since a restore: the %s of %s", p.Name, whose)
-	if m.Value != "" && !strings.Contains(p.Back, "VALUE") {
-		text += ": " + m.Value
+func report(p *property.Property, whose phrase.Phrase, m catalog.Missing) Report {
+	text := phrase.Of("missing since a restore: the %s of %s", p.Name, whose)
+	var targets []string
+	if m.Keyspace != "" {
+		targets = append(targets, m.Keyspace)
 	}
+	if strings.Contains(p.Back, "VALUE") {
+		targets = append(targets, m.Value)
+	} else if m.Value != "" {
+		text = phrase.Of("%s: %s", text, m.Value)
+	}
+
 	next := fmt.Sprintf("to get it back: %s; to do without: %s", p.Back, p.Dismiss)
-	return Report{text, withValue(strings.ReplaceAll(next, "NAME", m.Keyspace), m.Value)}
+	next = withValue(strings.ReplaceAll(next, "NAME", m.Keyspace), m.Value)
+	return Report{text, phrase.Next(p.Name, next, targets...)}
+}
+
+// keyspaceList is the phrase whose long form is that of Keyspaces. It keeps the order of names.
+func keyspaceList(names []string) phrase.Phrase {
+	p := phrase.Keyspaces(names)
+	p.Long = Keyspaces(names)
+	p.Short = phrase.WithExamples("keyspace", names, len(names))
+	return p
 }
 
 // Keyspaces names the first few of some keyspaces, and counts the rest.

@@ -240,8 +240,8 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	_, v := plan.Of(1)
 	r := carry.Reports(&v)
 	if len(r) != 2 ||
-		!strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
-		!strings.Contains(r[1].Next, `standby: {of: ["https://a:2379"], except: ["x-*"]}`) {
+		!strings.Contains(r[0].Next.String(), "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
+		!strings.Contains(r[1].Next.String(), `standby: {of: ["https://a:2379"], except: ["x-*"]}`) {
 		t.Errorf("%+v", r)
 	}
 

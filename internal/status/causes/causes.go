@@ -6,27 +6,29 @@
 // 1 and 3 are down, so 1,004 keyspaces take no writes", and one next step.
 //
 // Every finding belongs to exactly one cause, so none is lost. The package reads nothing but the
-// status, so a new command can explain the status of older nodes. It does no I/O and reads
-// no clock.
+// status, so a new command can explain the status of older nodes. Their findings have no
+// findings.Facts, and are shown unshortened. The package does no I/O and reads no clock.
 package causes
 
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/status/serving"
 	"flotilla/raft/wire"
 )
 
 // Overview is what a status means for the tenants.
 type Overview struct {
-	// KeyspacesInUse counts all but those that a restore has replaced.
+	// KeyspacesInUse counts all keyspaces, except those that a restore has replaced.
 	KeyspacesInUse int64 `json:"keyspaces_in_use"`
-	// KeyspacesAvailable counts those of them that refuse nothing. A follower counts, though it
-	// takes no writes.
+	// KeyspacesAvailable counts the keyspaces in use that refuse nothing. A follower counts, though
+	// it takes no writes.
 	KeyspacesAvailable int64 `json:"keyspaces_available"`
 	// Causes has the most urgent first.
 	Causes []Cause `json:"causes"`
@@ -53,12 +55,15 @@ type draft struct {
 	// fault is nil unless the cause is one of nodeFaults.
 	fault *nodeFault
 	nodes []wire.NodeID
-	// reports counts the findings that report the cause itself.
+	// reports counts the findings that report the cause itself, and first is the first of them.
 	reports int
-	// groups has the groups that it has put into each state.
+	first   protocol.Finding
+	// groups has, for each state, the groups that are in that state because of this cause.
 	groups map[string][]*protocol.GroupStatus
 }
 
+// folder is the state of Of while it assigns each finding to a cause. To fold a finding is to list
+// it under a cause.
 type folder struct {
 	st     *protocol.Status
 	nameOf func(wire.GroupID) string
@@ -109,7 +114,13 @@ func Of(st *protocol.Status) Overview {
 // urgency is lowest for the worst level. An unknown level counts as a warning, as it does for the
 // verdict.
 func urgency(level string) int {
-	return map[string]int{protocol.LevelOutage: -2, protocol.LevelFault: -1}[level]
+	switch level {
+	case protocol.LevelOutage:
+		return -2
+	case protocol.LevelFault:
+		return -1
+	}
+	return 0
 }
 
 // take removes and returns the findings of a kind that have no cause yet.
@@ -136,6 +147,7 @@ func (f *folder) ofKind(kind *findings.Kind) *draft {
 	return f.find(func(d *draft) bool { return d.Code == kind.Code })
 }
 
+// begin adds a cause that has no findings yet.
 func (f *folder) begin(c Cause) *draft {
 	c.Findings = []protocol.Finding{}
 	d := &draft{Cause: c, groups: map[string][]*protocol.GroupStatus{}}
@@ -143,13 +155,12 @@ func (f *folder) begin(c Cause) *draft {
 	return d
 }
 
-// report makes x a cause. Findings that differ only in their nodes and figures share one.
+// report makes x a cause. Findings of one kind share a cause if they have the same next step.
 func (f *folder) report(x protocol.Finding) *draft {
-	d := f.find(func(d *draft) bool {
-		return d.Code == x.Code && withoutNumbers(d.Next) == withoutNumbers(x.Next)
-	})
+	d := f.find(func(d *draft) bool { return d.reports > 0 && sharesStep(d.first, x) })
 	if d == nil {
-		d = f.begin(Cause{Level: x.Level, Code: x.Code, Text: x.Text, Next: x.Next})
+		d = f.begin(Cause{Level: x.Level, Code: x.Code, Text: cmp.Or(x.Facts.Short, x.Text), Next: x.Next})
+		d.first = x
 	}
 	for _, id := range nodesOf(x) {
 		if !slices.Contains(d.nodes, id) {
@@ -161,6 +172,21 @@ func (f *folder) report(x protocol.Finding) *draft {
 	return d
 }
 
+// sharesStep is emit.SameStep, except that keyspaces whose names differ only in their digits count
+// as one target. A fleet of tenant-1 to tenant-1000 then does not fill the screen.
+func sharesStep(a, b protocol.Finding) bool {
+	dropDigit := func(r rune) rune {
+		if '0' <= r && r <= '9' {
+			return -1
+		}
+		return r
+	}
+	a.Facts.Target = strings.Map(dropDigit, a.Facts.Target)
+	b.Facts.Target = strings.Map(dropDigit, b.Facts.Target)
+	return emit.SameStep(a, b)
+}
+
+// fold lists findings under d, and raises the level of d to the worst of theirs.
 func (d *draft) fold(list ...protocol.Finding) {
 	for _, x := range list {
 		d.Findings = append(d.Findings, x)
@@ -196,7 +222,9 @@ func (f *folder) foldOthers() {
 	}
 }
 
-// consequences has the findings that follow from a cause, whichever node reports them.
+// consequences has the findings that follow from a cause, whichever node reports them. The kinds in
+// are follow from the kind in of. With inOutage, they do so only if that cause has stopped
+// some group.
 var consequences = []struct {
 	of       *findings.Kind
 	are      kinds

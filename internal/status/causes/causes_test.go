@@ -8,34 +8,16 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
-func TestListsAreShortened(t *testing.T) {
-	f := folder{st: &protocol.Status{Keyspaces: []protocol.KeyspaceStatus{{Name: "b"}, {Name: "e"}}}}
-	for text, want := range map[string]string{
-		"in keyspace a":                             "in keyspace a",
-		"keyspaces a, b are suspended":              "keyspaces a and b are suspended",
-		"in keyspaces a, b, c, d, e":                "in 5 keyspaces (a, b, c, ...)",
-		"in keyspaces a, b and 1002 more: why":      "in 1,004 keyspaces (a, b, ...): why",
-		"of keyspaces a, b, and of 4 other groups":  "of keyspaces a and b, and of 4 other groups",
-		"on nodes 1, 2, 3":                          "on nodes 1, 2 and 3",
-		"between nodes 1 and 2":                     "between nodes 1 and 2",
-		"in group 7 (a)":                            "in keyspace a",
-		"in groups 3, 4 and group 7 (a)":            "in keyspace a and groups 3 and 4",
-		"in groups 0, 7 (a), 8 (b) and 1000 more":   "in 1,003 groups",
-		"group 0 has no majority, in groups 10, 11": "group 0 has no majority, in groups 10 and 11",
-	} {
-		if got := f.shorten(text); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
+var act = phrase.Next("act", "act")
 
 // Situations with groups are in TestStatusFitsOneScreen, in the package of the command.
 func TestCauses(t *testing.T) {
 	on := func(id wire.NodeID, kind *findings.Kind) protocol.Finding {
-		return emit.OnNode(id, kind, fmt.Sprintf("node %d: %s", id, kind.Code), "act")
+		return emit.OnNode(id, kind, phrase.Of("node %d: %s", id, kind.Code), act)
 	}
 	type found = []protocol.Finding
 	for name, c := range map[string]struct {
@@ -55,11 +37,14 @@ func TestCauses(t *testing.T) {
 			[]string{"keyspace_full 1", "checks_off 1", "of_another_version 1"},
 		},
 		"a foreign node that the survey also calls down": {
-			found{on(3, findings.NodeForeign), emit.Finding(findings.NodeDown, "no contact with node 3", "act")},
+			found{on(3, findings.NodeForeign), emit.Finding(findings.NodeDown, phrase.Words("no contact with node 3"), act)},
 			[]string{"node_foreign 2"},
 		},
 		"different steps stay apart": {
-			found{emit.Finding(findings.LimitNear, "a", "remove nodes"), emit.Finding(findings.LimitNear, "b", "delete keyspaces")},
+			found{
+				emit.Finding(findings.LimitNear, phrase.Words("a"), phrase.Next("remove_nodes", "remove nodes")),
+				emit.Finding(findings.LimitNear, phrase.Words("b"), phrase.Next("delete_groups", "delete keyspaces")),
+			},
 			[]string{"limit_near 1", "limit_near 1"},
 		},
 	} {
@@ -77,7 +62,7 @@ func TestCauses(t *testing.T) {
 func TestFindingWithoutANodeKeepsItsText(t *testing.T) {
 	for _, kind := range findings.Table {
 		got := Of(&protocol.Status{
-			Findings: []protocol.Finding{emit.Finding(kind, "something is wrong", "act")},
+			Findings: []protocol.Finding{{Level: kind.Level, Code: kind.Code, Text: "something is wrong", Next: "act"}},
 		}).Causes
 		if len(got) != 1 || got[0].Text != "Something is wrong" || got[0].Next != "act" {
 			t.Errorf("%s: got %+v", kind.Code, got)
@@ -85,10 +70,69 @@ func TestFindingWithoutANodeKeepsItsText(t *testing.T) {
 	}
 }
 
+func TestWordingChangesNoCause(t *testing.T) {
+	tenant := func(name, advice string) protocol.Finding {
+		return emit.Finding(findings.LinkQuota, phrase.Words("full"), phrase.Next("raise", advice).For(name))
+	}
+	st := &protocol.Status{Findings: []protocol.Finding{
+		// Neither text begins with the node that it is about.
+		emit.About(3, findings.NodeSilent, phrase.Words("node 1 has heard nothing from its peer"), act),
+		emit.About(3, findings.ReplicaLagging, phrase.Words("a replica lags"), act),
+		// One step in two wordings makes one cause, whose reason is not what follows a colon.
+		emit.OnNode(1, findings.Disk, phrase.Of("%s (alas: at node 1)", phrase.Detail("it is full")), act),
+		emit.OnNode(2, findings.Disk, phrase.Words("no space"), phrase.Next(act.Name, "do something")),
+		// Two steps in one wording stay apart, and so does one step for two keyspaces.
+		emit.Finding(findings.LimitNear, phrase.Words("near"), phrase.Next("remove_nodes", "act")),
+		emit.Finding(findings.LimitNear, phrase.Words("near"), phrase.Next("delete_groups", "act")),
+		tenant("a", "raise the quota of {keyspace}"),
+		tenant("b", "raise the quota of {keyspace}"),
+		tenant("b", "give {keyspace} more space"),
+	}}
+	checkCauses(t, st,
+		"2 Node 3 does not answer ()",
+		"2 Nodes 1 and 2 cannot write to their disks (it is full)",
+		"1 Near ()",
+		"1 Near ()",
+		"1 Full ()",
+		"2 Full (and 1 more like it) ()",
+	)
+}
+
+// The findings have the words of release 0.5, which sends no facts.
+func TestFindingsOfOlderNodesAreShownWhole(t *testing.T) {
+	old := func(kind *findings.Kind, node wire.NodeID, text string) protocol.Finding {
+		return protocol.Finding{Level: kind.Level, Code: kind.Code, Text: text, Next: "act", Node: node}
+	}
+	st := &protocol.Status{Findings: []protocol.Finding{
+		old(findings.NodeSilent, 0, "node 3 did not report in time"),
+		old(findings.ReplicaLagging, 0, "node 3 is far behind in group 7 (a)"),
+		old(findings.Disk, 1, "node 1: write: no space left"),
+		emit.OnNode(2, findings.Disk, phrase.Of("node 2: %s", phrase.Detail("no space left")), act),
+		old(findings.KeyspaceFull, 0, "puts are refused in keyspaces a, b, c, d, e"),
+	}}
+	checkCauses(t, st,
+		"2 Node 3 does not answer (node 3 did not report in time)",
+		"2 Nodes 1 and 2 cannot write to their disks (node 1: write: no space left)",
+		"1 Puts are refused in keyspaces a, b, c, d, e ()",
+	)
+}
+
+// checkCauses compares the number of findings, the text and the detail of each cause.
+func checkCauses(t *testing.T, st *protocol.Status, want ...string) {
+	t.Helper()
+	var got []string
+	for _, c := range Of(st).Causes {
+		got = append(got, fmt.Sprintf("%d %s (%s)", len(c.Findings), c.Text, c.Detail))
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestWaitingFounderHidesNothingInARunningCluster(t *testing.T) {
 	st := &protocol.Status{Summary: protocol.Summary{GroupsLed: 1}, Findings: []protocol.Finding{
-		emit.OnNode(3, findings.FoundersAwaited, "the first start waits for node 1", "act"),
-		emit.OnNode(2, findings.ReplicaOutOfService, "node 2 is out of service in group 7", "act"),
+		emit.OnNode(3, findings.FoundersAwaited, phrase.Words("the first start waits for node 1"), act),
+		emit.OnNode(2, findings.ReplicaOutOfService, phrase.Words("node 2 is out of service in group 7"), act),
 	}}
 	if got := Of(st).Causes; len(got) != 2 {
 		t.Errorf("got %+v", got)

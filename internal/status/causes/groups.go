@@ -21,7 +21,7 @@ type effect struct {
 
 var noWrites = sentence{", so %s takes no writes", ", so %s take no writes"}
 
-// effects has the worst first.
+// effects has the effect of each state, the worst first.
 var effects = []effect{
 	{
 		protocol.GroupLeaderless, findings.GroupLeaderless, noWrites,
@@ -48,8 +48,8 @@ var effects = []effect{
 	},
 }
 
-// affected is the key in draft.groups for those that have a replica with the fault, but owe no
-// state of effects to it.
+// affected is a key in draft.groups. It has the groups that have a replica with the fault, whether
+// or not their state is due to it.
 const affected = "affected"
 
 // kindOfReplica has the finding that reports a replica in each state.
@@ -62,7 +62,8 @@ var kindOfReplica = map[string]*findings.Kind{
 	protocol.ReplicaLagging:      findings.ReplicaLagging,
 }
 
-// foldGroups gives each group in trouble to its cause, and the findings about groups with them.
+// foldGroups finds the cause of each group that is in trouble. It then folds the findings about
+// groups under those causes.
 func (f *folder) foldGroups() {
 	if f.ofKind(findings.FoundersAwaited) != nil {
 		return
@@ -98,12 +99,12 @@ func (f *folder) foldGroups() {
 		d.fold(f.take(findings.CatalogWithoutMajority)...)
 	}
 
-	// If the replicas that are out of service are just those of the lost quorum, the two are
-	// one cause.
+	// If the replicas that are out of service are exactly those of the groups without a quorum, the
+	// two findings have one cause.
 	lost := f.ofKind(findings.MajorityOutOfService)
 	replicas := f.ofKind(findings.ReplicaOutOfService)
 	if lost != nil && replicas != nil && slices.Equal(lost.stopped(), replicas.groups[affected]) {
-		lost.Detail = replicas.quotedError()
+		lost.Detail = replicas.detail()
 		lost.fold(replicas.Findings...)
 		f.drafts = slices.DeleteFunc(f.drafts, func(d *draft) bool { return d == replicas })
 	}
@@ -115,8 +116,8 @@ func endsWith(list []*protocol.GroupStatus, g *protocol.GroupStatus) bool {
 	return len(list) > 0 && list[len(list)-1] == g
 }
 
-// foldState folds the finding about the groups in one state under their cause. The unexplained ones
-// become a cause of their own.
+// foldState folds the finding about the groups in one state under their cause. The groups for which
+// no cause was found become a cause of their own.
 func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	explained := f.find(func(d *draft) bool { return len(d.groups[e.state]) > 0 })
 	if len(unexplained) == 0 {
@@ -139,7 +140,7 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 
 	switch {
 	case e.state == protocol.GroupLeaderless && explained != nil:
-		// the finding's step is for the other groups
+		// The finding's own step is for the groups that have a cause.
 		d.Next = "check the logs of their nodes, and the network between them"
 	case e.state != protocol.GroupShort:
 	case !slices.ContainsFunc(unexplained, func(g *protocol.GroupStatus) bool { return !g.Moving }):
@@ -151,8 +152,8 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	}
 }
 
-// replicasOf returns the replicas of g. A status too large for its frame lacks them, and then only
-// those that are down are known.
+// replicasOf returns the replicas of g. A status that is too large for its frame lacks the
+// replicas, and then only those on nodes that are down are known.
 func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	if len(g.Replicas) > 0 {
 		return g.Replicas
@@ -166,6 +167,7 @@ func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	return down
 }
 
+// explainReplica returns the cause of the state of r, or nil.
 func (f *folder) explainReplica(r protocol.ReplicaStatus) *draft {
 	kind := kindOfReplica[r.State]
 	if r.Reason == protocol.ReasonLeftClosed {
@@ -207,7 +209,8 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 			f.ofKind(findings.MajorityOutOfService) != nil &&
 			blame(out) == f.ofKind(findings.ReplicaOutOfService):
 			return f.ofKind(findings.MajorityOutOfService)
-		case !quorumWithout(empty): // no step of another cause brings back what was wiped
+		case !quorumWithout(empty):
+			// A quorum was wiped, and the step of no other cause brings it back.
 			return nil
 		case !quorumWithout(down, out, empty):
 			return d

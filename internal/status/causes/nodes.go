@@ -2,11 +2,11 @@ package causes
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -17,11 +17,15 @@ type nodeFault struct {
 	kind *findings.Kind
 	// says takes the place of the findings' texts, so that one sentence names all the nodes. If it
 	// is empty, the first text stays.
-	says     sentence
+	says sentence
+	// explains has the kinds of findings that follow from the fault, if they are about the
+	// same node.
 	explains kinds
 }
 
 var (
+	// These are the findings that follow from a fault of a node's replicas, from its absence, and
+	// from a fault of its disk.
 	ofReplicas = kinds{
 		findings.ReplicaOutOfService, findings.ReplicaStuck, findings.ReplicaLagging, findings.Rebuilding,
 	}
@@ -82,10 +86,10 @@ func (f *folder) foldNodeFaults() {
 	})
 }
 
-// foldFirstStart reports whether a new cluster waits for its founders. Then that explains all that
-// is absent or without a leader.
+// foldFirstStart reports whether a new cluster waits for its founders. If so, it folds all findings
+// about absent nodes and groups without a leader under that cause.
 func (f *folder) foldFirstStart() bool {
-	// the cluster runs, and has troubles of its own beside the node that waits
+	// A cluster that runs may have troubles that are not due to a node that waits.
 	if f.st.Summary.GroupsLed > 0 {
 		return false
 	}
@@ -98,7 +102,7 @@ func (f *folder) foldFirstStart() bool {
 		return false
 	}
 
-	d.nodes, d.reports = nil, 1 // the nodes that wait are not at fault
+	d.nodes, d.reports = nil, 1 // The nodes that wait are not at fault.
 	for _, kind := range slices.Concat(ofAbsence, kinds{
 		findings.NodeListed, findings.CatalogWithoutMajority, findings.UpgradePending,
 	}) {
@@ -111,11 +115,11 @@ func (f *folder) foldFirstStart() bool {
 	return true
 }
 
-// foldDown takes the nodes that are down from the list of nodes, because the finding spells out
-// only the first few.
+// foldDown makes one cause of the nodes that are down. It takes them from the list of nodes,
+// because the finding spells out only the first few.
 //
 // The next step is to start them, which is safe and nearly always enough. The finding and the guide
-// say what to do if they are lost for good.
+// say what to do if they are permanently lost.
 func (f *folder) foldDown(fault *nodeFault) {
 	var down []wire.NodeID
 	for _, n := range f.st.Nodes {
@@ -124,8 +128,8 @@ func (f *folder) foldDown(fault *nodeFault) {
 		}
 	}
 	if len(down) == 0 {
-		// The node that made the survey may not have understood why a node of another version calls
-		// them foreign or reverted.
+		// No node is down. The node that made the survey may have taken foreign or reverted nodes
+		// for down, if it is of another version than the node that reported them.
 		if d := cmp.Or(f.ofKind(findings.NodeForeign), f.ofKind(findings.NodeReverted)); d != nil {
 			d.fold(f.take(fault.kind)...)
 		}
@@ -160,20 +164,13 @@ func (f *folder) explain(code string, nodes ...wire.NodeID) *draft {
 	})
 }
 
-// nodesOf returns the nodes that a finding is about. What a survey finds about another node has
-// that node only in its text.
+// nodesOf returns the nodes that a finding is about.
 func nodesOf(x protocol.Finding) []wire.NodeID {
 	if a, b, isLink := survey.LinkOf(x); isLink {
 		return []wire.NodeID{a, b}
 	}
-	if x.Node != wire.NoNode {
-		return []wire.NodeID{x.Node}
-	}
-	for _, format := range []string{"node %d", "new connections to node %d"} {
-		var id wire.NodeID
-		if _, err := fmt.Sscanf(x.Text, format, &id); err == nil {
-			return []wire.NodeID{id}
-		}
+	if id := emit.Subject(x); id != wire.NoNode {
+		return []wire.NodeID{id}
 	}
 	return nil
 }

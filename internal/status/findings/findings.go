@@ -7,6 +7,8 @@
 // follows from another finding, say so in package causes. An alert belongs in the declaration of
 // the finding that it watches, or else gets a section "### Name" of its own. The tests in
 // integration/repocheck name whatever is missing.
+//
+// The text and the next step of a finding are for people. Programs read its code and its Facts.
 package findings
 
 import (

@@ -7,7 +7,6 @@
 package headroom
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,6 +17,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/mvcc/state"
 )
 
@@ -30,32 +30,34 @@ type Limit struct {
 	label string
 	catalog.Fill
 	// what names it in a finding, and next is the step that frees some of it.
-	what, next string
+	what phrase.Phrase
+	next phrase.Step
 }
 
-func count(label string, f catalog.Fill, things, next string) Limit {
-	return Limit{label, f, fmt.Sprintf("%d %s", f.Limit, things), next}
+func count(label string, f catalog.Fill, things phrase.Phrase, next phrase.Step) Limit {
+	return Limit{label, f, phrase.Of("%d %s", f.Limit, things), next}
 }
 
-func size(label string, f catalog.Fill, things, next string) Limit {
-	return Limit{label, f, fmt.Sprintf("%d MiB for %s", f.Limit>>20, things), next}
+func size(label string, f catalog.Fill, things phrase.Phrase, next phrase.Step) Limit {
+	return Limit{label, f, phrase.Of("%d MiB for %s", f.Limit>>20, things), next}
 }
 
 // OfCluster returns the limits of the catalog. They are the same ones for every view.
 func OfCluster(v *catalog.View, now time.Time) []Limit {
-	const (
-		unrevoke   = "remove those whose certificates have expired: `flotilla cert revoked`, then `flotilla cert unrevoke`"
-		newCluster = "only a restore into a new cluster frees them"
-	)
+	const removeExpired = "remove those whose certificates have expired: `flotilla cert revoked`, then `flotilla cert unrevoke`"
+	const newCluster = "only a restore into a new cluster frees them"
 	u := v.Usage(now)
+	unrevoke := phrase.Next("unrevoke", removeExpired)
 	freeRevocations := unrevoke
-	freeGroups := "delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one"
 	if v.Level() < level.Version05 {
-		freeRevocations = "run `" + level.FinalizeCommand +
-			"`, after which those of keyspaces no longer count; or " + unrevoke
+		freeRevocations = phrase.Next("finalize_or_unrevoke",
+			"run `"+level.FinalizeCommand+"`, after which those of keyspaces no longer count; or "+removeExpired)
 	}
+	freeGroups := phrase.Next("delete_groups",
+		"delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one")
 	if !v.UsesKeyspaces {
-		freeGroups = "deleted groups count until the cluster has had a keyspace: create one with `flotilla keyspace create`, and delete it"
+		freeGroups = phrase.Next("use_keyspaces",
+			"deleted groups count until the cluster has had a keyspace: create one with `flotilla keyspace create`, and delete it")
 	}
 
 	nodes := catalog.Fill{Limit: steward.MaxNodes}
@@ -74,24 +76,24 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 	}
 
 	return []Limit{
-		count("revocations", u.Revocations, "revocations and bindings of CAs", freeRevocations),
-		size("revoked_names", u.RevokedNames, "the revocations of keyspaces", unrevoke),
-		count("groups", u.Groups, "keyspaces and other groups", freeGroups),
-		count("nodes", nodes, "nodes", "remove those that are not needed with `flotilla member remove`; a replacement needs a free place, or the id of the old node"),
-		count("node_ids", u.NodeIDs, "node ids, which removed nodes keep",
-			"give a new machine the id of the one that it replaces; "+newCluster),
-		count("lost_nodes", u.GoneNodes, "nodes that recoveries can shut out", newCluster),
-		size("trusted_cas", u.Trust, "the CAs that all keyspaces trust",
-			"drop those that are no longer used with `flotilla keyspace distrust`"),
-		count(
-			"keyspace_cas",
-			cas,
-			"CAs that keyspace "+trusting+" can trust",
-			"drop those that are no longer used with `flotilla keyspace distrust "+trusting+"`",
-		),
-		count("join_tokens", u.Tokens, "join tokens", "stop what asks for them; each expires after ten minutes"),
-		count("missing", u.Missing, "records of what restores have not brought back",
-			"follow the findings protection_missing"),
+		count("revocations", u.Revocations, phrase.Words("revocations and bindings of CAs"), freeRevocations),
+		size("revoked_names", u.RevokedNames, phrase.Words("the revocations of keyspaces"), unrevoke),
+		count("groups", u.Groups, phrase.Words("keyspaces and other groups"), freeGroups),
+		count("nodes", nodes, phrase.Words("nodes"),
+			phrase.Next("remove_nodes", "remove those that are not needed with `flotilla member remove`; a replacement needs a free place, or the id of the old node")),
+		count("node_ids", u.NodeIDs, phrase.Words("node ids, which removed nodes keep"),
+			phrase.Next("reuse_ids", "give a new machine the id of the one that it replaces; "+newCluster)),
+		count("lost_nodes", u.GoneNodes, phrase.Words("nodes that recoveries can shut out"),
+			phrase.Next("new_cluster", newCluster)),
+		size("trusted_cas", u.Trust, phrase.Words("the CAs that all keyspaces trust"),
+			phrase.Next("distrust", "drop those that are no longer used with `flotilla keyspace distrust`")),
+		count("keyspace_cas", cas, phrase.Of("CAs that keyspace %s can trust", trusting),
+			phrase.Next("distrust_in_keyspace", "drop those that are no longer used with `flotilla keyspace distrust {keyspace}`").
+				For(trusting)),
+		count("join_tokens", u.Tokens, phrase.Words("join tokens"),
+			phrase.Next("stop_asking", "stop what asks for them; each expires after ten minutes")),
+		count("missing", u.Missing, phrase.Words("records of what restores have not brought back"),
+			phrase.Next("follow_others", "follow the findings protection_missing")),
 	}
 }
 
@@ -100,8 +102,8 @@ func OfUsers(keyspace string, bytes int64) Limit {
 	return size(
 		"keyspace_users",
 		catalog.Fill{Used: int(bytes), Limit: state.MaxAuth},
-		"the users and roles of keyspace "+keyspace,
-		"have the tenant delete users, roles or permissions that it no longer needs",
+		phrase.Of("the users and roles of keyspace %s", keyspace),
+		phrase.Next("delete_users", "have the tenant delete users, roles or permissions that it no longer needs"),
 	)
 }
 
@@ -112,7 +114,7 @@ func Findings(limits ...Limit) (list []protocol.Finding) {
 		if percent := 100 * int64(l.Used) / int64(l.Limit); percent >= nearPercent {
 			list = append(list, emit.Finding(
 				findings.LimitNear,
-				fmt.Sprintf("%d%% of a fixed limit is used: %s", percent, l.what),
+				phrase.Of("%d%% of a fixed limit is used: %s", percent, l.what),
 				l.next,
 			))
 		}

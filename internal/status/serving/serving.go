@@ -11,14 +11,16 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/util/phrase"
 )
 
 // Obstacle is what keeps the clients of a keyspace from reading or writing. It has no figures and
 // names no source, so it stays the same for as long as its cause does, and a tenant may see it.
 type Obstacle struct {
-	// Reason is one word for programs. Text continues "the keyspace ...". Next is the operator's
-	// next step, with NAME for the keyspace.
-	Reason, Text, Next string
+	// Reason is one word for programs. Text continues "the keyspace ...".
+	Reason, Text string
+	// Next is the operator's next step. Its method For fills in the keyspace.
+	Next phrase.Step
 	// Brief says that it ends or turns into another obstacle within seconds, and that requests wait
 	// for that.
 	Brief bool
@@ -26,11 +28,17 @@ type Obstacle struct {
 
 const (
 	seeStatus = "`flotilla status` names the cause and the nodes"
-	seeLink   = "`flotilla keyspace show NAME` has the state of the link, and `flotilla status` the next step"
-	// FreeQuota is the next step for a keyspace that is full or nearly so.
-	FreeQuota = "see what fills it with `flotilla keyspace show NAME`; delete keys and compact, or raise the quota with `flotilla keyspace quota NAME SIZE`"
+
 	// FreeDisks is the next step for disks that are nearly full.
 	FreeDisks = "delete keys and compact, delete a keyspace, or enlarge the disk"
+)
+
+var (
+	seeLink = phrase.Next("see_link",
+		"`flotilla keyspace show {keyspace}` has the state of the link, and `flotilla status` the next step")
+	// FreeQuota is the next step for a keyspace that is full or nearly so.
+	FreeQuota = phrase.Next("free_quota", "see what fills it with `flotilla keyspace show {keyspace}`; "+
+		"delete keys and compact, or raise the quota with `flotilla keyspace quota {keyspace} SIZE`")
 )
 
 // The results of Check.
@@ -40,37 +48,39 @@ var (
 	NoQuorum = Obstacle{
 		Reason: "NoQuorum",
 		Text:   "has no leader, because too many of its replicas are down, damaged or left closed",
-		Next:   seeStatus,
+		Next:   phrase.Next("see_status", seeStatus),
 	}
 	Stuck = Obstacle{
 		Reason: "Stuck",
 		Text:   "has a leader that makes no progress",
-		Next:   "see the leader's log, and check its disk",
+		Next:   phrase.Next("see_log", "see the leader's log, and check its disk"),
 	}
 	Unreported = Obstacle{
 		Reason: "Starting",
 		Text:   "has no replica that has reported",
-		Next:   "if this lasts, " + seeStatus,
+		Next:   phrase.Next("see_status", "if this lasts, "+seeStatus),
 	}
 	Electing = Obstacle{
 		Reason: "Starting",
 		Text:   "is electing a leader",
-		Next:   "if this lasts, " + seeStatus,
+		Next:   phrase.Next("see_status", "if this lasts, "+seeStatus),
 		Brief:  true,
 	}
 
 	Suspended = Obstacle{
 		Reason: "Suspended",
 		Text:   "is suspended",
-		Next:   "`flotilla keyspace resume NAME` lets its clients in again",
+		Next:   phrase.Next("resume", "`flotilla keyspace resume {keyspace}` lets its clients in again"),
 	}
 	Fenced = Obstacle{
-		Reason: "Fenced", Text: "refuses writes, because another has taken over from it",
-		Next: "send the clients to the keyspace that has taken over; then follow that with `flotilla keyspace follow NAME --from URLS`, or delete this one",
+		Reason: "Fenced",
+		Text:   "refuses writes, because another has taken over from it",
+		Next:   phrase.Next("move_clients", "send the clients to the keyspace that has taken over; then follow that with `flotilla keyspace follow {keyspace} --from URLS`, or delete this one"),
 	}
 	Alarmed = Obstacle{
-		Reason: "Alarm", Text: "refuses writes because of an alarm",
-		Next: "see `etcdctl alarm list`; for CORRUPT, `flotilla status` names the replicas that differ; `etcdctl alarm disarm` ends a NOSPACE that a client has raised",
+		Reason: "Alarm",
+		Text:   "refuses writes because of an alarm",
+		Next:   phrase.Next("see_alarms", "see `etcdctl alarm list`; for CORRUPT, `flotilla status` names the replicas that differ; `etcdctl alarm disarm` ends a NOSPACE that a client has raised"),
 	}
 	Full = Obstacle{
 		Reason: "Full",
@@ -80,13 +90,18 @@ var (
 	DisksFull = Obstacle{
 		Reason: "DisksFull",
 		Text:   "refuses puts, because the disks of its nodes are nearly full",
-		Next:   FreeDisks,
+		Next:   phrase.Next("free_disks", FreeDisks),
 	}
 
-	Copying   = Obstacle{Reason: "Following", Text: "has no copy of its source yet", Next: seeLink}
+	Copying = Obstacle{
+		Reason: "Following",
+		Text:   "has no copy of its source yet",
+		Next:   seeLink,
+	}
 	Following = Obstacle{
-		Reason: "Following", Text: "follows a source, and refuses writes",
-		Next: "let clients in with `flotilla keyspace follow NAME --forward`, or take over with `flotilla keyspace switch NAME`",
+		Reason: "Following",
+		Text:   "follows a source, and refuses writes",
+		Next:   phrase.Next("forward_or_switch", "let clients in with `flotilla keyspace follow {keyspace} --forward`, or take over with `flotilla keyspace switch {keyspace}`"),
 	}
 	Switching = Obstacle{
 		Reason: "Following",

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"time"
 
@@ -20,6 +19,7 @@ import (
 	"flotilla/internal/helm"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 
 	"github.com/urfave/cli/v2"
 )
@@ -129,22 +129,20 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	})
 }
 
-// recoverByHand is how the survey names the command that recovers.
-var recoverByHand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`")
-
 // adviseChart has the findings of a lost quorum name the chart's step, which also gives the pods
 // their new ids.
 func adviseChart(release shell.Release, found []protocol.Finding) {
+	if release == "" {
+		return
+	}
+	command := release.RecoverCommand()
 	for i := range found {
-		switch f := &found[i]; {
-		case release == "" || f.Code == findings.BackupLeftBehind.Code:
-			// that one repeats a recovery, and needs no new ids
-		case recoverByHand.MatchString(f.Next):
-			f.Next = recoverByHand.ReplaceAllLiteralString(
-				f.Next, release.RecoverCommand()+" once their pods run on empty volumes",
-			)
-		case f.Code == findings.GroupLeaderless.Code:
-			f.Next += "; if most of their volumes were lost, run " + release.RecoverCommand()
+		f := &found[i]
+		step, isRecovery := findings.RecoveryStep(f.Facts.Step, command+" once their pods run on empty volumes")
+		if isRecovery {
+			emit.SetNext(f, step)
+		} else if f.Code == findings.GroupLeaderless.Code {
+			f.Next += "; if most of their volumes were lost, run " + command
 		}
 	}
 }

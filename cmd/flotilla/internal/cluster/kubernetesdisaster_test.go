@@ -6,21 +6,27 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 )
 
 func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {
 	const byHand, step = "run `flotilla cluster recover --gone 2,3`", "`helm -n db upgrade main CHART --reset-then-reuse-values --set disaster=recover`"
+	lost := phrase.Words("no majority")
 	found := []protocol.Finding{
-		{Code: findings.CatalogWithoutMajority.Code, Next: byHand},
+		emit.Finding(findings.CatalogWithoutMajority, lost, phrase.Next(findings.StartOrRecover, byHand)),
 		{Code: findings.GroupLeaderless.Code, Next: "follow the other findings"},
-		{Code: findings.BackupLeftBehind.Code, Next: byHand},
+		emit.Finding(findings.BackupLeftBehind, lost, phrase.Next("repeat_recovery", byHand)),
+		emit.Finding(findings.MajorityRemoved, lost, phrase.Next(findings.RecoverRemoved, "any other words")),
+		// An older node does not name its step.
+		{Code: findings.CatalogWithoutMajority.Code, Next: byHand},
 	}
 	adviseChart("", found)
 	if found[0].Next != byHand {
 		t.Errorf("outside a pod: %s", found[0].Next)
 	}
 	adviseChart("db/main", found)
-	for i, want := range []string{step, step, byHand} {
+	for i, want := range []string{step, step, byHand, step, byHand} {
 		if !strings.Contains(found[i].Next, want) {
 			t.Errorf("%s: %s", found[i].Code, found[i].Next)
 		}

@@ -13,6 +13,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/status/causes"
 	"flotilla/internal/status/serving"
+	"flotilla/internal/util/phrase"
 )
 
 // The short form of a status fits a terminal of 80 by 24, with the prompt after it. Widths are
@@ -39,9 +40,9 @@ func screen(st *client.Status) string {
 
 func verdictLine(st *client.Status, o causes.Overview) string {
 	n, keyspaces := st.Summary, o.KeyspacesInUse
-	serve := fmt.Sprintf("%s of %s keyspaces available", causes.Number(o.KeyspacesAvailable), causes.Number(keyspaces))
+	serve := fmt.Sprintf("%s of %s keyspaces available", phrase.Number(o.KeyspacesAvailable), phrase.Number(keyspaces))
 	if keyspaces == 0 {
-		serve = fmt.Sprintf("%s of %s groups led", causes.Number(n.GroupsLed), causes.Number(n.Groups))
+		serve = fmt.Sprintf("%s of %s groups led", phrase.Number(n.GroupsLed), phrase.Number(n.Groups))
 	}
 	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, serve)
 }
@@ -187,7 +188,7 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 func footer(st *client.Status) (lines []string) {
 	if all := st.KeyspaceTotals; all.Count > 0 {
 		lines = wrap(fmt.Sprintf("keyspaces: %s, %.1f writes/s, %s watches%s",
-			progress.Size(all.SizeBytes), all.WritesPerSecond, causes.Number(all.Watches), backupRemark(st)), "", "", 1)
+			progress.Size(all.SizeBytes), all.WritesPerSecond, phrase.Number(all.Watches), backupRemark(st)), "", "", 1)
 	}
 
 	moving := 0
@@ -198,7 +199,7 @@ func footer(st *client.Status) (lines []string) {
 	}
 	if moving+len(st.AllTransfers) > 0 {
 		lines = append(lines, fmt.Sprintf("under way: %s moving, %s",
-			causes.Count(moving, "group"), causes.Count(len(st.AllTransfers), "snapshot transfer")))
+			phrase.Count(moving, "group"), phrase.Count(len(st.AllTransfers), "snapshot transfer")))
 	}
 
 	return append(lines, wrap(
@@ -227,7 +228,7 @@ func backupRemark(st *client.Status) string {
 
 	switch {
 	case unsaved > 0:
-		return fmt.Sprintf(", %s not yet backed up", causes.Number(unsaved))
+		return fmt.Sprintf(", %s not yet backed up", phrase.Number(unsaved))
 	case reported > 0:
 		return ", backup configured"
 	case led > 0:

@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/status/causes"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -72,8 +73,9 @@ func (all reports) stop(ids ...wire.NodeID) {
 	}
 }
 
-func (all reports) say(id wire.NodeID, kind *findings.Kind, text string) {
-	all[id].Findings = append(all[id].Findings, emit.OnNode(id, kind, text, "its own step"))
+func (all reports) say(id wire.NodeID, kind *findings.Kind, format string, args ...any) {
+	found := emit.OnNode(id, kind, phrase.Of(format, args...), phrase.Next("own", "its own step"))
+	all[id].Findings = append(all[id].Findings, found)
 }
 
 func (all reports) damage(id wire.NodeID, g wire.GroupID) {
@@ -123,7 +125,7 @@ var situations = map[string]struct {
 	}, "healthy: 3 of 3 nodes up, 999 of 999 keyspaces available NODE", 0},
 	"the first start": {3, func(all reports) {
 		all.stop(1, 3)
-		all.say(2, findings.FoundersAwaited, "the first start waits for nodes 1, 3")
+		all.say(2, findings.FoundersAwaited, "the first start waits for %s", phrase.Nodes([]wire.NodeID{1, 3}))
 	}, "outage The first start waits for nodes 1 and 3. next: its own step", 1},
 	"one node is down": {
 		3,
@@ -153,7 +155,7 @@ var situations = map[string]struct {
 		3,
 		func(all reports) {
 			all.say(3, findings.NodeFailed, "node 3 does not work: the log has stopped")
-			all.say(3, findings.Disk, "node 3: no space left on device")
+			all.say(3, findings.Disk, "node 3: %s", phrase.Detail("no space left on device"))
 		},
 		"fault Node 3 cannot write to its disk, so 1,000 keyspaces are under-replicated. no space left on device next:",
 		1,
@@ -216,8 +218,8 @@ var situations = map[string]struct {
 	},
 	"the backup fails": {3, func(all reports) {
 		for id := range all {
-			all.say(id, findings.BackupBehind, fmt.Sprint("the backup is behind by ", id))
-			all.say(id, findings.BackupFailing, fmt.Sprintf("node %d: permission denied", id))
+			all.say(id, findings.BackupBehind, "the backup is behind by %d", id)
+			all.say(id, findings.BackupFailing, "node %d: %s", id, phrase.Detail("permission denied"))
 		}
 	}, "warning The backup fails on nodes 1, 2 and 3. permission denied next:", 1},
 	"everything at once": {64, func(all reports) {
@@ -231,8 +233,8 @@ var situations = map[string]struct {
 				all[id].Findings = append(all[id].Findings, emit.OnNode(
 					id,
 					kind,
-					kind.Code+strings.Repeat(" \x1b文", 100),
-					strings.Repeat("x", protocol.MaxTextBytes),
+					phrase.Words(kind.Code+strings.Repeat(" \x1b文", 100)),
+					phrase.Next("long", strings.Repeat("x", protocol.MaxTextBytes)),
 				))
 			}
 		}
@@ -284,7 +286,8 @@ func TestLongestTextsFitOneScreen(t *testing.T) {
 	st := tenantsOn(3).survey()
 	st.Cluster, st.Node, st.Groups[1].Moving = long, wire.MaxNodeID, true
 	for _, kind := range []*findings.Kind{findings.Disk, findings.LimitNear, findings.ChecksOff} {
-		st.Findings = append(st.Findings, emit.OnNode(1, kind, long[:100]+": "+long[102:], long))
+		text := phrase.Of("%s: %s", long[:100], phrase.Detail(long[102:]))
+		st.Findings = append(st.Findings, emit.OnNode(1, kind, text, phrase.Next("long", long)))
 		checkFits(t, screen(st))
 	}
 }

@@ -314,7 +314,7 @@ func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	) {
 		return ""
 	}
-	return "The keyspace " + o.Text + ".\nNext: " + strings.ReplaceAll(o.Next, "NAME", k.Name)
+	return "The keyspace " + o.Text + ".\nNext: " + o.Next.For(k.Name).String()
 }
 
 func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace, backupUnknown bool) *shell.Table {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -42,7 +41,7 @@ func (v verdict) err() error {
 	if v.Obstacle == serving.None {
 		return nil
 	}
-	return refuse(v.Reason, "keyspace %s %s: %s", v.keyspace, v.Text, strings.ReplaceAll(v.Next, "NAME", v.keyspace))
+	return refuse(v.Reason, "keyspace %s %s: %s", v.keyspace, v.Text, v.Next.For(v.keyspace))
 }
 
 // health returns why the resource is not ready after steps that have ended with stepsErr, or nil.

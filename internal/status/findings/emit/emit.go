@@ -1,20 +1,49 @@
-// Package emit makes the findings of a status from their kinds. It is apart from package findings,
-// which client/protocol imports.
+// Package emit makes the findings of a status from their kinds, and compares them by their facts.
+// It is apart from package findings, which client/protocol imports.
 package emit
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
+
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
-// Finding returns a finding about the cluster. text says what is wrong, and next what to do
-// about it.
-func Finding(kind *findings.Kind, text, next string) protocol.Finding {
-	return OnNode(wire.NoNode, kind, text, next)
+// Finding returns a finding about the cluster. text says what is wrong, and next what to do about
+// it. Findings of one kind are taken for the same unless they differ in the values of text or in
+// the name of next.
+func Finding(kind *findings.Kind, text phrase.Phrase, next phrase.Step) protocol.Finding {
+	digest := sha256.Sum256([]byte(next.Name + "\x00" + text.Values))
+	f := protocol.Finding{Level: kind.Level, Code: kind.Code, Text: text.Long}
+	f.Facts.ID = binary.BigEndian.Uint64(digest[:]) | 1
+	f.Facts.Detail = text.Detail
+	if text.Short != text.Long {
+		f.Facts.Short = text.Short
+	}
+	SetNext(&f, next)
+	return f
 }
 
-// OnNode returns a finding about one node.
-func OnNode(node wire.NodeID, kind *findings.Kind, text, next string) protocol.Finding {
-	return protocol.Finding{Level: kind.Level, Code: kind.Code, Text: text, Next: next, Node: node}
+// OnNode returns a finding of a node about itself.
+func OnNode(node wire.NodeID, kind *findings.Kind, text phrase.Phrase, next phrase.Step) protocol.Finding {
+	f := Finding(kind, text, next)
+	f.Node = node
+	return f
+}
+
+// About returns a finding about a node that another node has made.
+func About(node wire.NodeID, kind *findings.Kind, text phrase.Phrase, next phrase.Step) protocol.Finding {
+	f := Finding(kind, text, next)
+	f.Facts.Subject = node
+	return f
+}
+
+// SetNext replaces the next step of f.
+func SetNext(f *protocol.Finding, next phrase.Step) {
+	f.Next = next.String()
+	f.Facts.Step = next.Name
+	f.Facts.Target = next.Target
 }

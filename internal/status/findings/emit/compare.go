@@ -1,0 +1,52 @@
+package emit
+
+import (
+	"fmt"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// Same reports whether two findings report the same thing. If one has no facts, only an equal text
+// proves that.
+func Same(a, b protocol.Finding) bool {
+	if a.Facts.Known() && b.Facts.Known() {
+		return a.Code == b.Code && a.Facts.ID == b.Facts.ID
+	}
+	return a.Text == b.Text
+}
+
+// SameStep reports whether two findings of one kind have the same next step. If one has no facts,
+// only an equal text proves that.
+func SameStep(a, b protocol.Finding) bool {
+	if a.Code != b.Code {
+		return false
+	}
+	if a.Facts.Known() && b.Facts.Known() {
+		return a.Facts.Step == b.Facts.Step && a.Facts.Target == b.Facts.Target
+	}
+	return a.Next == b.Next
+}
+
+// Subject returns the node that f is about, or wire.NoNode.
+func Subject(f protocol.Finding) wire.NodeID {
+	switch {
+	case f.Node != wire.NoNode:
+		return f.Node
+	case f.Facts.Known():
+		return f.Facts.Subject
+	}
+	return releasedSubject(f.Text)
+}
+
+// releasedSubject returns the node with which a text of the releases up to 0.5 begins. They send
+// that node only in these words, which cannot change any more.
+func releasedSubject(text string) wire.NodeID {
+	for _, format := range []string{"node %d", "new connections to node %d"} {
+		var id wire.NodeID
+		if _, err := fmt.Sscanf(text, format, &id); err == nil {
+			return id
+		}
+	}
+	return wire.NoNode
+}

@@ -21,6 +21,7 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/status/serving"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -580,7 +581,7 @@ func backupCosts(was, next catalog.Backup) (costs []string) {
 		costs = append(costs, fmt.Sprintf(
 			"%d of %s will not decrypt what is backed up from now on: keep the private keys for what is older",
 			len(dropped),
-			shell.Plural(len(was.Recipients), "key"),
+			phrase.Plural(len(was.Recipients), "key"),
 		))
 	}
 	return costs

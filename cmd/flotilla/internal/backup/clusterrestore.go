@@ -17,6 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/phrase"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/salvage"
@@ -259,7 +260,7 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 	if out.Restored {
 		out.Cluster, out.ClusterID = id.ClusterName, id.ClusterID.String()
 		lines = append(lines, fmt.Sprintf("restored %s as node %d of the new cluster %s (%s)",
-			shell.Plural(r.Restored.Keyspaces, "keyspace"), id.NodeID, out.Cluster, out.ClusterID))
+			phrase.Plural(r.Restored.Keyspaces, "keyspace"), id.NodeID, out.Cluster, out.ClusterID))
 	} else {
 		lines = append(lines, "nothing was written")
 	}

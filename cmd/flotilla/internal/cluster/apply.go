@@ -17,6 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/phrase"
 	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
@@ -127,7 +128,7 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		// Losses are printed before the run, like changes of rights, because a run that fails
 		// halfway has caused some of them.
 		yes = yes || len(result.Warnings) == len(plan.Notices)
-		err = sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes)
+		err = sh.ConfirmRights(c.BaseCtx, "Make "+phrase.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes)
 		if err != nil {
 			return err
 		}
@@ -229,7 +230,7 @@ func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult
 func (r applyResult) summary() string {
 	text := fmt.Sprintf("%d created, %d changed, %d unchanged", r.Created, r.Changed, r.Unchanged)
 	if r.clusterSettings > 0 {
-		text += "; " + shell.Plural(r.clusterSettings, "setting") + " of the cluster changed"
+		text += "; " + phrase.Plural(r.clusterSettings, "setting") + " of the cluster changed"
 	}
 	if s := r.Standby; s != nil {
 		text += fmt.Sprintf("; standby: %d to copy, %d copied", len(s.Copy), len(s.Update)+len(s.Current))
@@ -271,7 +272,7 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		file := state.File()
 		if n := len(state.Keyspaces) - len(file.Keyspaces); n > 0 {
 			sh.Warn([]string{
-				"the file omits " + shell.Plural(n, "keyspace") +
+				"the file omits " + phrase.Plural(n, "keyspace") +
 					" that Keyspace resources manage: see `kubectl get keyspaces -A -o wide`",
 			})
 		}

@@ -14,6 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/status/bundle"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/phrase"
 
 	"github.com/urfave/cli/v2"
 )
@@ -80,7 +81,7 @@ func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return err
 		}
 
-		message := fmt.Sprintf("saved %s to %s", shell.Plural(len(m.Files), "file"), path)
+		message := fmt.Sprintf("saved %s to %s", phrase.Plural(len(m.Files), "file"), path)
 		return sh.ShowDone(c.Mode, message, map[string]any{
 			"file":    path,
 			"files":   len(m.Files),

@@ -16,6 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -253,7 +254,7 @@ func describeState(st *client.Status, id wire.GroupID) []string {
 	for _, g := range st.Groups {
 		if g.ID == id && id != wire.MetadataGroup && g.Kind != catalog.KeyspaceKind {
 			return []string{fmt.Sprintf("the state of group %d, at log index %d, from its %s",
-				id, g.Commit, shell.Plural(len(g.Voters)+len(g.Learners), "replica"))}
+				id, g.Commit, phrase.Plural(len(g.Voters)+len(g.Learners), "replica"))}
 		}
 	}
 	return nil

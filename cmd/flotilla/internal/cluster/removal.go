@@ -10,6 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/cluster/voters/reported"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
@@ -136,7 +137,7 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 			"node %d is the last of zone %s: with %s left, the loss of a zone stops groups",
 			id,
 			leaving.Zone,
-			shell.Plural(len(zones), "zone"),
+			phrase.Plural(len(zones), "zone"),
 		))
 	}
 	return costs

@@ -10,8 +10,8 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/phrase"
 	"flotilla/server/survey"
 )
 
@@ -43,7 +43,7 @@ func faultTolerance(voters int) string {
 	case 2:
 		return "the failure of one node then stops a group"
 	}
-	return "a group then survives the failure of " + shell.Plural((voters-1)/2, "node")
+	return "a group then survives the failure of " + phrase.Plural((voters-1)/2, "node")
 }
 
 // ShrinkCosts describes those of groups that have more voters than they are left with.
@@ -61,7 +61,7 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 	}
 
 	for _, has := range slices.Sorted(maps.Keys(count)) {
-		who := shell.Plural(count[has], "group")
+		who := phrase.Plural(count[has], "group")
 		if len(names[has]) > 0 {
 			who += " (with " + survey.Names("keyspace", names[has]) + ")"
 		}
@@ -95,7 +95,7 @@ func (c Connection) Content(names ...string) (content, costs []string) {
 
 		if bytes > 0 {
 			content = append(content, fmt.Sprintf("%s, %s with their history, in %s",
-				shell.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
+				phrase.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
 		}
 		if len(unreported) > 0 {
 			content = append(content, fmt.Sprintf("all of %s, whose size no replica has reported",

@@ -10,6 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/phrase"
 	"flotilla/server/etcd"
 
 	"github.com/urfave/cli/v2"
@@ -191,7 +192,7 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			if err != nil {
 				l.Costs = connect.UnknownCost(err)
 			} else if count := found.GetCount(); count != 0 {
-				l.Deletions = []string{shell.Plural(count, "key") + " of keyspace " + k.Name}
+				l.Deletions = []string{phrase.Plural(count, "key") + " of keyspace " + k.Name}
 			}
 		}
 

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/failover"
 	"flotilla/internal/link/source"
+	"flotilla/internal/util/phrase"
 
 	"github.com/urfave/cli/v2"
 )
@@ -75,7 +76,7 @@ func withSite(
 
 		p := sh.Progress()
 		site.Progress = func(done string, n, total int) {
-			p.Working(fmt.Sprintf("%s: %d of %s", done, n, shell.Plural(total, "keyspace")))
+			p.Working(fmt.Sprintf("%s: %d of %s", done, n, phrase.Plural(total, "keyspace")))
 			if n == total {
 				p.End()
 			}
@@ -135,7 +136,7 @@ func confirmFailover(
 	if checks := checksTable(site.Tenants); checks.HasRows() {
 		fmt.Fprintln(sh.Err, checks.String())
 	}
-	count := shell.Plural(len(ready), "keyspace")
+	count := phrase.Plural(len(ready), "keyspace")
 	l := shell.Loss{
 		Question: fmt.Sprintf("Switch %s from %s to this cluster?", count, siteName(site)),
 		Rights:   site.Notes,
@@ -238,7 +239,7 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 		}
 	}
 
-	of := fmt.Sprintf("of %s from %s", shell.Plural(len(pending), "keyspace"), siteName(site))
+	of := fmt.Sprintf("of %s from %s", phrase.Plural(len(pending), "keyspace"), siteName(site))
 	text := fmt.Sprintf("switched %d %s", switched, of)
 	switch {
 	case len(pending) == 0:
@@ -269,7 +270,7 @@ func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 			switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
 			if !yes && len(switched) > 0 {
 				question := fmt.Sprintf("End the links of %s to %s?",
-					shell.Plural(len(switched), "keyspace"), siteName(site))
+					phrase.Plural(len(switched), "keyspace"), siteName(site))
 				err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}})
 				if err != nil {
 					return err
@@ -298,7 +299,7 @@ func printFinishes(sh *shell.Shell, mode string, tenants []*failover.Tenant) err
 
 	sh.PrintNotes(foldedNotes(tenants))
 	message := fmt.Sprintf("ended the links of %d of %s",
-		shown.Finished, shell.Plural(len(tenants), "switched keyspace"))
+		shown.Finished, phrase.Plural(len(tenants), "switched keyspace"))
 	if len(failed) == 0 {
 		return sh.ShowDone(mode, message, shown)
 	}

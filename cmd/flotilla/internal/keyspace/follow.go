@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 
 	"github.com/urfave/cli/v2"
@@ -215,8 +216,8 @@ func comparisonText(name string, r ops.Comparison) string {
 		return fmt.Sprintf("keyspace %s differs from its source: %s", name, escape.Line(r.Difference.Detail))
 	}
 	message := fmt.Sprintf("keyspace %s equals its source at revision %d: %s (%s), %s, %s, %s", name, r.Revision,
-		shell.Plural(r.Keys, "key"), progress.Size(r.Bytes), shell.Plural(r.Leases, "lease"),
-		shell.Plural(r.Users, "user"), shell.Plural(r.Roles, "role"))
+		phrase.Plural(r.Keys, "key"), progress.Size(r.Bytes), phrase.Plural(r.Leases, "lease"),
+		phrase.Plural(r.Users, "user"), phrase.Plural(r.Roles, "role"))
 	if r.Hashed {
 		message += fmt.Sprint(", and the history with hash ", r.Hash)
 	}
@@ -263,7 +264,7 @@ func showLinkProgress(ctx context.Context, c connect.Connection, p *progress.Pro
 		case l.CopiedBytes > copied:
 			p.Transferred("copied", l.CopiedBytes, 0)
 		case l.ComparedKeys > 0:
-			p.Working("compared: " + shell.Plural(l.ComparedKeys, "key"))
+			p.Working("compared: " + phrase.Plural(l.ComparedKeys, "key"))
 		default:
 			p.Working(fmt.Sprintf("%s (%v)", work, time.Since(began).Round(time.Second)))
 		}

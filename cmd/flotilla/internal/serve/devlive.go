@@ -16,9 +16,9 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/node"
 	"flotilla/internal/node/nodelog"
+	"flotilla/internal/util/phrase"
 )
 
 // callName returns the command that starts this program in another terminal. That is arg0, unless
@@ -87,7 +87,7 @@ func (d *devCluster) welcome(notFoundReason string) {
   %s
   stop with Ctrl-C
 
-`, title, shell.Plural(d.size, "node"), escape.Line(d.dir), where,
+`, title, phrase.Plural(d.size, "node"), escape.Line(d.dir), where,
 		call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
 }
 

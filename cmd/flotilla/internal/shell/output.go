@@ -151,14 +151,6 @@ func PrintRows[T any](sh *Shell, mode string, rows []T, t *Table) error {
 // OrDash returns s, or "-" if it is empty.
 func OrDash(s string) string { return cmp.Or(s, "-") }
 
-// Plural returns a number with its noun.
-func Plural[N int | int64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprint(n, " ", noun)
-}
-
 // PrintNotes prints each note on stderr.
 func (sh *Shell) PrintNotes(notes []string) {
 	for _, note := range notes {

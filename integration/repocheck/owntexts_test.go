@@ -46,6 +46,7 @@ var releasedMatches = map[string]string{
 	"internal/admin/declared/trust.go addWarnings":             "the name of a flag in a node's warning",
 	"internal/admin/ops/link.go ForReturningClients":           "a node's warning about a keyspace's name",
 	"internal/recovery/carry/notelines.go SplitNotes":          "the lines of the released field Restored.Notes",
+	"internal/status/findings/emit/compare.go releasedSubject": "the node in a finding of a release up to 0.5",
 	"internal/util/textutil/redact.go Redact":                  "the lines of any node's log",
 	"internal/util/textutil/redact.go redactions":              "the lines of any node's log",
 	"quictransport/ban.go Banned":                              "the text with which a peer closes a connection",
@@ -53,6 +54,8 @@ var releasedMatches = map[string]string{
 	"server/etcd/refusallog.go explainRefusal":                 "the prefix of the etcd port's errors",
 	"server/etcd/refusals.go isRelayedMemoryRefusal":           "another node's refusal",
 	"server/revoke.go listRevocations":                         "a client's arguments in Admin.Text",
+	"server/survey/findings.go LinkOf":                         "the nodes in a finding of release 0.2",
+	"server/survey/naming.go groupsInText":                     "the ids in any node's errors and findings, to add names for display",
 }
 
 // wordlessMatches look for no words of their own, so they work however the texts are worded. Most
@@ -65,6 +68,11 @@ var wordlessMatches = map[string]string{
 	"internal/link/compare.go sameAs":                       "compares two results of one step in one process",
 	"internal/link/fence.go verifyFence":                    "stores a breach once",
 	"internal/recovery/disaster/recover.go note":            "lists a note once",
+	"internal/status/causes/wording.go detail":              "shortens a long chain of errors to its end",
+	"internal/status/findings/emit/compare.go Same":         "lists a finding without facts once",
+	"internal/status/findings/emit/compare.go SameStep":     "lists the step of findings without facts once",
+	"internal/util/phrase/phrase.go For":                    "fills in a placeholder",
+	"internal/util/phrase/phrase.go String":                 "fills in a placeholder",
 	"mvcc/offline.go offlineError":                          "takes the text of a sentinel out of an error that ceases to be one",
 	"server/keyspaces/recent.go mergeRecent":                "lists an event that several nodes have seen once",
 	"server/request.go withKeyspaceName":                    "names a keyspace once",

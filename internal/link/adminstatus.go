@@ -19,7 +19,8 @@ import (
 // behindAfter is the lag from which a link has a problem. It outlasts an election at either end.
 const behindAfter = 30 * time.Second
 
-// These problems are not a Kind.
+// These are the codes of two problems that no runner reports. measuredStatus derives them from the
+// link's state and its lag.
 var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 
 // problemKind is a kind of finding about a link, with the text of its next step.
@@ -70,8 +71,8 @@ func (a Admin) led() (list []protocol.KeyspaceStatus) {
 	return list
 }
 
-// Figures is keyspaces.Node.Figures with the links. Every replica reports its link, so that one
-// without a leader is shown too.
+// Figures returns keyspaces.Node.Figures with each keyspace's link added. Every replica reports its
+// link, so that a link without a leader is shown too.
 func (a Admin) Figures() []protocol.KeyspaceStatus {
 	list := a.Keyspaces.Figures()
 	led := map[flotilla.GroupID]*protocol.KeyspaceLink{}
@@ -116,7 +117,8 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 		if !isKnownProblem(code) {
 			code = string(Stalled)
 		}
-		// these never quote a key
+		// Redact the text, because status is shown to people who may not read keys. The texts of
+		// these kinds never quote a key.
 		if !slices.Contains(
 			[]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed},
 			Kind(code),
@@ -187,8 +189,9 @@ func SiteUnreachable(ports []string) protocol.Finding {
 	)
 }
 
-// findingsOf describes the links in led. declared has the ports of the source whose standby the
-// cluster is.
+// findingsOf returns one finding for each kind of problem that the links in led have. If the
+// cluster is a standby, declared has the ports of its source, and all links that cannot reach those
+// share the finding SiteUnreachable.
 func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ...string) (list []protocol.Finding) {
 	for _, p := range problems {
 		var names, texts []string

@@ -167,7 +167,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	}
 
 	c.mirror(pairs) // called only for the problems that it adds
-	policy, err := c.planTerms(ctx, k.local, pairs)
+	policy, err := c.planPolicy(ctx, k.local, pairs)
 	if err != nil {
 		return p, err
 	}

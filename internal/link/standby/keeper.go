@@ -34,16 +34,19 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Keeper is one node's part in keeping the declaration true. It is safe for concurrent use.
+// Keeper is one node's part in keeping the cluster the standby of another, as an operator has
+// declared in catalog.Standby (the declaration). While the node leads group 0, the Keeper runs a
+// loop whose passes compare both clusters and repair the differences. It is safe for
+// concurrent use.
 type Keeper struct {
 	cfg   Config
 	host  *flotilla.Host
 	local localCluster
-	// report is that of the last pass at this node, or nil.
+	// report has the findings of the last pass at this node, or is nil.
 	report atomic.Pointer[report]
 	// last is the result of the last pass that could read the source, or nil.
 	last atomic.Pointer[ops.StandbyPlan]
-	// digest is that of the source in that pass, or nil.
+	// digest is the digest of the source's description in that pass, or nil.
 	digest atomic.Pointer[[]byte]
 
 	cancel  context.CancelFunc
@@ -96,6 +99,8 @@ func (k *Keeper) watchDeclaration(ctx context.Context) {
 	}
 }
 
+// withoutLife returns the part of a declaration that the operator has written. The loop itself
+// stores Life, which identifies the source's history.
 func withoutLife(d catalog.Standby) catalog.Standby {
 	d.Life = 0
 	return d
@@ -146,7 +151,7 @@ func (k *Keeper) Collector() prometheus.Collector {
 	}, func() float64 { return float64(len(k.Findings())) })
 }
 
-// publish replaces the findings, and logs those that ask for something new.
+// publish replaces the findings, and logs each one whose next step is new.
 func (k *Keeper) publish(d catalog.Standby, list ...protocol.Finding) {
 	old := cmp.Or(k.report.Swap(&report{d, list}), &report{})
 	for _, f := range list {

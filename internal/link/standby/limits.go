@@ -13,9 +13,9 @@ const (
 	// readTimeout bounds the reading of a description. It allows for skipping a few nodes that
 	// are down.
 	readTimeout = 20 * time.Second
-	// termsTimeout bounds the changes of policy in one pass, so that a revocation does not wait
+	// policyTimeout bounds the changes of policy in one pass, so that a revocation does not wait
 	// long behind them. The next pass does the rest.
-	termsTimeout = 30 * time.Second
+	policyTimeout = 30 * time.Second
 	// changeTimeout bounds one of those changes.
 	changeTimeout = 10 * time.Second
 	// surveyInterval is how often all voters of group 0 try to read the source.

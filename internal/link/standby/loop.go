@@ -19,20 +19,23 @@ import (
 	"flotilla/server/survey"
 )
 
-// loop is the work for one declaration during one leadership. Its fields belong to the goroutine of
+// loop keeps one declaration true while this node leads group 0. Each pass reads the descriptions
+// of both clusters, queues a link for every keyspace that lacks a copy, and gives each copy the
+// policy (quota, settings and access) of its original. The fields belong to the goroutine of
 // Keeper.keep.
 type loop struct {
 	*reader
 	declared catalog.Standby
 	queue    *copyQueue
-	// fresh has the keyspaces that this leader has had to copy, until they have their terms.
+	// fresh has the keyspaces that this leader has had to copy, until they have their policy.
 	fresh map[string]bool
 	// settled is when a pass last found nothing to do. It is zero if the last pass had work.
 	settled time.Time
-	// answered is when the source last did, or else when the loop began.
+	// answered is when the source last answered, or else when the loop began.
 	answered time.Time
 }
 
+// keep runs the passes of a loop until ctx ends.
 func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	defer k.report.Store(nil)
 	defer k.last.Store(nil)
@@ -62,9 +65,11 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	}
 }
 
-// follow makes the link of a keyspace as declared. One that came with a restored cluster would
-// fence nothing, because that may be a drill. A drill has no declaration, so this one is the real
-// standby.
+// follow makes the link of a keyspace as declared.
+//
+// A link that was inherited from a restored cluster never fences its source, because the restore
+// may be a drill. A drill has no declaration, so this cluster is the real standby, and follow
+// adopts such a link.
 func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) error {
 	made, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
 	if err != nil {
@@ -83,7 +88,7 @@ func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) err
 // something.
 func (l *loop) pass(ctx context.Context) (busy bool) {
 	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
-		// both are read again, with the sizes
+		// Forget the digests, so that both clusters are read in full, with their sizes.
 		l.settled, l.here.Digest, l.there.Digest = time.Time{}, nil, nil
 	}
 
@@ -115,7 +120,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 		l.fresh[name] = true
 	}
 	l.queue.want(ctx, c.follow)
-	changed, err := l.copyTerms(ctx, c, c.copies)
+	changed, err := l.copyPolicies(ctx, c, c.copies)
 	if err != nil {
 		c.problems.add(failed("quota, settings or access differ from those at the source", err), changed...)
 		l.last.Store(new(c.plan(changed)))
@@ -128,16 +133,16 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	unstored := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
-	l.settled = (time.Time{})
+	l.settled = time.Time{}
 	if err == nil && unstored == nil && len(changed) == 0 && len(c.follow) == 0 {
 		l.settled = time.Now()
 	}
 	return err == nil && len(changed) > 0 || l.queue.busy()
 }
 
-// withoutSource is the pass while the source cannot be read. A copy that was made just before still
-// gets its terms, because a failover may be next. All others stay as they are, also if an operator
-// changes them meanwhile.
+// withoutSource takes the place of a pass while the source cannot be read. A copy that was made
+// just before still gets its policy, because a failover may be next. All other copies are left as
+// they are, even if an operator changes them meanwhile.
 func (l *loop) withoutSource(ctx context.Context, cause error) {
 	l.settled = time.Time{}
 	l.queue.want(ctx, nil)
@@ -156,7 +161,7 @@ func (l *loop) withoutSource(ctx context.Context, cause error) {
 	fresh := slices.DeleteFunc(slices.Clone(c.copies), func(p pair) bool {
 		return !l.fresh[p.name]
 	})
-	if _, err := l.copyTerms(ctx, c, fresh); err == nil && !l.queue.busy() {
+	if _, err := l.copyPolicies(ctx, c, fresh); err == nil && !l.queue.busy() {
 		clear(l.fresh)
 	}
 }
@@ -169,10 +174,10 @@ func (l *loop) forgetFresh(c *comparison) {
 	}
 }
 
-// copyTerms copies the revocations, and then gives some copies their terms. It returns those whose
-// terms differed.
-func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, termsTimeout)
+// copyPolicies copies the source's revocations, and then gives some copies the policies of their
+// originals. It returns the copies whose policy differed.
+func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
 	defer cancel()
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
@@ -184,33 +189,34 @@ func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (cha
 		}
 	}
 
-	mirrored := l.local.Mirror(ctx, c.mirror(copies))
-	// a new trust could let in a certificate whose revocation is missing, but a suspension must
-	// not wait
-	if mirrored != nil {
+	mirrorErr := l.local.Mirror(ctx, c.mirror(copies))
+	// If the revocations could not be copied, go on only with suspended keyspaces. A newly trusted
+	// CA could let in a revoked certificate, but a suspension must not wait.
+	if mirrorErr != nil {
 		copies = slices.DeleteFunc(slices.Clone(copies), func(p pair) bool {
 			return !p.there.Suspended
 		})
 	}
 
-	terms, err := c.planTerms(ctx, l.local, copies)
+	policy, err := c.planPolicy(ctx, l.local, copies)
 	if err != nil {
-		return nil, cmp.Or(mirrored, err)
+		return nil, cmp.Or(mirrorErr, err)
 	}
-	if terms.refusal != nil {
-		c.problems.add(failed("the clients of a CA would be refused here", terms.refusal), terms.untrusted...)
+	if policy.refusal != nil {
+		c.problems.add(failed("the clients of a CA would be refused here", policy.refusal), policy.untrusted...)
 	}
 
-	changed = terms.changed()
+	changed = policy.changed()
 	if len(changed) > 0 {
 		l.cfg.Logger.Info("the standby copies quota, settings or access from its source",
 			"keyspaces", survey.Names("keyspace", changed))
-		err = terms.apply(ctx, l.local)
+		err = policy.apply(ctx, l.local)
 	}
-	return changed, cmp.Or(mirrored, firstOf(err))
+	return changed, cmp.Or(mirrorErr, firstOf(err))
 }
 
-// acceptLife stores the source's life, unless an operator has changed the declaration meanwhile.
+// acceptLife stores the source's life, the id of its history, which changes with a restore. It does
+// nothing if an operator has changed the declaration meanwhile.
 func (l *loop) acceptLife(ctx context.Context, c *comparison) error {
 	return l.local.ChangeStandby(ctx, func(d catalog.Standby) catalog.Standby {
 		if d.Equal(c.declared) {
@@ -228,7 +234,8 @@ func firstOf(err error) error {
 	return err
 }
 
-// addIncomplete adds the keyspaces whose links cannot be made, and those that are being copied.
+// addIncomplete adds to c's problems the keyspaces whose links cannot be made, and those that are
+// being copied.
 func (l *loop) addIncomplete(c *comparison) {
 	names, err := l.queue.failed()
 	if err != nil {

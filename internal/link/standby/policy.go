@@ -60,9 +60,9 @@ type policyPlan struct {
 	refusal   error
 }
 
-// planTerms plans the changes of policy for some pairs, each of which must have a keyspace at
+// planPolicy plans the changes of policy for some pairs, each of which must have a keyspace at
 // the source.
-func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []pair) (*policyPlan, error) {
+func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs []pair) (*policyPlan, error) {
 	policy := &policyPlan{issuers: map[string][]catalog.Issuer{}}
 	differing := ops.Description{}
 	for _, p := range pairs {

@@ -9,8 +9,8 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-// cause is one reason why the declaration is not true for some keyspaces. Its text follows their
-// names.
+// cause is one reason why some keyspaces are not protected as the standby's declaration says. In a
+// finding, its text follows the names of those keyspaces.
 type cause struct {
 	// kind is nil if the keyspace's link has a finding for it already.
 	kind *findings.Kind
@@ -93,7 +93,8 @@ var (
 	replaced = cause{text: phrase.Words("the copy is of an earlier keyspace than the one that the source has under the name")}
 )
 
-// failed returns the cause for work that is tried again. err is that of one of the keyspaces.
+// failed returns the cause for work that has failed and will be tried again. err is the error of
+// one of the keyspaces.
 func failed(work string, err error) cause {
 	return cause{
 		findings.StandbyIncomplete,
@@ -109,7 +110,8 @@ type problems struct {
 	names  map[cause][]string
 }
 
-// add takes no name for a cause that concerns the whole cluster.
+// add records that a cause applies to some keyspaces. Pass no name for a cause that concerns the
+// whole cluster.
 func (p *problems) add(c cause, names ...string) {
 	if p.names == nil {
 		p.names = map[cause][]string{}

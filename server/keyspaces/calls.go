@@ -11,7 +11,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The services of this package. Node.Start and leases.start register their handlers.
+// The services that nodes call at each other on behalf of keyspaces. Node.Start, leases.start and
+// compactor.start register their handlers.
 var (
 	// headroomService asks how much disk space a node has for keyspaces.
 	headroomService = peerrpc.NewService("flotilla.room", peerrpc.Empty, diskReportCodec)
@@ -61,8 +62,8 @@ var (
 
 	// exportService has a replica catch up and create an export.
 	exportService = peerrpc.NewService("keyspace.export", peerrpc.GroupID, recordOf[exportHandle]())
-	// staleExportService is exportService for whatever the replica has, including the tail of
-	// its log.
+	// staleExportService is exportService without catching up: it exports whatever the replica has,
+	// including the unapplied tail of its log.
 	staleExportService = peerrpc.NewService("keyspace.export.remains", peerrpc.GroupID, recordOf[exportHandle]())
 	// exportChunkService answers with a chunk of an export. A read at the end frees the file.
 	exportChunkService = peerrpc.NewService("keyspace.export.read", recordOf[chunkRequest](), peerrpc.Bytes)
@@ -118,14 +119,14 @@ func callReplica[Q, R any](
 	case flotilla.CodeUnknownGroup:
 		reply, err = service.CallMember(ctx, host.Group(id), request)
 		if flotilla.CodeOf(err) == flotilla.CodeUnreachable {
-			err = &flotilla.Error{ // the transport's error knows no group
+			err = &flotilla.Error{ // the transport's error does not name the group
 				Code: flotilla.CodeUnreachable, Group: id,
 				Detail: "no reachable node can serve this keyspace: start its nodes, or if they are gone for good, use flotilla cluster recover",
 			}
 		}
 	case flotilla.CodeStorage:
-		// If no member has done anything either, the fault here tells the operator more than their
-		// refusals.
+		// If the members have refused the call too, return the local storage error. It tells the
+		// operator more than their refusals.
 		other, failure := service.CallMember(ctx, host.Group(id), request)
 		if failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {
 			return other, failure

@@ -16,7 +16,7 @@ type changeSignals struct {
 	byGroup map[flotilla.GroupID]chan struct{}
 }
 
-// next returns a channel that the next change closes.
+// next returns a channel that is closed at the next change of keyspace g.
 func (s *changeSignals) next(g flotilla.GroupID) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,8 +46,9 @@ func (s *changeSignals) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.notify, Ended: s.notify})
 }
 
-// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service.
-// It also records the elections that this node wins.
+// signalOutages wakes the feeds that wait at a replica which has lost its leader or gone out of
+// service, so that they can turn to another replica. It also records the elections that this
+// node wins.
 func (n *Node) signalOutages() {
 	select {
 	case <-n.firstReplica:
@@ -72,8 +73,8 @@ func (n *Node) signalOutages() {
 	}
 }
 
-// awaitChange waits for a change or the end of ctx, if the local replica serves and has yet to
-// reach the revision of q.
+// awaitChange waits until the keyspace changes or ctx ends. It returns immediately if the local
+// replica does not serve, or already has the revision that q asks for.
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		changed := n.changes.next(q.group)

@@ -51,23 +51,24 @@ func (n *Node) AutoCompact(r Retention) {
 	n.runPeriodically(compareFlagsInterval, n.compactor.compareFlags)
 }
 
-// retentionOf returns the history that keyspace g keeps while this node leads it, and whose value
-// that is.
+// retentionOf returns how much history keyspace g keeps while this node leads it, and where that
+// setting comes from.
 func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Source) {
 	return retention.Of(n.host.View(), g, *n.compactor.flags.Load())
 }
 
-// compactor compacts the keyspaces that this node leads.
+// compactor compacts the keyspaces that this node leads. It works in rounds: each round visits all
+// local replicas, and proposes the compactions that are due.
 //
-// A revision carries no time, and writing times to a keyspace would wake it. So each replica
-// records when it has seen some of the revisions (timeline.go). These rules hold:
+// A revision carries no time, and writing times to a keyspace would wake it. So each replica keeps
+// a timeline, which records when it has seen some of the revisions (timeline.go). These rules hold:
 //
 //  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a
 //     node is down does not count.
-//  2. Ages survive a leader, a process and a replica: followers record them too, nodes store them,
-//     and a new replica asks for them.
+//  2. Ages survive a change of leader, a restart and the move of a replica: followers record them
+//     too, nodes store them, and a new replica asks for them.
 //  3. A keyspace with nothing to free has no timeline, and gets no proposal.
-//  4. Group 0 is never asked. The settings are those of the node's own catalog, once the node has
+//  4. Group 0 is never asked. The settings come from the node's own catalog, once the node has
 //     caught up after its start.
 //
 // The continuous backup ships commands from the Raft log and does not read the history, so no
@@ -79,8 +80,8 @@ type compactor struct {
 	// flagsDiffer is the result of the last comparison with the other nodes, or nil.
 	flagsDiffer atomic.Pointer[protocol.Finding]
 
-	// mu guards timelines and what it points to. Only the goroutine of tick changes the map, so it
-	// reads that without mu.
+	// mu guards the map of timelines and the timelines in it. Only the goroutine of tick changes
+	// the map, so that goroutine may read the map without mu.
 	mu        sync.Mutex
 	timelines map[flotilla.GroupID]*timeline
 
@@ -88,12 +89,13 @@ type compactor struct {
 
 	file      timelineFile
 	lastRound time.Time
-	// minStep is the shortest step of the settings in view, or 0 if none of them compacts.
+	// minStep caches the shortest step among the settings in view. It is 0 if no setting asks for
+	// compaction.
 	view    *catalog.View
 	minStep time.Duration
 }
 
-// compaction is one that is due under a policy.
+// compaction is a compaction that is due, with the policy that made it due.
 type compaction struct {
 	revision int64
 	policy   retention.Policy
@@ -120,7 +122,8 @@ func (c *compactor) start() {
 func (c *compactor) tick() {
 	step := c.shortestStep()
 	early := time.Since(c.lastRound).Round(minRoundInterval) < min(step, maxRoundInterval)
-	if step == 0 && len(c.timelines) == 0 || early || !c.node.host.Serving() {
+	idle := step == 0 && len(c.timelines) == 0
+	if idle || early || !c.node.host.Serving() {
 		return
 	}
 	c.lastRound = time.Now()
@@ -131,7 +134,8 @@ func (c *compactor) tick() {
 	}
 }
 
-// shortestStep returns the shortest step of all policies, or 0 if all are off.
+// shortestStep returns the shortest time between two compactions (see stepOf) among all policies,
+// or 0 if all are off.
 func (c *compactor) shortestStep() time.Duration {
 	shorter := func(step time.Duration, p retention.Policy) time.Duration {
 		if p.IsOff() || step != 0 && step < stepOf(p) {
@@ -152,7 +156,8 @@ func (c *compactor) shortestStep() time.Duration {
 // observeAll brings the timelines up to date, and returns the compactions that this node is to
 // propose.
 func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
-	n, due := c.node, map[flotilla.GroupID]compaction{}
+	n := c.node
+	due := map[flotilla.GroupID]compaction{}
 	kept := make(map[flotilla.GroupID]*timeline, len(c.timelines))
 	for _, g := range n.store.Groups() {
 		_ = n.guard.Attempt(g, panicLabelCompaction, func() error { // the guard reports a panic
@@ -181,13 +186,13 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 		return nil, compaction{}
 	}
 
-	s := machine.Summary()
-	if line == nil && s.Size == s.SizeInUse {
+	summary := machine.Summary()
+	if line == nil && summary.Size == summary.SizeInUse {
 		return nil, compaction{}
 	}
 
-	p, _ := n.retentionOf(g)
-	if p.IsOff() || !inService(n.host.View(), g) {
+	policy, _ := n.retentionOf(g)
+	if policy.IsOff() || !inService(n.host.View(), g) {
 		return nil, compaction{}
 	}
 
@@ -199,31 +204,33 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	switch {
 	case line == nil:
 		line = new(timeline)
-	case !leads && s.Revision < line.newest().revision: // the replica has yet to catch up
+	case !leads && summary.Revision < line.newest().revision: // the replica has yet to catch up
 		return line, compaction{}
-	case s.Size == s.SizeInUse:
+	case summary.Size == summary.SizeInUse:
 		return nil, compaction{}
 	}
 
 	now := time.Now() // after Summary, so that the revision is at least this old
-	line.record(p, s.Revision, now)
-	// a follower takes the compactions of its source
+	line.record(policy, summary.Revision, now)
+	// A keyspace that follows a source repeats the compactions of that source.
 	if !leads || suspended || machine.Link().Follows() {
 		return line, compaction{}
 	}
-	return line, compaction{line.due(s, now), p}
+	return line, compaction{line.due(summary, now), policy}
 }
 
-// inService reports whether g has a name of its own. One that is being imported or restored has yet
-// to get its settings, so neither the age of its history nor revisionGrace may begin to run. One
-// that a restore has replaced is kept for what it contains.
+// inService reports whether a keyspace is in normal use under its own name. Other keyspaces are not
+// compacted:
+//   - A keyspace that is being imported or restored has yet to get its settings, so neither the age
+//     of its history nor revisionGrace may begin to run.
+//   - A keyspace that a restore has replaced is kept for the sake of its contents.
 func inService(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
 	return g.Name != "" && g.Until == 0
 }
 
-// compactAll begins proposals for maxRoundInterval at most. The order is random, so keyspaces
-// without a quorum starve no other.
+// compactAll proposes the compactions in due. It begins no proposal after maxRoundInterval. The
+// order is random, so keyspaces without a quorum cannot starve the others.
 func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 	n, began := c.node, time.Now()
 	var proposals errgroup.Group
@@ -243,11 +250,11 @@ func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 	}
 }
 
-// compact ignores the keyspace's response, because a client may have compacted further in the
-// meantime.
+// compact proposes one compaction. It ignores the keyspace's response, because a client may have
+// compacted further in the meantime.
 func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	n := c.node
-	// it was changed while the proposal waited for a slot
+	// The policy may have changed while the proposal waited for a slot.
 	if p, _ := n.retentionOf(g); p != next.policy {
 		return nil
 	}

@@ -36,14 +36,12 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 
 	after := before
 	if revision > before.Compacted {
-		result, err := n.Propose(ctx, g, mvccwire.Request(
-			mvccwire.OpCompact,
-			mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision),
-		))
+		request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
+		result, err := n.Propose(ctx, g, mvccwire.Request(mvccwire.OpCompact, request))
 		if err == nil {
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
-		// a client may have compacted in the meantime
+		// ErrCompacted is no failure: a client may have compacted in the meantime.
 		if err == nil || errors.Is(err, mvccwire.ErrCompacted) {
 			after, err = dryrun.Summary(ctx, g)
 		} else if errors.Is(err, mvccwire.ErrFollowing) {

@@ -31,7 +31,7 @@ type spaceReply struct {
 
 type permitRequest struct {
 	Group flotilla.GroupID
-	// Message is that of a query of mvccwire.OpPermit, with its caller.
+	// Message is the body of a mvccwire.OpPermit query, which includes the caller.
 	Message []byte
 }
 
@@ -52,6 +52,8 @@ func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis)
 	return d
 }
 
+// space returns what the size of the keyspace consists of. A failure is reported in the field
+// Problem.
 func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 	totals, err := n.bestReplica(ctx, q.Group)
 	if err == nil && q.Keys {
@@ -102,6 +104,7 @@ func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, 
 	return ops.Space{}, errNoReplicaAnswers
 }
 
+// serveSpace answers spaceService from the local replica, even if that is stale.
 func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest) (spaceReply, error) {
 	m := n.staleMachine(q.Group)
 	if m == nil {
@@ -133,8 +136,8 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	return spaceReply{space, replica.Condition.Serves(), replica.Leader == space.Node}, nil
 }
 
-// AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike a query
-// of the group, it never wakes it. It is exported for package server/etcd.
+// AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike an
+// ordinary query, it never wakes the group. It is exported for package server/etcd.
 func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) ([]byte, error) {
 	replica, err := n.bestReplica(ctx, g)
 	if err != nil {

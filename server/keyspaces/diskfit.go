@@ -14,20 +14,21 @@ import (
 	"flotilla/mvcc"
 )
 
-// A command that adds nothing to a keyspace still takes space, and one that does not fit does harm:
+// This file checks that commands which do not grow a keyspace fit on the disks. Such a command
+// still takes disk space, and does harm if it does not fit:
 //
 //   - A leader whose log refuses an entry steps down. If the other logs are full too, the keyspace
-//     has no leader from then on, and so neither reads nor keep-alives.
-//   - A committed delete whose changes do not fit in the file cannot be applied, and nothing
-//     after it.
+//     has no leader from then on, and so serves neither reads nor keep-alives.
+//   - If the changes of a committed delete do not fit in the file, the replica can apply neither
+//     the delete nor any later command.
 //
-// The low-space threshold keeps space for both, but other programs and groups can take that. So
-// whenever a command may not fit, the voters are asked before such a command is proposed. As for
-// growth, a majority decides.
+// Growth is refused early enough to keep space for both (diskspace.go), but other programs and
+// groups can take that space. So whenever a command may not fit, the node asks the voters before it
+// proposes the command. As for growth, a majority decides.
 
 const (
-	// maxDeleteFactor is the maximum that a delete writes, as a multiple of the keyspace's size: a
-	// leaf for each key that is just long enough to be hashed.
+	// maxDeleteFactor is the most that a delete can write, as a multiple of the keyspace's size. In
+	// the worst case it writes a leaf for each key, and each key is just long enough to be hashed.
 	maxDeleteFactor = 24
 	// fitTimeout is how long a command waits for the voters, which may have to scan all keys.
 	fitTimeout = 3 * time.Second
@@ -47,8 +48,8 @@ type fitRequest struct {
 
 type fitReply struct {
 	LogFull bool
-	// TooLarge has the positions of the commands that the file has no space for, after the others
-	// before them.
+	// TooLarge has the positions of the commands for which the file has no space, given that the
+	// earlier commands take theirs.
 	TooLarge []int64
 }
 
@@ -70,58 +71,61 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 	if !n.hasHost.Load() {
 		return nil
 	}
-	r, ids := &n.leases.diskSpace, n.votersOf(g)
+	disk := &n.leases.diskSpace
+	ids := n.votersOf(g)
 	var reports map[flotilla.NodeID]diskReport
-	guard.Locked(&r.mu, func() {
-		if time.Since(r.surveyedAt) > shortageAge {
-			r.beginSurvey()
+	guard.Locked(&disk.mu, func() {
+		if time.Since(disk.surveyedAt) > shortageAge {
+			disk.beginSurvey()
 		}
-		reports = r.reports
+		reports = disk.reports
 	})
-	if !r.logLow.Load() &&
-		quorumHasSpace(reports, newKeyspace, ids, func(headroom int64) bool {
-			return headroom > entryHeadroom-logMargin
-		}) {
+	takesEntry := func(headroom int64) bool { return headroom > entryHeadroom-logMargin }
+	if !disk.logLow.Load() && quorumHasSpace(reports, newKeyspace, ids, takesEntry) {
 		return nil
 	}
-	return r.askVoters(ctx, g, [][]byte{nil})[0]
+	return disk.askVoters(ctx, g, [][]byte{nil})[0]
 }
 
-// admitDeletes returns for each command, which may delete many keys, why it must not be proposed,
-// or nil.
-func (r *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
-	if len(commands) == 0 || !r.logLow.Load() && r.fitsAnyDelete(g) {
+// admitDeletes checks commands that may delete many keys. For each command it returns the reason
+// why it must not be proposed, or nil.
+func (disk *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
+	if len(commands) == 0 || !disk.logLow.Load() && disk.fitsAnyDelete(g) {
 		return make([]error, len(commands))
 	}
-	return r.askVoters(ctx, g, commands)
+	return disk.askVoters(ctx, g, commands)
 }
 
-// fitsAnyDelete reports whether g is tiny, or a recent survey has found ample space. It does
-// not wait.
-func (r *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
-	if m := r.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
-		// an empty replica may be waiting for its state
+// fitsAnyDelete reports whether even the largest delete in g surely fits: g is tiny, or a recent
+// survey of the disks has found ample space. It does not wait.
+func (disk *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
+	if m := disk.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
+		// An empty replica proves nothing, because it may be waiting for its state.
 		if _, revision := m.Latest(); revision > 1 {
 			return true
 		}
 	}
-	ids := r.node.votersOf(g)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if time.Since(r.surveyedAt) > surveyTTL {
-		r.beginSurvey()
+	ids := disk.node.votersOf(g)
+	disk.mu.Lock()
+	defer disk.mu.Unlock()
+	if time.Since(disk.surveyedAt) > surveyTTL {
+		disk.beginSurvey()
 	}
-	return time.Since(r.surveyedAt) < shortageAge && !slices.ContainsFunc(ids, func(id flotilla.NodeID) bool {
-		o, known := r.reports[id]
-		return known && o.headroom <= maxDeleteFactor*o.sizes[g]
-	})
+	mayLackSpace := func(id flotilla.NodeID) bool {
+		report, known := disk.reports[id]
+		return known && report.headroom <= maxDeleteFactor*report.sizes[g]
+	}
+	return time.Since(disk.surveyedAt) < shortageAge && !slices.ContainsFunc(ids, mayLackSpace)
 }
 
-func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
-	ids := r.node.votersOf(g)
+// askVoters asks the voters of g whether the commands fit, and returns a refusal or nil for each
+// command. It refuses a command if some voter lacks space for it, and no majority is known to
+// have space.
+func (disk *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
+	ids := disk.node.votersOf(g)
 	replies := map[flotilla.NodeID]fitReply{}
-	// tally reports whether a majority is known to have space, and whether any voter is known to
-	// lack it.
+	// tally reports whether a majority is known to have space (sure), and whether any voter is
+	// known to lack it (uncertain).
 	tally := func(lacks func(fitReply) bool) (sure, uncertain bool) {
 		sure = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 			reply, known := replies[id]
@@ -130,19 +134,12 @@ func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands 
 		}).SureOfQuorum()
 		return sure, uncertain
 	}
-	askUntil(
-		ctx,
-		r.node.host,
-		fitService,
-		ids,
-		fitRequest{g, commands},
-		fitTimeout,
-		func(id flotilla.NodeID, reply fitReply) bool {
-			replies[id] = reply
-			sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
-			return sure
-		},
-	)
+	majorityHasSpace := func(id flotilla.NodeID, reply fitReply) bool {
+		replies[id] = reply
+		sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
+		return sure
+	}
+	askUntil(ctx, disk.node.host, fitService, ids, fitRequest{g, commands}, fitTimeout, majorityHasSpace)
 	if sure, uncertain := tally(func(f fitReply) bool { return f.LogFull }); uncertain && !sure {
 		return slices.Repeat([]error{errLogsFull}, len(commands))
 	}
@@ -190,8 +187,10 @@ func askUntil[Q, R any](
 	}
 }
 
-func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (reply fitReply, _ error) {
-	volumes, err := r.volumes()
+// serveFit answers fitService for this node's disks, and reserves the space for the deletes
+// that fit.
+func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (reply fitReply, _ error) {
+	volumes, err := disk.volumes()
 	if err != nil {
 		return reply, fmt.Errorf("measure the disks: %w", err)
 	}
@@ -199,25 +198,26 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 		return fitReply{LogFull: true}, nil
 	}
 
-	m, err := r.node.localMachine(ctx, q.Group)
+	m, err := disk.node.localMachine(ctx, q.Group)
 	if err != nil {
 		return reply, err
 	}
 
-	available := volumes[slices.IndexFunc(volumes, func(v volume) bool {
-		return v.files
-	})].free - logReserve - entryHeadroom
+	fileVolume := slices.IndexFunc(volumes, func(v volume) bool { return v.files })
+	available := volumes[fileVolume].free - logReserve - entryHeadroom
 	if !slices.ContainsFunc(q.Commands, func(command []byte) bool { return len(command) > 0 }) {
-		return reply, nil // only the log's space was uncertain
+		return reply, nil // the caller asks only about the log
 	}
 
-	f := m.Footprint()
-	// the other half is for exact costs
-	if available > maxDeleteFactor*f.Size && r.deleteReservations.reserve(f.Delete, available/2) {
+	footprint := m.Footprint()
+	// Reserve the worst case if that is easily afforded. Only half of the space may be used in this
+	// way; the other half is left for deletes whose exact cost is computed below.
+	if available > maxDeleteFactor*footprint.Size && disk.deleteReservations.reserve(footprint.Delete, available/2) {
 		return reply, nil
 	}
 
-	// A missing response would let the command pass, so the response must come in time.
+	// Compute the exact cost of each delete. The caller lets a command pass if it gets no response,
+	// so the response must come in time.
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
 	for i, command := range q.Commands {
@@ -230,7 +230,7 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 		} else if err != nil {
 			return reply, err
 		}
-		if !r.deleteReservations.reserve(cost, available) {
+		if !disk.deleteReservations.reserve(cost, available) {
 			reply.TooLarge = append(reply.TooLarge, int64(i))
 		}
 	}
@@ -249,8 +249,8 @@ type reservedBytes struct {
 	until time.Time
 }
 
-// reserve reserves cost bytes if they fit in available beside the others. Up to entryHeadroom
-// always fit, because they can wait in memory.
+// reserve reserves cost bytes, and reports whether they fit in available beside the earlier
+// reservations. Up to entryHeadroom bytes always fit, because they can wait in memory.
 func (d *deleteReservations) reserve(cost, available int64) bool {
 	if cost <= entryHeadroom {
 		return true
@@ -269,9 +269,7 @@ func (d *deleteReservations) reserve(cost, available int64) bool {
 		return false
 	}
 
-	d.reserved = append(d.reserved, reservedBytes{
-		cost,
-		now.Add(deleteReservationTTL + time.Duration(cost/minDeleteRate)*time.Second),
-	})
+	ttl := deleteReservationTTL + time.Duration(cost/minDeleteRate)*time.Second
+	d.reserved = append(d.reserved, reservedBytes{bytes: cost, until: now.Add(ttl)})
 	return true
 }

@@ -40,51 +40,53 @@ type incomingSnapshots struct {
 	refused  time.Time
 }
 
+// diskReservation is the space that is reserved for one incoming snapshot and the file built
+// from it.
 type diskReservation struct {
 	mvcc.Footprint
-	at    flotilla.Index // of the snapshot
+	at    flotilla.Index // the index of the snapshot
 	until time.Time
 }
 
 // admit reserves the space for a replica of g, or fails with a *fileutil.LowSpaceError.
-func (a *incomingSnapshots) admit(dir string, volumes []volume, g flotilla.GroupID, f diskReservation) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	maps.DeleteFunc(a.reserved, func(id flotilla.GroupID, p diskReservation) bool {
-		return id == g || time.Now().After(p.until)
+func (in *incomingSnapshots) admit(dir string, volumes []volume, g flotilla.GroupID, wanted diskReservation) error {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	maps.DeleteFunc(in.reserved, func(id flotilla.GroupID, other diskReservation) bool {
+		return id == g || time.Now().After(other.until)
 	})
-	all := f.Footprint
-	for _, p := range a.reserved {
-		all.Size = all.Size + p.Size
-		all.File = all.File + p.File
-		all.Index = all.Index + p.Index
+	all := wanted.Footprint
+	for _, other := range in.reserved {
+		all.Size += other.Size
+		all.File += other.File
+		all.Index += other.Index
 	}
 
 	for _, v := range volumes {
 		if need := v.needForReplica(all); v.free < need {
-			a.refused = time.Now()
+			in.refused = time.Now()
 			return &fileutil.LowSpaceError{Dir: dir, Free: v.free, Need: need}
 		}
 	}
-	if a.reserved == nil {
-		a.reserved = map[flotilla.GroupID]diskReservation{}
+	if in.reserved == nil {
+		in.reserved = map[flotilla.GroupID]diskReservation{}
 	}
-	f.until = time.Now().Add(diskReservationTTL + time.Duration(f.Size/minTransferRate)*time.Second)
-	a.reserved[g] = f
+	wanted.until = time.Now().Add(diskReservationTTL + time.Duration(wanted.Size/minTransferRate)*time.Second)
+	in.reserved[g] = wanted
 	return nil
 }
 
 // releaseBuilt ends the reservations of the replicas that have their file.
-func (a *incomingSnapshots) releaseBuilt(built func(flotilla.GroupID, diskReservation) bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	maps.DeleteFunc(a.reserved, built)
+func (in *incomingSnapshots) releaseBuilt(built func(flotilla.GroupID, diskReservation) bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	maps.DeleteFunc(in.reserved, built)
 }
 
-func (a *incomingSnapshots) refusedRecently() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return time.Since(a.refused) < reclaimPeriod
+func (in *incomingSnapshots) refusedRecently() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return time.Since(in.refused) < reclaimPeriod
 }
 
 // AdmitReplica fails unless this node can store a snapshot of size bytes, and a file of that size.
@@ -98,42 +100,43 @@ func (n *Node) AdmitReplica(size int64) error {
 	})
 }
 
-// AdmitSnapshot fails unless this node can store a snapshot of keyspace g at that index, which has
-// size bytes, and the file that is built from it, beside those that it has admitted before. The
-// host calls it before it receives the snapshot.
+// AdmitSnapshot fails unless this node has space for a snapshot of keyspace g and for the file that
+// is built from it, beside the snapshots that it has admitted before. at and size are the
+// snapshot's index and length in bytes. The host calls it before it receives the snapshot.
 func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) (err error) {
 	defer n.guard.Recover(g, panicLabelDiskSpace, &err)
-	r := &n.leases.diskSpace
-	r.incomingSnapshots.releaseBuilt(func(id flotilla.GroupID, p diskReservation) bool {
+	disk := &n.leases.diskSpace
+	disk.incomingSnapshots.releaseBuilt(func(id flotilla.GroupID, reservation diskReservation) bool {
 		m := n.store.Lookup(id)
 		if m == nil {
 			return false
 		}
 		applied, _ := m.Latest()
-		return applied >= p.at
+		return applied >= reservation.at
 	})
-	volumes, err := r.volumes()
+	volumes, err := disk.volumes()
 	if err != nil {
 		return err
 	}
 
-	f := mvcc.Footprint{Size: size, File: size}
-	if n.hasHost.Load() &&
-		slices.ContainsFunc(volumes, func(v volume) bool {
-			return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
-		}) {
-		// The length of a snapshot does not tell how much of it is keys, but any other
-		// replica does.
+	footprint := mvcc.Footprint{Size: size, File: size}
+	lacksWorstCase := func(v volume) bool {
+		return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
+	}
+	if n.hasHost.Load() && slices.ContainsFunc(volumes, lacksWorstCase) {
+		// The worst case does not fit, so get a better estimate. The size of the file depends on
+		// how much of the snapshot is keys. The length of the snapshot does not tell that, but any
+		// other replica can.
 		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool {
 			return id == n.host.NodeID()
 		})
 		askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, func(_ flotilla.NodeID, index uint64) bool {
-			f.Index = int64(min(index, uint64(maxBuildFactor/2*size)))
-			f.File += f.Index
+			footprint.Index = int64(min(index, uint64(maxBuildFactor/2*size)))
+			footprint.File += footprint.Index
 			return index > 0
 		})
 	}
-	return r.incomingSnapshots.admit(n.tempFiles.dir, volumes, g, diskReservation{Footprint: f, at: at})
+	return disk.incomingSnapshots.admit(n.tempFiles.dir, volumes, g, diskReservation{Footprint: footprint, at: at})
 }
 
 // Advance adds an entry without effect to the log of keyspace g, and waits until it is applied
@@ -157,37 +160,37 @@ func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.Gro
 
 // withSpaceCheck returns a producer that fails in the end unless the nodes have space for what
 // produce has written.
-func (r *diskSpace) withSpaceCheck(produce producer) producer {
-	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
+func (disk *diskSpace) withSpaceCheck(produce producer) producer {
+	return func(ctx context.Context, w io.Writer) (summary etcdfile.Summary, _ error) {
 		file, err := filesize.OfState(func(measured io.Writer) (err error) {
-			s, err = produce(ctx, io.MultiWriter(w, measured))
+			summary, err = produce(ctx, io.MultiWriter(w, measured))
 			return err
 		})
 		if err != nil {
-			return s, err
+			return summary, err
 		}
-		return s, r.admitImport(ctx, mvcc.Footprint{Size: s.Size, File: file})
+		return summary, disk.admitImport(ctx, mvcc.Footprint{Size: summary.Size, File: file})
 	}
 }
 
-// admitImport fails unless every node that answers has space for a keyspace: for its snapshot, its
-// file and one more copy of that. Any node may get a replica, and an import ends only when all of
-// them have it. This node has stored the snapshot already.
-func (r *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error {
+// admitImport fails unless every node that answers has space for a new keyspace: for its snapshot,
+// its file and one more copy of the file. Any node may get a replica, and an import ends only when
+// all replicas have the data. This node has stored the snapshot already.
+func (disk *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error {
 	ctx, cancel := context.WithTimeout(ctx, importSpaceTimeout)
 	defer cancel()
-	nodes := r.nodes()
-	reports := headroomService.Gather(ctx, r.node.host, nodes, peerrpc.None{})
+	nodes := disk.nodes()
+	reports := headroomService.Gather(ctx, disk.node.host, nodes, peerrpc.None{})
 	for _, id := range nodes {
 		need := 2 * f.File
-		if id != r.node.host.NodeID() {
+		if id != disk.node.host.NodeID() {
 			need += f.Size
 		}
-		if o, answered := reports[id]; answered && o.headroom < need {
+		if report, answered := reports[id]; answered && report.headroom < need {
 			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
 				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s",
 				id,
-				max(o.headroom, 0)>>20,
+				max(report.headroom, 0)>>20,
 				need>>20+1,
 				freeSpaceAdvice,
 			)}

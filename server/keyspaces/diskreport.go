@@ -18,7 +18,7 @@ const (
 	neighbourHeadroom = 32 << 20
 	neighbourShare    = 8
 	// A report has the sizes of the maxListed largest keyspaces that have minListed bytes or more.
-	// Any other counts as empty, so it continues until it has become one of them.
+	// Any other keyspace counts as empty, so it may keep growing until it is listed.
 	maxListed = 256
 	minListed = 64 << 10
 	// newKeyspace stands for a keyspace that is yet to be made. No report lists it, because group 0
@@ -36,19 +36,19 @@ type diskReport struct {
 
 // headroomFor returns the space that keyspace g may use. It runs out for the largest keyspace
 // first, and for an empty one last.
-func (o diskReport) headroomFor(g flotilla.GroupID) int64 {
-	size := o.sizes[g]
-	return o.headroom - min(size, neighbourHeadroom) - size/neighbourShare
+func (report diskReport) headroomFor(g flotilla.GroupID) int64 {
+	size := report.sizes[g]
+	return report.headroom - min(size, neighbourHeadroom) - size/neighbourShare
 }
 
 // lacksSpace reports whether the node has no space for some keyspace.
-func (o diskReport) lacksSpace() bool {
-	for g := range o.sizes {
-		if o.headroomFor(g) <= 0 {
+func (report diskReport) lacksSpace() bool {
+	for g := range report.sizes {
+		if report.headroomFor(g) <= 0 {
 			return true
 		}
 	}
-	return o.headroom <= 0
+	return report.headroom <= 0
 }
 
 // largest returns up to limit of the keyspaces in sizes, the largest first.
@@ -61,10 +61,10 @@ func largest(sizes map[flotilla.GroupID]int64, limit int) []flotilla.GroupID {
 // diskReportCodec encodes a report as varints: the space, then the id and size of each listed
 // keyspace.
 var diskReportCodec = peerrpc.Codec[diskReport]{
-	Encode: func(o diskReport) []byte { return appendDiskReport(nil, o.headroom, o.sizes) },
+	Encode: func(report diskReport) []byte { return appendDiskReport(nil, report.headroom, report.sizes) },
 	Decode: func(b []byte) (diskReport, error) {
-		if o, ok := parseDiskReport(b); ok {
-			return o, nil
+		if report, ok := parseDiskReport(b); ok {
+			return report, nil
 		}
 		return diskReport{}, errors.New("malformed offer")
 	},
@@ -85,13 +85,13 @@ func appendDiskReport(dst []byte, headroom int64, sizes map[flotilla.GroupID]int
 	return dst
 }
 
-func parseDiskReport(b []byte) (o diskReport, ok bool) {
+func parseDiskReport(b []byte) (report diskReport, ok bool) {
 	headroom, n := binary.Varint(b)
 	if n <= 0 {
 		return diskReport{}, false
 	}
 
-	o = diskReport{headroom: headroom, sizes: map[flotilla.GroupID]int64{}}
+	report = diskReport{headroom: headroom, sizes: map[flotilla.GroupID]int64{}}
 	for b = b[n:]; len(b) > 0; {
 		g, idLength := binary.Uvarint(b)
 		if idLength <= 0 {
@@ -101,7 +101,7 @@ func parseDiskReport(b []byte) (o diskReport, ok bool) {
 		if sizeLength <= 0 {
 			return diskReport{}, false
 		}
-		o.sizes[flotilla.GroupID(g)], b = size, b[idLength+sizeLength:]
+		report.sizes[flotilla.GroupID(g)], b = size, b[idLength+sizeLength:]
 	}
-	return o, true
+	return report, true
 }

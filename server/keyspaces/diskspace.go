@@ -53,12 +53,13 @@ const (
 )
 
 // diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes,
-// compactions and rewrites, so growth must be refused while those still fit. A node's headroom is
-// its free space without the reserves and without what those writes need (headroomLeft).
+// compactions and rewrites, so growth must be refused while those writes still fit.
 //
-// While a node has writes, it polls the others for their headroom (a survey), and spends only its
-// share between two surveys. A keyspace must leave more space the larger it is
-// (diskReport.headroomFor), so the largest are refused first.
+// A node's headroom is its free space, less the reserves and less what those writes need
+// (headroomLeft). A survey is one round of asking all nodes for their headroom. A node runs surveys
+// while it has writes, and between two surveys it admits (spends) only its share of the headroom.
+// The larger a keyspace is, the more space it must leave (diskReport.headroomFor), so the largest
+// are refused first.
 //
 // A keyspace grows as long as a majority of its voters has space: one small or clogged disk is one
 // unhealthy replica, which blocks no write. That replica fills up to the log's reserve and then
@@ -67,24 +68,25 @@ type diskSpace struct {
 	node *Node
 	// low says that this node had little space when it last measured, or has just started.
 	low atomic.Bool
-	// logLow says that its log was near the reserve.
+	// logLow says that the free space for this node's log was near logReserve.
 	logLow             atomic.Bool
 	incomingSnapshots  incomingSnapshots
 	deleteReservations deleteReservations
 	lastShortage       atomic.Pointer[shortage]
 
 	mu sync.Mutex
-	// of the last survey; the map is replaced, never changed
+	// reports are the result of the last survey. The map is replaced, never changed.
 	reports    map[flotilla.NodeID]diskReport
-	nodeCount  int64 // the nodes that share each report
-	spent      int64 // since the survey began
+	nodeCount  int64 // how many nodes share each reported headroom
+	spent      int64 // bytes admitted since the last survey began
 	surveyedAt time.Time
 	running    chan struct{} // closed when the survey in progress ends; nil without one
 }
 
-// quorumHasSpace reports whether keyspace g may grow on the voters ids, where has says whether one
-// voter's space suffices. That is so if a majority has space, or if no voter is known to lack it. A
-// voter without a report is down or of an earlier version. It blocks no write, but does not count
+// quorumHasSpace reports whether keyspace g may grow on the voters ids: a majority has space, or no
+// voter is known to lack it. The function has decides whether one voter's headroom suffices.
+//
+// A voter without a report is down or of an earlier version. It blocks no write, but does not count
 // towards the majority.
 func quorumHasSpace(
 	reports map[flotilla.NodeID]diskReport,
@@ -94,8 +96,8 @@ func quorumHasSpace(
 ) bool {
 	anyFull := false
 	tally := voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
-		o, known := reports[id]
-		full := known && !has(o.headroomFor(g))
+		report, known := reports[id]
+		full := known && !has(report.headroomFor(g))
 		anyFull = anyFull || full
 		return voters.Facts{Down: !known, Uncertain: full}
 	})
@@ -104,51 +106,52 @@ func quorumHasSpace(
 
 // admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey
 // only if the last one does not allow them.
-func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	share := func(headroom int64) int64 { return headroom / diskAmplification / r.nodeCount }
+func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
+	disk.mu.Lock()
+	defer disk.mu.Unlock()
+	share := func(headroom int64) int64 { return headroom / diskAmplification / disk.nodeCount }
 	for waited := false; ; waited = true {
-		// The first command after a survey may exceed a share, so that large and small commands are
-		// refused from the same point on.
-		short := !quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool {
+		// short means that the voters lack space. fits means that the bytes are also within what is
+		// left of this node's share. The first command after a survey may exceed the share, so that
+		// large and small commands are refused from the same point on.
+		short := !quorumHasSpace(disk.reports, g, nodes, func(headroom int64) bool {
 			return headroom > 0 && size <= share(headroom)+MaxCommand
 		})
-		fits := r.reports != nil && !short &&
-			(r.spent == 0 ||
-				quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool {
-					return r.spent+size <= share(headroom)
-				}))
-		// A keyspace that is refused starts no survey early, however often it tries while its
-		// neighbours spend.
-		if time.Since(r.surveyedAt) > surveyTTL || !fits && !short && r.spent > 0 {
-			r.beginSurvey()
+		withinShare := func(headroom int64) bool { return disk.spent+size <= share(headroom) }
+		ample := disk.reports != nil && !short
+		fits := ample && (disk.spent == 0 || quorumHasSpace(disk.reports, g, nodes, withinShare))
+		shareUsedUp := !fits && !short && disk.spent > 0
+		// Start a survey if the last one is old, or if the share is used up. A keyspace that is
+		// short of space starts no survey early, however often it tries while its neighbours spend.
+		if time.Since(disk.surveyedAt) > surveyTTL || shareUsedUp {
+			disk.beginSurvey()
 		}
 		if fits {
-			r.spent += size
+			disk.spent += size
 			return true
 		}
 
-		running := r.running
+		running := disk.running
 		if running == nil || short && waited {
-			return r.reports == nil
+			return disk.reports == nil
 		}
 
-		r.mu.Unlock()
+		disk.mu.Unlock()
 		select {
 		case <-running:
 		case <-ctx.Done():
 		}
 
-		r.mu.Lock()
+		disk.mu.Lock()
 		if ctx.Err() != nil {
 			return true // the proposal reports the timeout
 		}
 	}
 }
 
-func (r *diskSpace) nodes() (ids []flotilla.NodeID) {
-	for _, n := range r.node.host.View().Topology.Nodes {
+// nodes returns all nodes of the cluster that have not been removed.
+func (disk *diskSpace) nodes() (ids []flotilla.NodeID) {
+	for _, n := range disk.node.host.View().Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			ids = append(ids, n.ID)
 		}
@@ -156,40 +159,42 @@ func (r *diskSpace) nodes() (ids []flotilla.NodeID) {
 	return ids
 }
 
-// beginSurvey starts a survey unless one is in progress. The caller holds r.mu.
-func (r *diskSpace) beginSurvey() {
-	if r.running == nil && r.node.ctx.Err() == nil {
-		r.running = make(chan struct{})
-		before, spent := r.reports, r.spent
-		// it ends within twice surveyTimeout
-		go r.node.guard.Try(guard.NoGroup, panicLabelDiskSpace, func() { r.survey(before, spent) })
+// beginSurvey starts a survey unless one is in progress. The caller holds disk.mu.
+func (disk *diskSpace) beginSurvey() {
+	if disk.running == nil && disk.node.ctx.Err() == nil {
+		disk.running = make(chan struct{})
+		before, spent := disk.reports, disk.spent
+		// The goroutine ends within twice surveyTimeout.
+		go disk.node.guard.Try(guard.NoGroup, panicLabelDiskSpace, func() { disk.survey(before, spent) })
 	}
 }
 
-// survey asks all nodes. Their responses account for the growth that was spent before.
-func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
-	ctx, cancel := context.WithTimeout(r.node.ctx, surveyTimeout)
+// survey asks all nodes for their headroom, and stores their reports. before has the previous
+// reports. spent is the growth that was admitted before the survey began; the new reports account
+// for it.
+func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
+	ctx, cancel := context.WithTimeout(disk.node.ctx, surveyTimeout)
 	defer cancel()
-	nodes := r.nodes()
+	nodes := disk.nodes()
 	reports := map[flotilla.NodeID]diskReport{}
 	defer func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		close(r.running)
-		r.reports = reports
-		r.nodeCount = int64(len(nodes))
-		r.spent = r.spent - spent
-		r.surveyedAt = time.Now()
-		r.running = nil
+		disk.mu.Lock()
+		defer disk.mu.Unlock()
+		close(disk.running)
+		disk.reports = reports
+		disk.nodeCount = int64(len(nodes))
+		disk.spent -= spent
+		disk.surveyedAt = time.Now()
+		disk.running = nil
 	}()
 
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the
 	// responses. The survey must end all the same.
 	replies := make(chan peerrpc.Answer[diskReport], len(nodes))
 	go func() {
-		defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, nil)
-		for a := range headroomService.Each(ctx, r.node.host, nodes, peerrpc.None{}) {
-			replies <- a
+		defer disk.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, nil)
+		for answer := range headroomService.Each(ctx, disk.node.host, nodes, peerrpc.None{}) {
+			replies <- answer
 		}
 	}()
 	late, stop := context.WithTimeout(context.Background(), 2*surveyTimeout)
@@ -197,44 +202,46 @@ func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 
 	for range nodes {
 		select {
-		case a := <-replies:
-			if a.Err == nil {
-				reports[a.Node] = a.Reply
-			} else if o, known := before[a.Node]; known &&
-				o.lacksSpace() &&
-				flotilla.CodeOf(a.Err) == flotilla.CodeUnknownOutcome {
-				reports[a.Node] = o // it is slow, and no less short than it was
+		case answer := <-replies:
+			if answer.Err == nil {
+				reports[answer.Node] = answer.Reply
+			} else if report, known := before[answer.Node]; known &&
+				report.lacksSpace() &&
+				flotilla.CodeOf(answer.Err) == flotilla.CodeUnknownOutcome {
+				reports[answer.Node] = report // the node is slow; assume that it still lacks space
 			}
 		case <-late.Done():
 		}
 	}
 }
 
-func (r *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (diskReport, error) {
-	left, sizes, err := r.measure()
+func (disk *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (diskReport, error) {
+	left, sizes, err := disk.measure()
 	return diskReport{left, sizes}, err
 }
 
 // measure returns this node's headroom, and the sizes of its keyspaces.
-func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64, err error) {
-	defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, &err)
-	volumes, err := r.volumes()
+func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64, err error) {
+	defer disk.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, &err)
+	volumes, err := disk.volumes()
 	if err != nil {
 		return 0, nil, err
 	}
 
-	groups := r.node.store.Groups()
+	groups := disk.node.store.Groups()
 	keyspaces := make([]mvcc.Footprint, 0, len(groups))
 	var largest int64
 	sizes = make(map[flotilla.GroupID]int64, len(groups))
 	for _, g := range groups {
-		if m := r.node.store.Lookup(g); m != nil {
+		if m := disk.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
-			_ = r.node.guard.Persist(g, panicLabelDiskSpace, func() error {
+			_ = disk.node.guard.Persist(g, panicLabelDiskSpace, func() error {
 				f = m.Footprint()
 				return nil
 			})
-			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
+			keyspaces = append(keyspaces, f)
+			sizes[g] = f.Size
+			largest = max(largest, f.Size)
 		}
 	}
 
@@ -242,37 +249,39 @@ func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64,
 	for _, v := range volumes {
 		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
 		if left < v.free/2 { // only then is it worth measuring what is written already
-			left = v.headroomLeft(keyspaces, r.node.host.DiskUsage())
+			left = v.headroomLeft(keyspaces, disk.node.host.DiskUsage())
 		}
 		smallest = min(smallest, left)
 	}
 
-	refusedRecently := r.incomingSnapshots.refusedRecently()
-	r.low.Store(refusedRecently || smallest <= lowHeadroom+largest)
-	r.node.store.Squeeze(refusedRecently || diskReport{smallest, sizes}.lacksSpace())
+	refusedRecently := disk.incomingSnapshots.refusedRecently()
+	disk.low.Store(refusedRecently || smallest <= lowHeadroom+largest)
+	disk.node.store.Squeeze(refusedRecently || diskReport{smallest, sizes}.lacksSpace())
 	return smallest, sizes, nil
 }
 
-// volumes returns those of this node, and records whether its log is nearly full.
-func (r *diskSpace) volumes() ([]volume, error) {
-	volumes, err := volumesOf(r.node.tempFiles.dir, r.node.freeSpace)
+// volumes returns the volumes of this node, and records whether its log is nearly full.
+func (disk *diskSpace) volumes() ([]volume, error) {
+	volumes, err := volumesOf(disk.node.tempFiles.dir, disk.node.freeSpace)
 	if err == nil {
-		r.logLow.Store(volumes[0].free < logReserve+logMargin)
+		disk.logLow.Store(volumes[0].free < logReserve+logMargin)
 	}
 	return volumes, err
 }
 
 // ShortOfRoom returns the sizes of the local keyspaces if disk space is so low that growth may soon
-// be refused, and otherwise nil. The host then frees whatever space it can. After a measurement
-// that found ample space it looks only at the free space, until the survey for a write finds less.
+// be refused, and otherwise nil. The host then frees whatever space it can.
+//
+// After a measurement that found ample space, ShortOfRoom only checks the free space for the log.
+// It measures again once the survey for a write has found less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
-	r := &n.leases.diskSpace
-	_, _ = r.volumes()
-	if !r.low.Load() && !r.logLow.Load() && !r.incomingSnapshots.refusedRecently() {
+	disk := &n.leases.diskSpace
+	_, _ = disk.volumes()
+	if !disk.low.Load() && !disk.logLow.Load() && !disk.incomingSnapshots.refusedRecently() {
 		return nil
 	}
-	_, sizes, _ = r.measure()
-	if !r.low.Load() {
+	_, sizes, _ = disk.measure()
+	if !disk.low.Load() {
 		return nil
 	}
 	return sizes
@@ -287,15 +296,15 @@ func (n *Node) Room() (headroom int64, sizes map[flotilla.GroupID]int64, err err
 	return n.leases.diskSpace.measure()
 }
 
-// FullNodes returns the nodes that had no space for a new keyspace in the last survey, sorted. It
-// starts no survey, so one that is older than fullNodeTTL says nothing. The host places no
-// replica there.
+// FullNodes returns the nodes that had no space for a new keyspace in the last survey, sorted. The
+// host places no replica there. FullNodes starts no survey, and ignores a survey that is older than
+// fullNodeTTL.
 func (n *Node) FullNodes() (ids []flotilla.NodeID) {
-	r := &n.leases.diskSpace
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id, o := range r.reports {
-		if o.headroomFor(newKeyspace) <= 0 && time.Since(r.surveyedAt) < fullNodeTTL {
+	disk := &n.leases.diskSpace
+	disk.mu.Lock()
+	defer disk.mu.Unlock()
+	for id, report := range disk.reports {
+		if report.headroomFor(newKeyspace) <= 0 && time.Since(disk.surveyedAt) < fullNodeTTL {
 			ids = append(ids, id)
 		}
 	}
@@ -317,7 +326,7 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 		var stat syscall.Stat_t
 		path := filepath.Join(dir, folder)
 		err := syscall.Stat(path, &stat)
-		if errors.Is(err, fs.ErrNotExist) { // it is made with its first file
+		if errors.Is(err, fs.ErrNotExist) { // a folder is created with its first file
 			path, err = dir, syscall.Stat(dir, &stat)
 		}
 		if err != nil {
@@ -340,16 +349,17 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 	return volumes, nil
 }
 
-// headroomLeft returns the headroom of v on a node with these keyspaces. Their files must be
-// written in full. Each maintenance operation frees what it replaces, and one that finds no space
-// is refused or tried again. So space for the costliest operation of one keyspace is enough
-// for all.
+// headroomLeft returns the headroom of v on a node with these keyspaces. It keeps back the space to
+// write their files in full, and the space for maintenance.
+//
+// Each maintenance operation frees what it replaces, and an operation that finds no space is
+// refused or tried again. So space for the costliest operation of one keyspace is enough for all.
 func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage) int64 {
 	keep := int64(logReserve)
 	var files, largest int64
 	for _, f := range keyspaces {
 		keep = max(keep, v.needForMaintenance(f))
-		files = files + f.File
+		files += f.File
 		largest = max(largest, f.File)
 	}
 	if v.files && v.snapshots { // a copy that is in progress has taken a part of its space already
@@ -376,7 +386,7 @@ func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 }
 
 // needForReplica returns the free space that v must have for a snapshot to be received and
-// restored. The index is there twice meanwhile.
+// restored. During the restore, the keyspace's index is on disk twice.
 func (v volume) needForReplica(f mvcc.Footprint) (need int64) {
 	if v.files {
 		need += f.File + f.Index

@@ -41,7 +41,7 @@
 //
 //	node.go           Node: Open, Start, Close, and the background work
 //	periodic.go       when the periodic part of that work runs
-//	panics.go         the guard of that work, and what status says of panics and of keyspaces that are left closed
+//	panics.go         the guard of that work; findings on panics and on keyspaces left closed
 //	calls.go          the services that nodes call at each other
 //	machine.go        a replica as the engine sees it
 //	tenant.go         a keyspace's account in the memory budget, and its share of the processors
@@ -61,8 +61,8 @@
 //
 //	propose.go        Propose: the checks before the log
 //	diskspace.go      measuring the space here, asking the other nodes, and admitting growth
-//	diskreport.go     what a node reports of its free space, and how much of that a keyspace may use
-//	diskfit.go        refusing the other commands if they would stop a keyspace for lack of space
+//	diskreport.go     the free space that a node reports, and how much of it a keyspace may use
+//	diskfit.go        refusing other commands that would stop a keyspace for lack of space
 //	compactnow.go     a compaction that an administrator asks for
 //	diskincoming.go   admitting received snapshots and imports
 //	diskshortage.go   reporting that growth is refused
@@ -85,7 +85,7 @@
 //	position.go       the revision at which a new watch begins
 //	leap.go           a stream that is far behind reads only the events of its own keys
 //	sharedbatch.go    streams that need the same history read it once
-//	largerevision.go  a revision that is too large for one batch: finding its watches, and sending it
+//	largerevision.go  a revision too large for one batch: finding its watches, and sending it
 //	slicewalk.go      reading such a revision slice by slice
 //
 // Leases and locks:

@@ -24,14 +24,15 @@ const (
 	// deletedNamesKept bounds the names that keep their events although their keyspace is deleted.
 	// Such a name may come back, as after a restore.
 	deletedNamesKept = 256
-	// eventsListed bounds those of all names in a debug bundle.
+	// eventsListed bounds the events of all names together in a debug bundle.
 	eventsListed = 40_000
 )
 
 // event is a protocol.KeyspaceEvent whose text can still change.
 type event struct {
 	protocol.KeyspaceEvent
-	// keptAs is the name of the keyspace that this event has replaced, for as long as that exists.
+	// keptAs is set if the event has replaced a keyspace. It is the name under which the replaced
+	// keyspace is kept, for as long as it exists.
 	keptAs string
 }
 
@@ -43,7 +44,7 @@ func newEvent(code, format string, args ...any) event {
 	}}
 }
 
-// worded returns list with the texts that hold now.
+// worded returns list with the final texts, which mention a replaced keyspace that is still kept.
 func worded(list []event) []protocol.KeyspaceEvent {
 	if list == nil {
 		return nil
@@ -58,8 +59,9 @@ func worded(list []event) []protocol.KeyspaceEvent {
 	return result
 }
 
-// events has what this node has seen happen to each keyspace. They are kept by name, so that they
-// survive a change of its group.
+// events records what this node has seen happen to each keyspace, such as elections, compactions
+// and changes of settings. These are events for operators, not the events of watches. They are kept
+// by keyspace name, so that they survive a change of the keyspace's group.
 type events struct {
 	mu sync.Mutex
 	// byName has the oldest event first.
@@ -73,8 +75,8 @@ func (e *events) record(name, code, format string, args ...any) {
 	e.add(name, newEvent(code, format, args...))
 }
 
-// add appends an event to those of a name. A compaction replaces the one before, because a client
-// may compact so often that nothing else would stay.
+// add appends an event to the list of a name. A compaction event replaces the previous one, because
+// a client may compact so often that no other event would stay.
 func (e *events) add(name string, added event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -105,7 +107,8 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	return all
 }
 
-// recordNameFreed records that a name is free, and forgets the name that has been free for longest.
+// recordNameFreed records that no keyspace has this name any more. Beyond deletedNamesKept such
+// names, it forgets the events of the name that has been free for longest.
 func (e *events) recordNameFreed(name string, now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -118,9 +121,9 @@ func (e *events) recordNameFreed(name string, now *catalog.View) {
 	}
 }
 
-// forgetUnseen drops the events of names that came and went between two views, so that
-// recordNameFreed never heard of them. It waits until there are many, because the first event of a
-// keyspace may come before the view that has it.
+// forgetUnseen drops the events of names that came and went between two views of the catalog, for
+// which recordNameFreed was never called. It waits until there are many such names, because the
+// first event of a keyspace may come before the view that has the keyspace.
 func (e *events) forgetUnseen(now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -156,7 +159,8 @@ func (n *Node) followCatalog() {
 	}
 }
 
-// recordGroupChange records how g, which is of the view now, differs from the view before.
+// recordGroupChange records how a group has changed from the view was to the view now. g is its
+// entry in now.
 func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	old, _ := was.FindGroup(g.ID)
 	if _, taken := now.Keyspace(old.Name); old.Name != "" && !taken {
@@ -190,8 +194,9 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	}
 }
 
-// noLongerKept takes a replaced keyspace that is gone out of the event that names it. It looks at
-// all names, because a long one is shortened in the name that is derived from it.
+// noLongerKept removes the mention of a replaced keyspace from its event, once that keyspace is
+// gone. It searches the events of all names: the replaced keyspace's name is derived from the
+// original name, but a long one is shortened.
 func (e *events) noLongerKept(name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -217,23 +222,25 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 		e.record(g.Name, "access", "the trusted CAs have changed, and are now %d", len(g.Access.Authorities))
 	}
 
-	w := g.Wishes
-	if w.HistorySeconds != old.Wishes.HistorySeconds || w.HistoryRevisions != old.Wishes.HistoryRevisions {
-		p, set := retention.Stored(w)
+	settings := g.Wishes
+	ageChanged := settings.HistorySeconds != old.Wishes.HistorySeconds
+	revisionsChanged := settings.HistoryRevisions != old.Wishes.HistoryRevisions
+	if ageChanged || revisionsChanged {
+		p, set := retention.Stored(settings)
 		e.record(g.Name, "settings", "settings changed: compaction %s", ifElse(set, p.String(), "default"))
-		w.HistorySeconds = old.Wishes.HistorySeconds
-		w.HistoryRevisions = old.Wishes.HistoryRevisions
+		settings.HistorySeconds = old.Wishes.HistorySeconds
+		settings.HistoryRevisions = old.Wishes.HistoryRevisions
 	}
-	if !w.Equal(old.Wishes) {
+	if !settings.Equal(old.Wishes) {
 		e.record(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",
-			ifElse(w.Replication > 0, fmt.Sprint(w.Replication), "default"),
-			cmp.Or(strings.Join(w.LeaderZones, ","), "default"), w.ReadReplicas)
+			ifElse(settings.Replication > 0, fmt.Sprint(settings.Replication), "default"),
+			cmp.Or(strings.Join(settings.LeaderZones, ","), "default"), settings.ReadReplicas)
 	}
 }
 
 // recordElection records an event if this node has become the leader of g, so each election is
-// recorded by one node only. recorded has the terms in which it is known to lead, because a replica
-// also changes within a term, as when it falls asleep.
+// recorded by one node only. recorded has the term that was last recorded for each group. It
+// prevents duplicates, because a replica also changes within a term, as when it falls asleep.
 func (n *Node) recordElection(g flotilla.GroupID, recorded map[flotilla.GroupID]flotilla.Term) {
 	defer n.guard.Recover(g, "noting events", nil)
 	if name, term := n.leadership(g); name == "" {
@@ -258,7 +265,7 @@ func (n *Node) leadership(g flotilla.GroupID) (string, flotilla.Term) {
 }
 
 // recordApplied records what a batch of commands has changed besides keys and leases. Only the
-// leader does, because another replica may apply the batch much later.
+// leader records that, because another replica may apply the batch much later.
 func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 	if was.Quota == now.Quota &&
 		was.NoSpace == now.NoSpace &&
@@ -287,11 +294,8 @@ func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 
 func sizeText(bytes int64) string {
 	power := min(max(bits.Len64(uint64(bytes))-1, 0)/10, 4)
-	return fmt.Sprintf(
-		"%.4g %s",
-		float64(bytes)/float64(int64(1)<<(10*power)),
-		[]string{"B", "KiB", "MiB", "GiB", "TiB"}[power],
-	)
+	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
+	return fmt.Sprintf("%.4g %s", float64(bytes)/float64(int64(1)<<(10*power)), units[power])
 }
 
 func idList(ids []flotilla.NodeID) string {

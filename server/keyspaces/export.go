@@ -19,7 +19,8 @@ const (
 	exportTimeout = 15 * time.Second
 )
 
-// Snapshot is a keyspace as a file of etcd, held by a node with a replica.
+// Snapshot is an export of a keyspace in the format of etcd's snapshot file. A node with a replica
+// (the holder) keeps the file, and Send fetches it from there in chunks.
 type Snapshot struct {
 	// Size is the length of the database, without the checksum that follows it.
 	Size     int64
@@ -56,8 +57,8 @@ func (n *Node) snapshotOf(handle exportHandle) *Snapshot {
 	}
 }
 
-// Snapshot has a file made with every write that was acknowledged before the call. While the node
-// that would hold it is busy with others, it waits. Send must follow.
+// Snapshot asks a node with a replica to make a file with every write that was acknowledged before
+// the call. It waits while that node is busy with other exports. The caller must then call Send.
 func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, error) {
 	host := n.Host()
 	for since := time.Now(); ; {
@@ -116,11 +117,10 @@ func (s *Snapshot) read(ctx context.Context, offset int64) ([]byte, error) {
 	for since := time.Now(); ; {
 		chunk, err := exportChunkService.Call(ctx, s.host, s.holder, chunkRequest{s.ticket, offset})
 		e, failed := errors.AsType[*wire.Error](err)
-		if !failed ||
-			!e.Retryable() ||
-			e.Code == wire.CodeStorage ||
-			time.Since(since) > exportTimeout ||
-			syncutil.Sleep(ctx, exportRetryDelay) != nil {
+		if !failed || !e.Retryable() || e.Code == wire.CodeStorage {
+			return chunk, err
+		}
+		if time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return chunk, err
 		}
 	}

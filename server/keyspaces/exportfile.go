@@ -43,10 +43,14 @@ type chunkRequest struct {
 }
 
 // tempFiles has the temporary files of a node's imports and exports.
+//
+// An export goes through these steps: reserve gives it a ticket, makeFile converts the replica to
+// etcd's format, store keeps the file under the ticket, and serveChunk serves it. The file is freed
+// by a read at its end, or after exportIdleTimeout without a read.
 type tempFiles struct {
 	dir     string
 	imports *fair.Gate
-	// exports are made one at a time, which bounds their share of processor and disk
+	// converting lets one export be made at a time, which bounds their use of processor and disk.
 	converting *fair.Gate
 	mu         sync.Mutex
 	exports    map[uint64]*export // by ticket; nil after close
@@ -74,8 +78,8 @@ func newTempFiles(dir string) *tempFiles {
 	}
 }
 
-// reserve returns the ticket for an export of a group. Tickets are random, so that none outlives a
-// restart.
+// reserve returns the ticket for an export of a group. Tickets are random, so that a ticket from
+// before a restart matches no export.
 func (f *tempFiles) reserve(id flotilla.GroupID) (uint64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +105,7 @@ func (f *tempFiles) reserve(id flotilla.GroupID) (uint64, error) {
 	return ticket, nil
 }
 
-// store takes ownership of db.
+// store keeps db as the file of a ticket, and takes ownership of it.
 func (f *tempFiles) store(ticket uint64, db *etcdfile.Database) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -169,7 +173,7 @@ func (f *tempFiles) serveChunk(_ context.Context, _ flotilla.NodeID, q chunkRequ
 // machineFinder returns the machine that an export is made of.
 type machineFinder func(context.Context, flotilla.GroupID) (*mvcc.Machine, error)
 
-// stateWriter writes the state that an export of a machine has.
+// stateWriter writes the state of a machine that goes into an export.
 type stateWriter func(context.Context, flotilla.GroupID, *mvcc.Machine, io.Writer) error
 
 func writeApplied(_ context.Context, _ flotilla.GroupID, m *mvcc.Machine, w io.Writer) error {
@@ -184,6 +188,7 @@ func (n *Node) serveStaleExport(ctx context.Context, _ flotilla.NodeID, id floti
 	return n.makeExport(ctx, id, n.localMachine, n.writeWithTail)
 }
 
+// makeExport makes an export of a group, and keeps it until it is read.
 func (n *Node) makeExport(
 	ctx context.Context,
 	id flotilla.GroupID,
@@ -210,9 +215,11 @@ func (n *Node) makeExport(
 	return exportHandle{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.tempFiles.store(ticket, db)
 }
 
-// caughtUp returns this node's machine once it has all that was acknowledged before the call.
-// CodeUnknownGroup sends the caller to another member. A query would prove nothing, because the
-// leader answers it for a replica that is stuck.
+// caughtUp returns this node's machine once it has applied every write that was acknowledged before
+// the call. It fails with CodeUnknownGroup if the caller should try another member.
+//
+// It commits an entry and waits for it. A query would prove nothing, because the leader answers a
+// query on behalf of a replica that is stuck.
 func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
 	absent := &wire.Error{
 		Code:   wire.CodeUnknownGroup,
@@ -231,7 +238,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	}
 
 	group := n.Host().Group(id)
-	// renews no lease
+	// A renewal of no lease serves as an entry without effect.
 	barrier, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if flotilla.CodeOf(err) == wire.CodeNoLeader {
 		return nil, err
@@ -251,7 +258,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	return machine, nil
 }
 
-// makeFile converts this node's replica.
+// makeFile converts this node's replica to a database file of etcd.
 func (n *Node) makeFile(
 	ctx context.Context,
 	id flotilla.GroupID,

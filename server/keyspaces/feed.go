@@ -18,9 +18,9 @@ import (
 const (
 	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
 	maxCatchUps = 4
-	// A batch has minBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The
-	// second size is still a small reservation, so the watches of ordinary values continue while
-	// lists wait for memory.
+	// A batch is the result of one read of history. Its limit is minBatch bytes, or batchGrowth
+	// times as many, and so on up to historyBytes. The second size is still a small reservation, so
+	// the watches of ordinary values continue while lists wait for memory.
 	minBatch    = 4 << 10
 	batchGrowth = 16
 	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of
@@ -48,13 +48,23 @@ type feeds struct {
 	byGroup map[flotilla.GroupID]*Feed
 }
 
-// Feed keeps the watch.Hub of one keyspace supplied: from the local replica while that serves, or
-// else from another node's. All watch streams of the keyspace share it and its one goroutine. Its
-// methods are safe for concurrent use.
+// Feed supplies the watch.Hub of one keyspace with events. It reads them from the local replica
+// while that serves, or else from another node's. All watch streams of the keyspace share the Feed.
+// Its methods are safe for concurrent use.
+//
+// Events reach a watch in one of two ways:
+//   - The Feed's one goroutine (follow) reads each new revision, and publishes it to the watches
+//     that are up to date.
+//   - A stream with watches that are behind calls CatchUp until they are up to date. A stream that
+//     is far behind leaps: it reads only the events of its own keys (leap.go).
+//
+// A revision that does not fit in one batch is called large, and is read in slices
+// (largerevision.go).
 type Feed struct {
 	*historySource
 	memory *budget.Account
-	// replicas is a monotonic handle, so it learns the term from the reads of sharedPosition.
+	// replicas is a monotonic handle of the group, so it learns the term from the reads of
+	// sharedPosition.
 	replicas *flotilla.Group
 
 	// The goroutine that runs follow lives for as long as the feed has users.
@@ -81,11 +91,11 @@ type Feed struct {
 // Feed returns the feed of a keyspace. It fails if no replica answers. The caller must call
 // Release.
 func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
-	s := &historySource{node: n, group: g}
+	source := &historySource{node: n, group: g}
 	began := time.Now()
-	now, err := s.position(ctx)
+	now, err := source.position(ctx)
 	for err != nil && time.Since(began) < startWait && syncutil.Sleep(ctx, startWait/20) == nil {
-		now, err = s.position(ctx)
+		now, err = source.position(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -97,15 +107,15 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	if f == nil || f.ctx.Err() != nil {
 		ctx, stop := context.WithCancelCause(context.Background())
 		f = &Feed{
-			historySource: s,
+			historySource: source,
 			ctx:           ctx,
 			stop:          stop,
 			catchUps:      semaphore.NewWeighted(maxCatchUps),
 			hub:           watch.NewHub(now.Revision),
 		}
-		f.memory, f.shared.byKey, f.sharedPosition.reading = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(
-			1,
-		)
+		f.memory = n.Tenant(g).Memory
+		f.shared.byKey = map[batchKey]*sharedBatch{}
+		f.sharedPosition.reading = semaphore.NewWeighted(1)
 		f.replicas = n.Host().Group(g).Monotonic()
 		f.running.Go(func() {
 			stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, now.Revision) }))
@@ -168,24 +178,24 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	reservation := f.memory.ReservationFor(budget.Waiting)
 	defer reservation.Close()
-	// never refused: the first stream has just been granted more than this
+	// Count is never refused. The first stream has just been granted more than this.
 	reservation.Count(feedMemory)
 	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
 		return f.read(ctx, q)
 	}
 	for backlog := false; err == nil; {
 		large := false
-		err = f.withBatch(ctx, historyRequest{from: revision + 1}, backlog, read, func(b history) {
-			large = b.large()
+		err = f.withBatch(ctx, historyRequest{from: revision + 1}, backlog, read, func(batch history) {
+			large = batch.large()
 			if large {
-				revision = b.From
+				revision = batch.From
 			} else {
 				f.Do(func(h *watch.Hub) {
-					h.Publish(b.Batch)
+					h.Publish(batch.Batch)
 					revision = h.Revision()
 				})
 			}
-			backlog = revision < b.revision
+			backlog = revision < batch.revision
 		})
 		if large {
 			err = f.passLarge(ctx, revision)
@@ -201,8 +211,8 @@ func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 	return f.CatchUpSending(ctx, s, from, nil)
 }
 
-// CatchUpSending is CatchUp for a caller that has sent the stream's queue. Events that do not fit
-// in a batch go straight to send, whose errors it returns.
+// CatchUpSending is CatchUp for a caller that has already sent everything in the stream's queue.
+// Events that do not fit in a batch are passed straight to send. An error of send is returned.
 func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, send SendEvents) error {
 	var plan *watch.Leap
 	f.Do(func(h *watch.Hub) {
@@ -215,13 +225,13 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 	}
 
 	large := false
-	err := f.withBatch(ctx, historyRequest{from: from}, true, f.readShared, func(b history) {
+	err := f.withBatch(ctx, historyRequest{from: from}, true, f.readShared, func(batch history) {
 		f.Do(func(*watch.Hub) {
-			large = b.large()
+			large = batch.large()
 			if large {
 				plan = s.PlanLeap() // the watches may want only a few of its events
 			} else {
-				s.CatchUp(b.Batch)
+				s.CatchUp(batch.Batch)
 			}
 		})
 	})
@@ -237,13 +247,13 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 // readFunc reads history whose memory is counted in reservation.
 type readFunc = func(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error)
 
-// withBatch calls use with a batch for the revision and the ranges of q, and holds its memory
-// meanwhile. It fails only if ctx ends or a read panics.
+// withBatch reads a batch for the revision and the ranges of q, and calls use with it. It holds the
+// batch's memory during that call. It fails only if ctx ends or a read panics.
 //
-// Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it
-// first asks for minBatch, which needs no memory of its own, and reserves more only if the first
-// revision does not fit. With a backlog it begins with a whole batch, if the memory for that is
-// free now.
+// The size of a batch is unknown before it is read, and thousands of feeds may be waiting for one.
+// So withBatch first asks for minBatch bytes, which need no reservation, and reserves more only if
+// the first revision does not fit. backlog says that the caller is behind. withBatch then begins
+// with the largest batch, if the memory for that is free.
 func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, read readFunc, use func(history)) error {
 	return f.retry(ctx, q.from, func() (again bool, err error) {
 		q.noPrev, q.maxBytes = !f.wantsPrev.Load(), minBatch
@@ -254,13 +264,13 @@ func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, re
 		}
 
 		for {
-			h, err := read(ctx, q, reservation)
-			if err != nil || h.Empty() {
+			batch, err := read(ctx, q, reservation)
+			if err != nil || batch.Empty() {
 				backlog = false
 				return true, err
 			}
-			if !h.large() || q.maxBytes == historyBytes {
-				use(h)
+			if !batch.large() || q.maxBytes == historyBytes {
+				use(batch)
 				return false, nil
 			}
 			q.maxBytes = min(q.maxBytes*batchGrowth, historyBytes)

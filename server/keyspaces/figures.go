@@ -33,49 +33,51 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 	return list
 }
 
-func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
-	defer n.guard.Recover(k.Group, "the status", nil)
-	k.Watches = int64(n.Watches(k.Group))
-	if meter := n.tenants.meter(k.Group); meter != nil {
-		k.Usage = meter.Usage()
+func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
+	defer n.guard.Recover(status.Group, "the status", nil)
+	status.Watches = int64(n.Watches(status.Group))
+	if meter := n.tenants.meter(status.Group); meter != nil {
+		status.Usage = meter.Usage()
 	}
 
-	machine := n.store.Lookup(k.Group)
+	machine := n.store.Lookup(status.Group)
 	if machine == nil {
 		return
 	}
 
-	// its machine is empty
-	if replica, _ := n.host.Replica(k.Group); errors.Is(replica.Err, multiraft.ErrNoState) {
+	// A replica without its state has an empty machine, whose figures would mislead.
+	if replica, _ := n.host.Replica(status.Group); errors.Is(replica.Err, multiraft.ErrNoState) {
 		return
 	}
 
-	s := machine.Summary()
-	k.Measured = true
-	k.SizeBytes = s.Size
-	k.QuotaBytes = s.Quota
-	k.Keys = s.Keys
-	k.Revision = s.Revision
-	k.Leases, k.WritesPerSecond, k.Backup = s.Leases, n.meters.rate(k.Group), n.backupOf(k.Group)
+	summary := machine.Summary()
+	status.Measured = true
+	status.SizeBytes = summary.Size
+	status.QuotaBytes = summary.Quota
+	status.Keys = summary.Keys
+	status.Revision = summary.Revision
+	status.Leases = summary.Leases
+	status.WritesPerSecond = n.meters.rate(status.Group)
+	status.Backup = n.backupOf(status.Group)
 	// A tenant can raise the alarm at will. It concerns the operator only if a command may really
 	// not fit.
-	if s.NoSpace && s.Quota-s.Size < MaxCommand {
-		k.Alarm = protocol.AlarmNoSpace
+	if summary.NoSpace && summary.Quota-summary.Size < MaxCommand {
+		status.Alarm = protocol.AlarmNoSpace
 	}
 
 	switch {
-	case n.host.View().IsSuspended(k.Group):
-		// the way back sets a fenced keyspace aside, and suspends it
+	case n.host.View().IsSuspended(status.Group):
+		// Report no state. Failing back to a site sets its fenced keyspace aside and suspends it.
 	case machine.Fenced():
-		k.State = protocol.GroupFenced
-	case machine.Corrupt(), s.NoSpace && k.Alarm == "":
-		k.State = protocol.GroupAlarmed
+		status.State = protocol.GroupFenced
+	case machine.Corrupt(), summary.NoSpace && status.Alarm == "":
+		status.State = protocol.GroupAlarmed
 	}
 }
 
-// SetBackupFigures has Figures ask f how far the backup of each keyspace with a local replica has
-// come. f must not block. It returns nil if there is no backup or another node answers for it, and
-// must not change a result afterwards.
+// SetBackupFigures sets the function that Figures asks how far the backup of a keyspace with a
+// local replica has come. f must not block, and must not change a result after returning it. It
+// returns nil if there is no backup, or if another node reports on it.
 func (n *Node) SetBackupFigures(f func(flotilla.GroupID) *protocol.KeyspaceBackup) {
 	n.backupFigures.Store(&f)
 }
@@ -94,7 +96,8 @@ type meters struct {
 	byGroup   map[flotilla.GroupID]*meter
 }
 
-// meter has the new revisions of each second up to second, in a ring.
+// meter counts the new revisions of one replica in each of the last seconds. revision is the last
+// one counted. counts is a ring, whose newest slot is for second, counted from meters.createdAt.
 type meter struct {
 	revision, second int64
 	counts           [rateSeconds + 1]uint32

@@ -14,11 +14,12 @@ import (
 const (
 	// historyBytes bounds the events of a batch. A revision with more is read in slices.
 	historyBytes = 1 << 20
-	// A read that begins more than liveLag revisions ago is a catch-up, and runs in a fair.Slot. So
-	// does a read of the previous records of a large revision. Its bare events do not, because all
-	// live watches wait for them.
+	// A read that begins more than liveLag revisions ago is a catch-up. It runs in a fair.Slot, so
+	// that it takes only the keyspace's share of the processors. So does a read that continues a
+	// large revision with previous records. A read of that revision without them takes no slot,
+	// because all live watches wait for it.
 	liveLag = 1024
-	// historyWait is how long the call of another node waits for a revision.
+	// historyWait is how long a call from another node waits here for a revision.
 	historyWait = 2 * time.Second
 )
 
@@ -59,25 +60,26 @@ func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 	return n.Store().Lookup(g)
 }
 
+// readMachine answers q from the machine m. The result is empty if m has not reached q.from.
 func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
-	now := m.Summary()
-	h := history{
+	summary := m.Summary()
+	result := history{
 		skip:     q.skip,
-		Batch:    watch.Batch{From: q.from, Compacted: now.Compacted},
-		revision: now.Revision,
+		Batch:    watch.Batch{From: q.from, Compacted: summary.Compacted},
+		revision: summary.Revision,
 	}
-	if now.Revision < q.from {
-		return h, nil
+	if summary.Revision < q.from {
+		return result, nil
 	}
 
 	ranges, err := decodeRanges(q.ranges)
 	if err != nil {
-		return h, err
+		return result, err
 	}
 
-	h.NoPrev = q.noPrev
+	result.NoPrev = q.noPrev
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
-		if q.skip > 0 && !q.noPrev || q.from < now.Revision-liveLag {
+		if q.skip > 0 && !q.noPrev || q.from < summary.Revision-liveLag {
 			slot := n.Tenant(q.group).Share.Slot()
 			if err := slot.Yield(ctx); err != nil {
 				return mvcc.Slice{}, err
@@ -93,27 +95,28 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			Ranges:   ranges,
 		})
 	})
-	h.rest = changes.Rest
-	h.need = changes.Need
-	h.leapt = changes.Leapt
+	result.rest = changes.Rest
+	result.need = changes.Need
+	result.leapt = changes.Leapt
 	if err != nil || changes.Compacted != 0 {
-		h.Compacted = changes.Compacted
-		return h, err
+		result.Compacted = changes.Compacted
+		return result, err
 	}
 
-	// read again, because a sliceWalk must learn of a compaction that ran during the read
-	h.Compacted = m.Summary().Compacted
-	h.Through = changes.Through
-	h.revision = changes.Revision
-	h.Events = make([]watch.Event, len(changes.Events))
+	// Read the compact revision again, because a sliceWalk must learn of a compaction that ran
+	// during the read.
+	result.Compacted = m.Summary().Compacted
+	result.Through = changes.Through
+	result.revision = changes.Revision
+	result.Events = make([]watch.Event, len(changes.Events))
 	for i, e := range changes.Events {
-		h.Events[i] = watch.Event(e)
+		result.Events[i] = watch.Event(e)
 	}
-	return h, nil
+	return result, nil
 }
 
-// serveHistory answers another node. A replica that knows no leader may be cut off, so it lets
-// nobody wait.
+// serveHistory answers another node's request for history. A replica that knows no leader may be
+// cut off, so it refuses a request that would have to wait.
 func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyRequest) ([]byte, error) {
 	m, hasLeader := n.servingMachine(q.group)
 	if m != nil && !hasLeader && q.wait && m.Summary().Revision < q.from {
@@ -133,9 +136,12 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 	return h.encode(), nil
 }
 
-// readForPeer is readHistory with a reservation for the events and their encoding. It begins with
-// the smallest batch, so that a read that finds little waits for no memory. A node of version 0.2
-// names no size and needs its revision whole, which it gets if there is enough memory.
+// readForPeer is readHistory with a memory reservation for the events and their encoding. Unless
+// memory is free, it begins with the smallest batch and grows it as needed, so that a read that
+// finds little does not wait for memory.
+//
+// A node of version 0.2 names no size and needs its revision whole. It gets that if there is
+// enough memory.
 func (n *Node) readForPeer(
 	ctx context.Context,
 	q historyRequest,

@@ -35,11 +35,12 @@ type historySource struct {
 	group flotilla.GroupID
 	// cursor picks the member to ask. It moves on when that member fails or has no new events, so a
 	// member that lags delays no watch.
-	cursor    atomic.Uint32
+	cursor atomic.Uint32
+	// doublings is how often replyTimeout is currently doubled.
 	doublings atomic.Int32
 	// triedLocalZoneAt is when the cursor was last put back to this zone, in Unix seconds.
 	triedLocalZoneAt atomic.Int64
-	// term is the highest that another member has answered with.
+	// term is the highest Raft term that another member has answered with.
 	term atomic.Uint64
 }
 
@@ -69,7 +70,8 @@ func (s *historySource) read(ctx context.Context, q historyRequest) (history, er
 	return h, err
 }
 
-// poll is read at the other members.
+// poll reads the history at the other members. Like read, it returns an empty batch only after
+// a wait.
 func (s *historySource) poll(ctx context.Context, q historyRequest) (history, error) {
 	q.wait = s.node.polls.Add(1) <= maxPolls
 	if q.wait {
@@ -84,7 +86,8 @@ func (s *historySource) poll(ctx context.Context, q historyRequest) (history, er
 	return h, err
 }
 
-// askMembers returns the first response of the other members.
+// askMembers asks the other members in turn, beginning at the cursor, and returns the first
+// response.
 func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h history, err error) {
 	host := s.node.Host()
 	members, inZone := otherMembers(host.View(), s.group, host.NodeID())
@@ -93,10 +96,12 @@ func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h his
 		cursor := s.cursor.Load()
 		at := int(cursor % uint32(len(members)))
 		h, err = s.ask(ctx, members[at], q)
-		switch now := time.Now().Unix(); {
+		now := time.Now().Unix()
+		leftLocalZone := 0 < inZone && inZone <= at
+		switch {
 		case err != nil || h.Empty():
 			s.cursor.CompareAndSwap(cursor, cursor+1)
-		case 0 < inZone && inZone <= at && now-s.triedLocalZoneAt.Load() >= int64(localZoneRetryInterval/time.Second):
+		case leftLocalZone && now-s.triedLocalZoneAt.Load() >= int64(localZoneRetryInterval/time.Second):
 			s.triedLocalZoneAt.Store(now)
 			s.cursor.Store(0)
 		}
@@ -107,9 +112,9 @@ func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h his
 	return h, err
 }
 
-// otherMembers returns the members of group g other than self, and how many of them are in its
-// zone. Those come first. Within each part, the order differs from group to group, so that no node
-// is asked for all.
+// otherMembers returns the members of group g other than self, and how many of them are in the zone
+// of self. Those come first. Within each part, the order differs from group to group, so that no
+// single node is asked for all groups.
 func otherMembers(v *catalog.View, g flotilla.GroupID, self flotilla.NodeID) (members []flotilla.NodeID, inZone int) {
 	entry, _ := v.FindGroup(g)
 	all := slices.Compact(slices.Sorted(slices.Values(append(entry.Members.Members(), entry.Voters...))))
@@ -127,6 +132,7 @@ func otherMembers(v *catalog.View, g flotilla.GroupID, self flotilla.NodeID) (me
 	return members, inZone
 }
 
+// ask sends q to one member, and decodes its response.
 func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q historyRequest) (history, error) {
 	doublings := s.doublings.Load()
 	ctx, cancel := context.WithTimeout(ctx, historyWait+replyTimeout<<doublings)
@@ -151,8 +157,8 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 		return h, err
 	}
 
-	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the
-	// offset, unless a compaction has left gaps.
+	// Version 0.2 cannot continue within a revision, and sends all of it. Skip the first q.skip
+	// events here. That is only right if no compaction has removed any of them.
 	events := h.firstRevision()
 	if h.Compacted >= q.from || int64(len(events)) < q.skip {
 		return history{}, notServing(s.group)

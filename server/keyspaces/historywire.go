@@ -8,14 +8,14 @@ import (
 )
 
 // historyRequest asks a replica for the events from a revision on. With wait, the replica waits a
-// while for that revision.
+// while for that revision. With noPrev, it leaves out the previous record of each event.
 type historyRequest struct {
 	group  flotilla.GroupID
 	from   int64
 	wait   bool
 	noPrev bool
-	// With maxBytes, the response is an mvcc.Slice that begins after skip changes. Version 0.2
-	// knows neither: it has whole revisions.
+	// maxBytes bounds the response, which is an mvcc.Slice that begins after skip changes of the
+	// first revision. Version 0.2 knows neither field, and sends whole revisions.
 	maxBytes int
 	skip     int64
 	// With ranges, the response may leave out the events of other keys. Versions before 0.5 ignore
@@ -35,9 +35,12 @@ const (
 )
 
 func (q historyRequest) encode() []byte {
-	b := mvccwire.AppendInt(mvccwire.AppendInt(nil, requestGroup, int64(q.group)), requestFrom, q.from)
-	b = mvccwire.AppendBool(mvccwire.AppendBool(b, requestWait, q.wait), requestNoPrev, q.noPrev)
-	b = mvccwire.AppendInt(mvccwire.AppendInt(b, requestMaxBytes, int64(q.maxBytes)), requestSkip, q.skip)
+	b := mvccwire.AppendInt(nil, requestGroup, int64(q.group))
+	b = mvccwire.AppendInt(b, requestFrom, q.from)
+	b = mvccwire.AppendBool(b, requestWait, q.wait)
+	b = mvccwire.AppendBool(b, requestNoPrev, q.noPrev)
+	b = mvccwire.AppendInt(b, requestMaxBytes, int64(q.maxBytes))
+	b = mvccwire.AppendInt(b, requestSkip, q.skip)
 	if q.ranges != "" {
 		b = mvccwire.AppendBytes(b, requestRanges, []byte(q.ranges))
 	}
@@ -45,24 +48,24 @@ func (q historyRequest) encode() []byte {
 }
 
 func decodeHistoryRequest(b []byte) (historyRequest, error) {
-	var n [requestSkip + 1]int64
+	var ints [requestSkip + 1]int64
 	var blobs [requestRanges + 1][]byte
-	err := mvccwire.Decode(b, n[:], blobs[:])
+	err := mvccwire.Decode(b, ints[:], blobs[:])
 	if err != nil ||
-		n[requestFrom] < 1 ||
-		n[requestMaxBytes] < 0 ||
-		n[requestMaxBytes] > maxResponse ||
-		n[requestSkip] < 0 {
+		ints[requestFrom] < 1 ||
+		ints[requestMaxBytes] < 0 ||
+		ints[requestMaxBytes] > maxResponse ||
+		ints[requestSkip] < 0 {
 		return historyRequest{}, mvccwire.ErrMalformed
 	}
 
 	return historyRequest{
-		group:    flotilla.GroupID(n[requestGroup]),
-		from:     n[requestFrom],
-		wait:     n[requestWait] != 0,
-		noPrev:   n[requestNoPrev] != 0,
-		maxBytes: int(n[requestMaxBytes]),
-		skip:     n[requestSkip],
+		group:    flotilla.GroupID(ints[requestGroup]),
+		from:     ints[requestFrom],
+		wait:     ints[requestWait] != 0,
+		noPrev:   ints[requestNoPrev] != 0,
+		maxBytes: int(ints[requestMaxBytes]),
+		skip:     ints[requestSkip],
 		ranges:   string(blobs[requestRanges]),
 	}, nil
 }
@@ -74,12 +77,14 @@ const (
 	rangeFrom
 )
 
-// encodeRanges leaves out a range's revision if that is the request's. So streams with the same
-// keys have the same ranges, and share a leap.
+// encodeRanges encodes the key ranges of a request that begins at revision from. It leaves out a
+// range's revision if that equals from. So streams that watch the same keys have the same encoding,
+// and can share one read (leap.go).
 func encodeRanges(ranges []watch.Range, from int64) string {
 	var b []byte
 	for _, r := range ranges {
-		b = mvccwire.AppendBytes(mvccwire.AppendBytes(b, rangeKey, []byte(r.Key)), rangeEnd, []byte(r.End))
+		b = mvccwire.AppendBytes(b, rangeKey, []byte(r.Key))
+		b = mvccwire.AppendBytes(b, rangeEnd, []byte(r.End))
 		if r.From != from {
 			b = mvccwire.AppendInt(b, rangeFrom, r.From)
 		}
@@ -107,11 +112,12 @@ func decodeRanges(encoded string) (ranges []mvcc.KeyRange, err error) {
 // history answers a historyRequest.
 type history struct {
 	watch.Batch
-	// revision and term are those of the replica. Only other nodes are told the term, and not by
-	// version 0.2.
+	// revision and term are the replica's current ones. The term is set only in responses to other
+	// nodes, and version 0.2 does not send it.
 	revision int64
 	term     flotilla.Term
-	// skip repeats that of the request. rest, need and leapt are those of an mvcc.Slice.
+	// skip is copied from the request. rest, need and leapt are the fields Rest, Need and Leapt of
+	// the mvcc.Slice that was read.
 	skip, rest int64
 	need       int
 	leapt      bool
@@ -152,7 +158,8 @@ func (h history) encode() []byte {
 	b := mvccwire.AppendInt(nil, historyThrough, h.Through)
 	b = mvccwire.AppendInt(b, historyCompacted, h.Compacted)
 	b = mvccwire.AppendInt(b, historyRevision, h.revision)
-	b = mvccwire.AppendInt(mvccwire.AppendInt(b, historySkip, h.skip), historyRest, h.rest)
+	b = mvccwire.AppendInt(b, historySkip, h.skip)
+	b = mvccwire.AppendInt(b, historyRest, h.rest)
 	b = mvccwire.AppendInt(b, historyNeed, int64(h.need))
 	b = mvccwire.AppendInt(b, historyTerm, int64(h.term))
 	b = mvccwire.AppendBool(b, historyLeapt, h.leapt)
@@ -169,27 +176,27 @@ func (h history) encode() []byte {
 	return b
 }
 
-// decodeHistory refuses events that are out of order or outside the batch. The events are parts
-// of b.
+// decodeHistory decodes the response to a request for the revisions from from on. It refuses events
+// that are out of order or outside the batch. The events point into b.
 func decodeHistory(from int64, b []byte) (history, error) {
-	var n [historyLeapt + 1]int64
-	if err := mvccwire.Decode(b, n[:], nil); err != nil {
+	var ints [historyLeapt + 1]int64
+	if err := mvccwire.Decode(b, ints[:], nil); err != nil {
 		return history{}, err
 	}
 
 	h := history{
 		Batch: watch.Batch{
 			From:      from,
-			Through:   n[historyThrough],
-			Compacted: n[historyCompacted],
+			Through:   ints[historyThrough],
+			Compacted: ints[historyCompacted],
 		},
-		revision: n[historyRevision],
+		revision: ints[historyRevision],
 	}
-	h.skip = n[historySkip]
-	h.rest = n[historyRest]
-	h.need = int(n[historyNeed])
-	h.term = flotilla.Term(n[historyTerm])
-	h.leapt = n[historyLeapt] != 0
+	h.skip = ints[historySkip]
+	h.rest = ints[historyRest]
+	h.need = int(ints[historyNeed])
+	h.term = flotilla.Term(ints[historyTerm])
+	h.leapt = ints[historyLeapt] != 0
 	last := h.Through
 	if h.rest > 0 {
 		last = from

@@ -36,13 +36,13 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	return count
 }
 
-// readOrAbandon returns the outcome of read, which uses the file of m and takes about that many
-// bytes of memory.
+// readOrAbandon calls read and returns its result. read uses the file of m, and bytes is about the
+// memory that it takes.
 //
-// Nothing interrupts a read of a disk that hangs, so read runs in a goroutine of its own.
+// Nothing can interrupt a read of a disk that hangs, so read runs in its own goroutine.
 // readOrAbandon stops waiting for it if ctx ends, or if it takes long while m does not serve. The
-// memory of such a read counts until it returns. A replica that does not serve gets no further read
-// until then, so that hanging reads do not pile up.
+// memory of an abandoned read stays counted until it returns. If m did not serve, it gets no
+// further read until then, so that hanging reads do not pile up.
 func (n *Node) readOrAbandon(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -64,6 +64,7 @@ func (n *Node) readOrAbandon(
 		defer n.guard.Recover(g, "reading the history", &failed)
 		slice, failed = read()
 	}()
+	// abandon accounts for the read until it returns. unhealthy is 1 if the read counts as hung.
 	abandon := func(unhealthy int) {
 		reservation := n.Tenant(g).Memory.Reservation()
 		reservation.Count(int64(bytes) + feedMemory)

@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	// maxImports bounds the imports that a node runs at once. Others wait. One of up to smallImport
-	// bytes stops counting once it has its data, because it then only waits for commits.
+	// maxImports bounds the imports that a node runs at once. Others wait. An import of up to
+	// smallImport bytes stops counting once it has its data, because it then only waits for
+	// commits.
 	maxImports  = 2
 	smallImport = 4 << 20
 	// An import that has its file may take importTimeout, and a second for each
@@ -41,7 +42,8 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 	return n.RestoreKeyspace(ctx, name, r, flotilla.RestoreOptions{Quota: quota})
 }
 
-// producer writes the state of a new keyspace to w.
+// producer writes the state of a new keyspace to w, in the format of package state. Imports,
+// restores and copies differ in their producer, and share createWith.
 type producer func(ctx context.Context, w io.Writer) (etcdfile.Summary, error)
 
 // replicaProducer returns the producer of the state of a local replica.
@@ -72,8 +74,8 @@ func (n *Node) withLimitNotes(produce producer) producer {
 	}
 }
 
-// create makes a keyspace of what produce writes. With replace it takes the name from the keyspace
-// that has it.
+// create makes a keyspace from the state that produce writes. With replace, the new keyspace takes
+// the name from an existing keyspace.
 func (n *Node) create(ctx context.Context, name string, replace bool, produce producer) (flotilla.Imported, error) {
 	share := n.tenants.scheduler.Share() // the keyspace has no group yet
 	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
@@ -81,7 +83,9 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 	})
 }
 
-// createWith has install make a keyspace of what produce writes.
+// createWith runs produce in a goroutine, and pipes the state that it writes to install, which
+// makes the keyspace. Once the whole state is written, that goroutine cancels install if the
+// import stalls.
 func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, produce producer,
 	install func(context.Context, io.Reader) (flotilla.Imported, error),
 ) (flotilla.Imported, error) {
@@ -98,13 +102,14 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 		produceErr error
 	)
 	from, to := io.Pipe()
-	defer from.Close() // these two release the producer if install panics
+	defer from.Close() // this and cancel release the producer if install panics
 	defer cancel()
 
 	producing.Go(func() {
 		defer n.guard.Recover(guard.NoGroup, "an import", nil)
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), pipeBufferBytes)
-		// The size is known only in the end, and the group is not made before the stream ends.
+		// The checks need the whole state, so they come last. That is early enough, because the
+		// group is not made before the stream ends.
 		produceErr = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
 			summary, err = n.leases.diskSpace.withSpaceCheck(produce)(ctx, buffered)
 			if err == nil {
@@ -143,7 +148,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	return imported, nil
 }
 
-// install makes a keyspace of a state.
+// install makes a keyspace from the state in r. If the group was made but not all replicas have the
+// data yet, it succeeds with a note.
 func (n *Node) install(
 	ctx context.Context,
 	name string,
@@ -170,7 +176,7 @@ func (n *Node) install(
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
 	defer cancel()
-	before, _ := n.Host().View().Keyspace(name) // the one that a restore replaces
+	before, _ := n.Host().View().Keyspace(name) // the keyspace that a restore replaces
 	for syncutil.Sleep(ctx, time.Second) == nil {
 		view, up := n.Host().View(), n.Host().Reached()
 		if id, named := view.Keyspace(name); named && id != before {
@@ -178,20 +184,20 @@ func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 			missing := slices.DeleteFunc(slices.Clone(g.Voters), func(id flotilla.NodeID) bool {
 				return slices.Contains(g.Members.Voters, id)
 			})
-			if len(missing) > 0 &&
-				!slices.ContainsFunc(missing, func(id flotilla.NodeID) bool { return slices.Contains(up, id) }) {
+			isUp := func(id flotilla.NodeID) bool { return slices.Contains(up, id) }
+			if len(missing) > 0 && !slices.ContainsFunc(missing, isUp) {
 				return
 			}
 		}
 	}
 }
 
-// fileError gives an error of package etcdfile its code.
+// fileError turns an error of package etcdfile into a wire.Error with the matching code.
 func fileError(err error) error {
-	if produceErr, ok := errors.AsType[etcdfile.Fault](err); ok {
+	if fault, ok := errors.AsType[etcdfile.Fault](err); ok {
 		return &wire.Error{
 			Code:   wire.CodeBadRequest,
-			Detail: produceErr.Error(),
+			Detail: fault.Error(),
 			Cause:  flotilla.ErrBadFile,
 		}
 	}

@@ -19,14 +19,22 @@ const memoryWait = time.Minute
 // must close reservation, which accounts for their memory.
 type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
+// A revision is large if its events do not fit in one batch of history, as when one command deletes
+// a million keys. Such a revision is read in slices (sliceWalk), and handled in two steps:
+//
+//  1. The feed's goroutine finds out which live watches want any of its events (passLarge). Those
+//     watches fall behind, and the others move past the revision.
+//  2. Each stream with such a watch then reads the revision for itself, and queues or sends the
+//     events that it wants (deliverLarge).
+
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
 
 // errNoneLive ends the feed's walk over a large revision once all watches are behind.
 var errNoneLive = errors.New("no watch is live")
 
-// passLarge takes the hub past its next revision, which is too large for a batch. Only the watches
-// that want some of it fall behind. If it cannot tell which those are, they all do, and each stream
-// finds out what that means for it. It fails only if ctx ends or a read panics.
+// passLarge moves the hub past its next revision, which is large. Only the watches that want some
+// of its events fall behind. If passLarge cannot tell which those are, all watches fall behind, and
+// each stream finds out for itself. It fails only if ctx ends or a read panics.
 func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 	var sieve *watch.Sieve
 	f.Do(func(h *watch.Hub) { sieve = h.Sieve() })
@@ -42,8 +50,9 @@ func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 	return ctx.Err()
 }
 
-// sift gives sieve the events of its revision. If the live watches want few of them, a replica
-// finds those in its index. Otherwise sift reads the whole revision.
+// sift shows the events of a revision to sieve, which finds the watches that want any of them. If
+// the live watches want few events, a replica looks those up in its index. Otherwise sift reads the
+// whole revision.
 func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) error {
 	var ranges []watch.Range
 	f.Do(func(*watch.Hub) { ranges = sieve.Ranges() })
@@ -75,8 +84,8 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 	})
 }
 
-// deliverLarge delivers to the watches of s a revision that is too large for a batch. If they want
-// little of it, that is queued. Otherwise each watch gets its part through send.
+// deliverLarge delivers a large revision to the watches of s. If they want only a few of its
+// events, those are queued. Otherwise each watch gets its events through send.
 func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
 	var (
 		selection *watch.Selection
@@ -94,7 +103,7 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 			return errTooMany
 		}
 		kept.Count(int64(n))
-		for _, e := range some { // they may be parts of a much larger reply
+		for _, e := range some { // copy them, since they may point into a much larger reply
 			e.Key = slices.Clone(e.Key)
 			e.KV = slices.Clone(e.KV)
 			e.Prev = slices.Clone(e.Prev)
@@ -117,8 +126,8 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		if err := f.advanceOrCancel(ctx, s, one, nil, err); err != nil {
 			return err
 		}
-		// the client must learn of the cancellation before another watch's events: it may hold
-		// fragments
+		// Stop after a cancellation. The client may hold fragments of the canceled watch, so it
+		// must learn of the cancellation before it gets another watch's events.
 		if err != nil {
 			break
 		}
@@ -126,8 +135,9 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 	return nil
 }
 
-// advanceOrCancel advances the watches of selection, or cancels them if err is about their
-// revision. It returns any other error.
+// advanceOrCancel acts on err, the outcome of delivering a revision. Without an error it moves the
+// watches of selection past the revision. If the revision is compacted or too large, it cancels
+// them. It returns any other error.
 func (f *Feed) advanceOrCancel(
 	ctx context.Context,
 	s *watch.Stream,
@@ -184,13 +194,15 @@ func (f *Feed) sendFragments(ctx context.Context, selection *watch.Selection, se
 	})
 }
 
-// sendWhole sends the revision in one response. It measures that first, and builds it once the
-// budget has granted all of it.
+// sendWhole sends the revision in one response. It reads the revision twice: first to measure the
+// response, and then to build it, once the memory budget has granted that size.
 func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send SendEvents) error {
-	measuring, size := f.walk(selection), int64(0)
+	measuring := f.walk(selection)
+	var size int64
 	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		size += int64(encodedSize(events))
-		needed, most := size+measuring.stepBytes(), min(f.memory.MaxReservation(), maxResponse)
+		needed := size + measuring.stepBytes()
+		most := min(f.memory.MaxReservation(), maxResponse)
 		if needed > most {
 			return &budget.Error{Needed: needed, Max: most}
 		}

@@ -35,23 +35,28 @@ const (
 	leasePage = 1024
 )
 
-// leases keeps the deadlines of the node's replicas, and proposes the expiries of the keyspaces
-// that it leads.
+// leases keeps the deadlines of the leases in the node's replicas, and proposes the expiries of the
+// keyspaces that the node leads.
+//
+// Deadlines are not replicated. Each machine reports the grants, renewals and ends that it applies,
+// and queue times them on this node's clock. When a machine is made or restored, its leases are
+// read from its file (loadAll). If the queue has no memory for all leases of a keyspace, the due
+// ones among the rest are found by reading the file (search).
 type leases struct {
 	node      *Node
 	began     time.Time
 	diskSpace diskSpace // admits grants, and all other growth
 
 	renewals  renewals
-	postponed rate.Sometimes // logs the expiries that must wait
+	postponed rate.Sometimes // limits the warnings about expiries that must wait
 
 	mu    sync.Mutex
 	queue *expiry.Queue
 	// unloaded has the groups whose leases must be read from their machine.
 	unloaded map[flotilla.GroupID]*leaseCursor
 	expiring int // goroutines in expire
-	// following has the groups whose leases expire at a source. Those in switched have stopped
-	// following, and wait for updateLeader.
+	// following has the groups that follow a source, where their leases expire. switched has the
+	// groups that have stopped following, until updateLeader gives their leases their full time.
 	following, switched map[flotilla.GroupID]bool
 }
 
@@ -82,6 +87,7 @@ func newLeases(n *Node, memory int64) *leases {
 	return l
 }
 
+// start registers the services for leases and disk space, and begins their periodic work.
 func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
@@ -96,8 +102,9 @@ func (l *leases) start() {
 	seen := l.node.host.View()
 	l.node.runPeriodically(expireInterval, func() {
 		seen = l.followSuspensions(seen)
-		for _, g := range slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched()) {
-			if l.importing(g) { // the feed does not report when that ends
+		changed := slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched())
+		for _, g := range changed {
+			if l.importing(g) { // changes does not report the end of an import, so keep polling
 				imports[g] = true
 			} else {
 				delete(imports, g)
@@ -148,21 +155,21 @@ func (l *leases) replaced(g flotilla.GroupID) {
 // turn, so that a keyspace with millions of leases delays no other.
 func (l *leases) loadAll() {
 	for due := l.cursorsDue(); len(due) > 0; due = l.cursorsDue() {
-		for g, r := range due {
+		for g, cursor := range due {
 			if l.node.ctx.Err() != nil {
 				return
 			}
 			err := l.node.guard.Do(g, "reading the leases", func() error {
-				page, err := l.page(g, r.from, leasePage)
+				page, err := l.page(g, cursor.from, leasePage)
 				if err == nil {
-					l.addPage(g, r, page)
+					l.addPage(g, cursor, page)
 				}
 				return err
 			})
 			if err != nil {
 				l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads",
 					"group", g, "error", err)
-				r.notBefore = l.now() + rereadDelay
+				cursor.notBefore = l.now() + rereadDelay
 			}
 		}
 	}
@@ -175,32 +182,34 @@ func (l *leases) cursorsDue() map[flotilla.GroupID]*leaseCursor {
 		return nil
 	}
 	due := map[flotilla.GroupID]*leaseCursor{}
-	for g, r := range l.unloaded {
-		if r.notBefore <= l.now() {
-			due[g] = r
+	for g, cursor := range l.unloaded {
+		if cursor.notBefore <= l.now() {
+			due[g] = cursor
 		}
 	}
 	return due
 }
 
-// addPage gives the queue the next page of r, unless the machine was replaced meanwhile.
-func (l *leases) addPage(g flotilla.GroupID, r *leaseCursor, page []mvcc.Lease) {
+// addPage gives the queue the page of leases that was read at cursor, and advances cursor. It does
+// nothing if the machine was replaced meanwhile.
+func (l *leases) addPage(g flotilla.GroupID, cursor *leaseCursor, page []mvcc.Lease) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.unloaded[g] != r {
+	if l.unloaded[g] != cursor {
 		return
 	}
 	now := l.now()
 	for _, lease := range page {
 		l.changeLocked(g, func() { l.queue.Adopt(g, lease, now) })
-		r.from = lease.ID + 1
+		cursor.from = lease.ID + 1
 	}
 	if len(page) < leasePage || page[len(page)-1].ID == math.MaxInt64 {
 		delete(l.unloaded, g)
 	}
 }
 
-// page reads leases from the file of g, so its caller must not hold the lock.
+// page reads up to limit leases from the file of g, beginning at the id from. It uses the disk, so
+// the caller must not hold l.mu.
 func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, error) {
 	m := l.node.store.Lookup(g)
 	if m == nil || m.Summary().Leases == 0 {
@@ -209,15 +218,16 @@ func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, 
 	return m.LeasesFrom(from, limit)
 }
 
-// search finds the leases of b, if it is for those that do not fit in the queue.
-func (l *leases) search(b *expiry.Batch) error {
+// search fills batch with due leases from the keyspace's file, if the batch stands for the leases
+// that do not fit in the queue.
+func (l *leases) search(batch *expiry.Batch) error {
 	searchPage := func(page []mvcc.Lease) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.changeLocked(b.Group, func() { l.queue.Search(b, page, l.now()) })
+		l.changeLocked(batch.Group, func() { l.queue.Search(batch, page, l.now()) })
 	}
-	for from, wants := b.Wants(); wants; from, wants = b.Wants() {
-		page, err := l.page(b.Group, from, leasePage)
+	for from, wants := batch.Wants(); wants; from, wants = batch.Wants() {
+		page, err := l.page(batch.Group, from, leasePage)
 		if err != nil {
 			return err
 		}
@@ -239,30 +249,31 @@ func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	return bytes, overflow
 }
 
-// updateLeader tells the queue whether this node leads g. It returns the leader that a replica in
-// service knows, and the term if this node is in charge of the leases, or else 0.
+// updateLeader tells the queue whether this node leads g. It returns the leader, or 0 if the local
+// replica knows none or is out of service. It also returns the term if this node is in charge of
+// expiring the leases, and otherwise 0.
 func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
 	defer l.node.guard.Recover(g, panicLabelLeases, nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// under the lock, so that an older status never follows a newer one
-	s, _ := l.node.host.Replica(g)
-	if s.Err != nil {
-		s.Leader = 0
+	// Read the status under the lock, so that an older status never follows a newer one.
+	replica, _ := l.node.host.Replica(g)
+	if replica.Err != nil {
+		replica.Leader = 0
 	}
 	if l.switched[g] {
 		delete(l.switched, g)
 		l.changeLocked(g, func() { l.queue.RenewAll(g, l.now()) })
 	}
-	if s.Leader != l.node.host.NodeID() || l.following[g] || l.importing(g) || l.node.host.View().IsSuspended(g) {
-		s.Term = 0
+	if replica.Leader != l.node.host.NodeID() || l.following[g] || l.importing(g) || l.node.host.View().IsSuspended(g) {
+		replica.Term = 0
 	}
-	l.changeLocked(g, func() { l.queue.Lead(g, s.Term, l.now()) })
-	return s.Leader, s.Term
+	l.changeLocked(g, func() { l.queue.Lead(g, replica.Term, l.now()) })
+	return replica.Leader, replica.Term
 }
 
-// updateLink keeps the leases of g from expiring while it follows a source. No keep-alive reaches
-// them meanwhile, so they get their full time afterwards. Every replica does that, because any may
+// updateLink keeps the leases of g from expiring while g follows a source. No keep-alive reaches
+// them meanwhile, so they get their full time afterwards. Every replica does this, because any may
 // lead next.
 func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 	l.mu.Lock()
@@ -312,27 +323,27 @@ func (l *leases) importing(g flotilla.GroupID) bool {
 	return reserved || view.AwaitsVoters(&entry)
 }
 
-// expireDue begins as many batches as are due and allowed.
+// expireDue starts a goroutine for each batch of leases that is due, up to maxExpiring.
 func (l *leases) expireDue() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.expiring < maxExpiring && l.node.ctx.Err() == nil {
-		b, due := l.nextBatchLocked()
+		batch, due := l.nextBatchLocked()
 		if !due {
 			return
 		}
 
 		l.expiring++
 		l.node.tasks.Go(func() {
-			defer l.node.guard.Recover(b.Group, panicLabelLeases, nil)
+			defer l.node.guard.Recover(batch.Group, panicLabelLeases, nil)
 			var appliedIn flotilla.Term
-			_ = l.node.guard.Attempt(b.Group, panicLabelLeases, func() error {
-				appliedIn = l.expire(&b)
+			_ = l.node.guard.Attempt(batch.Group, panicLabelLeases, func() error {
+				appliedIn = l.expire(&batch)
 				return nil
 			})
 			guard.Locked(&l.mu, func() {
 				l.expiring--
-				l.changeLocked(b.Group, func() { l.queue.Done(b, appliedIn, l.now()) })
+				l.changeLocked(batch.Group, func() { l.queue.Done(batch, appliedIn, l.now()) })
 			})
 			l.expireDue()
 		})
@@ -341,50 +352,52 @@ func (l *leases) expireDue() {
 
 // nextBatchLocked returns a batch that is due, if there is one. It passes over a keyspace for which
 // the queue panics.
-func (l *leases) nextBatchLocked() (b expiry.Batch, found bool) {
+func (l *leases) nextBatchLocked() (batch expiry.Batch, found bool) {
 	for now := l.now(); !found; {
 		g, due := l.queue.NextDue(now)
 		if !due {
 			break
 		}
 		l.node.guard.Try(g, panicLabelLeases, func() {
-			l.changeLocked(g, func() { b, found = l.queue.Due(now) })
+			l.changeLocked(g, func() { batch, found = l.queue.Due(now) })
 		})
 	}
-	return b, found
+	return batch, found
 }
 
-// expire proposes a batch. It returns the term in which all of b was applied, or 0.
-func (l *leases) expire(b *expiry.Batch) flotilla.Term {
-	appliedIn := b.Term
-	if err := l.search(b); err != nil {
+// expire proposes the expiries of a batch. It returns the term in which all of them were applied,
+// or 0 if any must be tried again.
+func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
+	appliedIn := batch.Term
+	if err := l.search(batch); err != nil {
 		appliedIn = 0
 		l.postponed.Do(func() {
-			l.node.log.Warn("cannot search a keyspace for leases that are due", "group", b.Group, "error", err)
+			l.node.log.Warn("cannot search a keyspace for leases that are due", "group", batch.Group, "error", err)
 		})
 	}
 
 	ctx, cancel := context.WithTimeout(l.node.ctx, expireTimeout)
 	defer cancel()
-	commands := make([][]byte, len(b.Leases))
-	for i, lease := range b.Leases {
-		commands[i] = b.Command(lease)
+	commands := make([][]byte, len(batch.Leases))
+	for i, lease := range batch.Leases {
+		commands[i] = batch.Command(lease)
 	}
 
 	var proposals []*flotilla.Proposal
-	for i, refusal := range l.diskSpace.admitDeletes(ctx, b.Group, commands) {
+	for i, refusal := range l.diskSpace.admitDeletes(ctx, batch.Group, commands) {
 		if refusal != nil {
 			appliedIn = 0
 			l.postponed.Do(func() {
-				l.node.log.Warn("a lease cannot expire until there is disk space", "group", b.Group, "error", refusal)
+				l.node.log.Warn("a lease cannot expire until there is disk space",
+					"group", batch.Group, "error", refusal)
 			})
 			continue
 		}
-		proposals = append(proposals, l.node.host.Group(b.Group).ProposeAsync(ctx, commands[i]))
+		proposals = append(proposals, l.node.host.Group(batch.Group).ProposeAsync(ctx, commands[i]))
 	}
 
 	for _, p := range proposals {
-		if result, err := p.Result(); err != nil || result.Term != b.Term || !expired(result.Value) {
+		if result, err := p.Result(); err != nil || result.Term != batch.Term || !expired(result.Value) {
 			appliedIn = 0
 		}
 	}

@@ -13,8 +13,9 @@ import (
 // still needed.
 const leftoversInterval = time.Second
 
-// dropLeftovers removes the damaged files of keyspaces whose replica here is intact again, or that
-// have left this node. A file that nothing has replaced stays, because it may be the last copy.
+// dropLeftovers removes the damaged files that were set aside for keyspaces whose replica here is
+// intact again, or that have left this node. A file that nothing has replaced stays, because it may
+// be the last copy.
 func (n *Node) dropLeftovers() {
 	for _, id := range n.store.Leftovers() {
 		var replacement *mvcc.Machine
@@ -38,8 +39,8 @@ func (n *Node) dropLeftovers() {
 	}
 }
 
-// Close keeps the file if the replica ends only to be rebuilt, as after damage to its log.
-// dropLeftovers removes it later.
+// Close closes the machine. If the replica ends only to be rebuilt, as after damage to its log,
+// Close sets its file aside instead. dropLeftovers removes the file later.
 func (m machine) Close() error {
 	if !m.node.hasHost.Load() || m.node.expectsReplica(m.group) {
 		return m.SetAside()

@@ -11,8 +11,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The methods that deal with links are exported for flotilla's own packages. A program has no use
-// for them.
+// A keyspace can follow a source: another etcd or keyspace, whose writes it replays. The link is
+// the replicated record of that relation (linkwire.Link). The methods that deal with links are
+// exported for flotilla's own packages. A program has no use for them.
 
 var errNoSpaceToReplay = &flotilla.Error{
 	Code:   flotilla.CodeStorage,
@@ -34,20 +35,21 @@ func (n *Node) follows(g flotilla.GroupID) bool {
 	return l.Follows()
 }
 
-// LinkChanged returns a channel that is closed when LocalLink may have changed. Take it before
-// reading that.
+// LinkChanged returns a channel that is closed when the result of LocalLink may have changed. Call
+// it before LocalLink, so that no change is missed.
 func (n *Node) LinkChanged(g flotilla.GroupID) <-chan struct{} { return n.links.signals.next(g) }
 
 // ReadLink is a linearizable read of a keyspace's link and revision, at any node.
 func (n *Node) ReadLink(ctx context.Context, g flotilla.GroupID) (_ linkwire.Link, revision int64, _ error) {
 	l, revision, err := linkIn(n.host.Group(g).Query(ctx, linkwire.InfoQuery()))
-	// a replica of version 0.3 has answered, so the cluster has no links
+	// A replica of version 0.3 has answered, so the cluster has no links.
 	if errors.Is(err, mvccwire.ErrMalformed) {
 		err = nil
 	}
 	return l, revision, err
 }
 
+// linkIn decodes the link and the revision from the result of a query or a proposal.
 func linkIn(encoded []byte, err error) (l linkwire.Link, revision int64, _ error) {
 	if err != nil {
 		return l, 0, err
@@ -59,18 +61,16 @@ func linkIn(encoded []byte, err error) (l linkwire.Link, revision int64, _ error
 	return l, answer.Revision, err
 }
 
-// ChangeLink commits a transition, and returns the link and the revision after it. Unless term is
-// 0, it counts only in that term. The error may be a mvccwire.Refusal.
+// ChangeLink commits a change of the link, and returns the link and the revision after it. If term
+// is not 0, the change takes effect only in that Raft term. The error may be a mvccwire.Refusal.
 func (n *Node) ChangeLink(
 	ctx context.Context,
 	g flotilla.GroupID,
 	term flotilla.Term,
 	c linkwire.Change,
 ) (_ linkwire.Link, revision int64, _ error) {
-	if c.Step == linkwire.Begin ||
-		c.Step == linkwire.Promote ||
-		c.Step == linkwire.Configure ||
-		c.Step == linkwire.Seal {
+	switch c.Step {
+	case linkwire.Begin, linkwire.Promote, linkwire.Configure, linkwire.Seal:
 		if err := n.unseal(ctx, g); err != nil {
 			return linkwire.Link{}, 0, err
 		}
@@ -79,9 +79,9 @@ func (n *Node) ChangeLink(
 	return linkIn(n.proposeInTerm(ctx, g, term, c.Command()))
 }
 
-// Replay commits replay commands one after the other, and returns the keyspace's revision after the
-// last. It stops at the first error, which may be a mvccwire.Refusal. If the disks have too little
-// space, that has flotilla.CodeStorage.
+// Replay commits commands that replay the source's writes, one after the other, and returns the
+// keyspace's revision after the last. It stops at the first error, which may be a mvccwire.Refusal.
+// If the disks have too little space, the error has flotilla.CodeStorage.
 func (n *Node) Replay(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -130,8 +130,8 @@ func (n *Node) proposeInTerm(
 	return result.Value, err
 }
 
-// AwaitRevision waits until the local replica has a revision. It fails with mvccwire.ErrLinkChanged
-// once that replays no more.
+// AwaitRevision waits until the local replica has reached a revision. It fails with
+// mvccwire.ErrLinkChanged once the replica has stopped replaying its source.
 func (n *Node) AwaitRevision(ctx context.Context, g flotilla.GroupID, revision int64) error {
 	for {
 		advanced, changed := n.changes.next(g), n.LinkChanged(g)

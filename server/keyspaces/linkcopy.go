@@ -38,12 +38,12 @@ func (n *Node) ImportLinked(
 	if err := n.host.Admin().RequireLevel(ctx, level.Numbered, "following a source"); err != nil {
 		return flotilla.Imported{}, err
 	}
-	l := linkwire.Link{Source: source, State: linkwire.Following, ClusterID: clusterID}
+	link := linkwire.Link{Source: source, State: linkwire.Following, ClusterID: clusterID}
 	produce := n.withLimitNotes(n.etcdSnapshotProducer(n.tenants.scheduler.Share(), snapshot, quota))
 	if snapshot == nil {
-		l.State, produce = linkwire.Copying, emptyState(quota)
+		link.State, produce = linkwire.Copying, emptyState(quota)
 	}
-	return n.create(ctx, name, false, withLink(produce, l, 0))
+	return n.create(ctx, name, false, withLink(produce, link, 0))
 }
 
 func emptyState(quota int64) producer {
@@ -58,7 +58,7 @@ func emptyState(quota int64) producer {
 
 // withLink adds a link to the state that produce writes, and refuses a state whose revision is
 // below minRevision.
-func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
+func withLink(produce producer, link linkwire.Link, minRevision int64) producer {
 	return edited(produce, func(h *state.Head) error {
 		if h.Revision < minRevision {
 			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
@@ -67,18 +67,19 @@ func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
 				minRevision,
 			)}
 		}
-		l.AuthRevision, l.Since = max(h.Auth.Revision, 1), time.Now().UnixMilli()
-		h.Link = string(l.Append(nil))
+		link.AuthRevision, link.Since = max(h.Auth.Revision, 1), time.Now().UnixMilli()
+		h.Link = string(link.Append(nil))
 		return nil
 	})
 }
 
-// CopyAgain replaces keyspace g, which has not begun to switch, by a new group that is made from a
-// snapshot of its source.
+// CopyAgain replaces keyspace g, which follows a source and has not begun to switch, by a new group
+// (its successor) that is made from a snapshot of the source.
 //
-// The name moves in group 0, and a switch is committed in g. If both happened, the writes after the
-// switch would be lost. So g is sealed through its own log just before the name moves, and is
-// unsealed only after group 0 has deleted the new group.
+// A switch makes g take over the writes from its source. The name moves to the successor in group
+// 0, while a switch is committed in g. If both happened, the writes after the switch would be lost.
+// So just before the name moves, g is sealed through its own log, which bars a switch. It is
+// unsealed only after group 0 has deleted the successor.
 func (n *Node) CopyAgain(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -97,12 +98,13 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
-	return n.replaceCopy(ctx, g, snapshot, summary.Revision, func(l *linkwire.Link) { l.ClusterID = clusterID }, check)
+	setClusterID := func(link *linkwire.Link) { link.ClusterID = clusterID }
+	return n.replaceCopy(ctx, g, snapshot, summary.Revision, setClusterID, check)
 }
 
 // CopyAnew is CopyAgain for a source that need not continue the history of g. The snapshot must
-// have the revision minRevision, and edit gives the new group its link. Without a snapshot that
-// group is empty, and waits for its first copy.
+// have reached the revision minRevision. edit adjusts the link of the new group. Without a snapshot
+// the new group is empty, and waits for its first copy.
 func (n *Node) CopyAnew(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -113,6 +115,7 @@ func (n *Node) CopyAnew(
 	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil)
 }
 
+// replaceCopy implements CopyAgainIf and CopyAnew.
 func (n *Node) replaceCopy(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -133,19 +136,21 @@ func (n *Node) replaceCopy(
 		return flotilla.Imported{}, err
 	}
 
-	kept := func(l linkwire.Link) linkwire.Link {
+	// kept returns the part of a link that the successor inherits.
+	kept := func(link linkwire.Link) linkwire.Link {
 		next := linkwire.Link{
-			Source:    l.Source,
+			Source:    link.Source,
 			State:     linkwire.Following,
-			ClusterID: l.ClusterID,
-			Unlifted:  l.Unlifted,
+			ClusterID: link.ClusterID,
+			Unlifted:  link.Unlifted,
 		}
-		// no operator has asked for this copy
-		if l.Cause == linkwire.CauseInherited && l.State != linkwire.Diverged {
-			next.Cause = l.Cause
+		// No operator has asked for this copy, so the cause stays.
+		if link.Cause == linkwire.CauseInherited && link.State != linkwire.Diverged {
+			next.Cause = link.Cause
 		}
 		return next
 	}
+	// seal runs just before the name moves. It fails if the inherited part of the link has changed.
 	seal := func(ctx context.Context, successor flotilla.GroupID) error {
 		if check != nil {
 			s, err := dryrun.Summary(ctx, n.host.Group(successor))
@@ -157,7 +162,7 @@ func (n *Node) replaceCopy(
 			}
 		}
 
-		// a long check has used up the time of ctx
+		// A long check may have used up the time of ctx.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout)
 		defer cancel()
 		now, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
@@ -174,24 +179,19 @@ func (n *Node) replaceCopy(
 		next.State, produce = linkwire.Copying, emptyState(summary.Quota)
 	}
 
-	return n.createWith(
-		ctx,
-		name,
-		share,
-		withLink(produce, next, minRevision),
-		func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-			imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal)
-			if err == nil {
-				n.retireCopy(g, old.State)
-			}
-			return imported, err
-		},
-	)
+	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
+		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal)
+		if err == nil {
+			n.retireCopy(g, old.State)
+		}
+		return imported, err
+	}
+	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), install)
 }
 
-// retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it
-// may have the only trace of keys that the source has lost. The empty keyspace from before the
-// first copy is deleted as soon as the nodes know of its successor.
+// retireCopy lets a copy that a newer one has replaced expire, as after a restore. It is not
+// deleted immediately, because it may have the only trace of keys that the source has lost. But the
+// empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
 func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
 	notified, cancel := context.WithTimeout(n.ctx, swapTimeout)
 	defer cancel()
@@ -207,25 +207,25 @@ func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
 	}
 }
 
-// unseal discards the newer copy for which the local replica is sealed, if there is one. It fails
-// if that has taken the name.
+// unseal discards the successor for which the local replica is sealed, if there is one, and lifts
+// the seal. It fails if the successor has already taken the name.
 func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
-	l, _ := n.LocalLink(g)
-	if l.Successor == 0 {
+	link, _ := n.LocalLink(g)
+	if link.Successor == 0 {
 		return nil
 	}
-	if err := n.host.Admin().DiscardKeyspace(ctx, flotilla.GroupID(l.Successor)); err != nil {
+	if err := n.host.Admin().DiscardKeyspace(ctx, flotilla.GroupID(link.Successor)); err != nil {
 		return err
 	} else if !n.hasItsName(ctx, g) {
 		return mvccwire.ErrLinkChanged
 	}
-	_, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Unseal, Successor: l.Successor})
+	_, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Unseal, Successor: link.Successor})
 	return err
 }
 
 // UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its
-// source. revision is the Auth revision that the source had before the snapshot, or 0. It counts if
-// the snapshot has no users and no roles, and so has no such revision.
+// source. revision is the Auth revision that the source had before the snapshot, or 0. It is used
+// if the snapshot has no users and no roles, and so no Auth revision of its own.
 func (n *Node) UsersOf(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -243,39 +243,36 @@ func (n *Node) UsersOf(
 func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64,
 	use func(state.Head, state.Record) error,
 ) (users [][]byte, err error) {
-	// the temporary file is as large as that of an import
+	// The temporary file is as large as that of an import, so it takes an import's slot.
 	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer n.tempFiles.imports.Release(1)
 
-	err = scanState(
-		ctx,
-		n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64),
-		func(saved *state.Reader) error {
-			var listed, roles [][]byte
-			err := saved.Visit(state.Visitor{
-				User: func(u state.User) error {
-					listed = append(listed, u.Append(nil))
-					return nil
-				},
-				Role: func(r state.Role) error {
-					roles = append(roles, r.Append(nil))
-					return nil
-				},
-				Record: func(r state.Record) error { return use(saved.Head(), r) },
-			})
-			if err != nil && err != io.EOF {
-				return err
-			}
+	produce := n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64)
+	err = scanState(ctx, produce, func(saved *state.Reader) error {
+		var listed, roles [][]byte
+		err := saved.Visit(state.Visitor{
+			User: func(u state.User) error {
+				listed = append(listed, u.Append(nil))
+				return nil
+			},
+			Role: func(r state.Role) error {
+				roles = append(roles, r.Append(nil))
+				return nil
+			},
+			Record: func(r state.Record) error { return use(saved.Head(), r) },
+		})
+		if err != nil && err != io.EOF {
+			return err
+		}
 
-			auth := saved.Head().Auth
-			if auth.Revision != 0 {
-				revision = auth.Revision
-			}
-			users = linkwire.Users(revision, auth.Enabled, listed, roles)
-			return nil
-		},
-	)
+		auth := saved.Head().Auth
+		if auth.Revision != 0 {
+			revision = auth.Revision
+		}
+		users = linkwire.Users(revision, auth.Enabled, listed, roles)
+		return nil
+	})
 	return users, fileError(err)
 }

@@ -12,9 +12,10 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// SameHistory compares the records of the local replica of g with those in a snapshot of its
-// source, up to the revision last. It returns the compact revision after which both have them. The
-// error is mvccwire.ErrCompacted if there are none.
+// SameHistory reports whether the local replica of g and a snapshot of its source have the same
+// records up to the revision last. Either may be compacted, so it compares only the records above
+// the later compact revision, which it returns as after. The error is mvccwire.ErrCompacted if that
+// leaves nothing to compare.
 func (n *Node) SameHistory(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -26,19 +27,15 @@ func (n *Node) SameHistory(
 		return false, 0, notServing(g)
 	}
 
-	// the temporary file is as large as that of an import
+	// The temporary file is as large as that of an import, so it takes an import's slot.
 	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return false, 0, err
 	}
 	defer n.tempFiles.imports.Release(1)
 
 	share := n.Tenant(g).Share
-	theirs, after, err := hashRecords(
-		ctx,
-		n.etcdSnapshotProducer(share, snapshot, math.MaxInt64),
-		machine.Summary().Compacted,
-		last,
-	)
+	source := n.etcdSnapshotProducer(share, snapshot, math.MaxInt64)
+	theirs, after, err := hashRecords(ctx, source, machine.Summary().Compacted, last)
 	if err != nil {
 		return false, 0, fileError(err)
 	}
@@ -50,22 +47,23 @@ func (n *Node) SameHistory(
 	return ours == theirs, max(after, 0), err
 }
 
-// hashRecords hashes the records of a state up to the revision last. It begins after the revision
-// after or after the state's compaction, whichever is later, and returns that.
+// hashRecords hashes the records of a state whose revisions are in (after, last]. If the state is
+// compacted beyond after, the compact revision takes the place of after. It returns the lower bound
+// that it has used.
 func hashRecords(ctx context.Context, produce producer, after, last int64) (sum [sha256.Size]byte, _ int64, err error) {
 	h := sha256.New()
 	err = scanState(ctx, produce, func(saved *state.Reader) error {
 		after = max(after, saved.Head().Compacted)
 		var b []byte
-		return saved.Visit(state.Visitor{Record: func(c state.Record) error {
-			if c.Revision <= after || c.Revision > last {
+		return saved.Visit(state.Visitor{Record: func(record state.Record) error {
+			if record.Revision <= after || record.Revision > last {
 				return nil
 			}
-			kv, _ := mvccwire.ReadKeyValue(c.KV) // the reader has checked it
-			if c.Deleted {
+			kv, _ := mvccwire.ReadKeyValue(record.KV) // the reader has checked it
+			if record.Deleted {
 				kv = mvccwire.KeyValue{Key: kv.Key}
 			}
-			b = kv.Append(binary.BigEndian.AppendUint64(b[:0], uint64(c.Revision)))
+			b = kv.Append(binary.BigEndian.AppendUint64(b[:0], uint64(record.Revision)))
 			_, err := h.Write(binary.BigEndian.AppendUint64(b, uint64(len(b))))
 			return err
 		}})

@@ -17,10 +17,13 @@ import (
 // have to read all its keys.
 const decideTimeout = time.Minute
 
-// FollowInPlace gives the name, the access and the settings of keyspace g to an empty keyspace that
-// waits for its first copy of the source in l. It calls confirm just before the name moves, and
-// expires afterwards. If that returns true, g is deleted after a day. Otherwise, or if this node
-// fails in between, g stays until an operator deletes it, and status says so.
+// FollowInPlace turns keyspace g, which has data of its own, into one that follows the source in l.
+// It gives the name, the access and the settings of g to a new, empty keyspace that waits for its
+// first copy of the source.
+//
+// It calls confirm just before the name moves, and expires afterwards. If expires returns true, g
+// is deleted after a day. Otherwise, or if this node fails in between, g stays until an operator
+// deletes it, and status says so.
 func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int64, l linkwire.Link,
 	confirm func(context.Context) error, expires func(context.Context) bool,
 ) (flotilla.Imported, error) {
@@ -29,39 +32,31 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 	}
 	name := n.nameOf(g)
 	l.State = linkwire.Copying
-	return n.createWith(
-		ctx,
-		name,
-		n.Tenant(g).Share,
-		withLink(emptyState(quota), l, 0),
-		func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
-			id, err := n.host.Admin().SucceedKeyspace(
-				ctx,
-				name,
-				g,
-				r,
-				func(ctx context.Context, _ flotilla.GroupID) error { return confirm(ctx) },
-			)
-			if err != nil {
-				return flotilla.Imported{}, err
-			}
+	confirmMove := func(ctx context.Context, _ flotilla.GroupID) error { return confirm(ctx) }
+	install := func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
+		id, err := n.host.Admin().SucceedKeyspace(ctx, name, g, r, confirmMove)
+		if err != nil {
+			return flotilla.Imported{}, err
+		}
 
-			ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
-			defer cancel()
-			catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-			ctx, cancel = context.WithTimeout(n.ctx, decideTimeout)
-			if expires(ctx) {
-				n.retire(ctx, g)
-			}
-			cancel()
-			return flotilla.Imported{Group: id}, nil
-		},
-	)
+		ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
+		defer cancel()
+		// waits for the nodes to learn of the move
+		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+		ctx, cancel = context.WithTimeout(n.ctx, decideTimeout)
+		if expires(ctx) {
+			n.retire(ctx, g)
+		}
+		cancel()
+		return flotilla.Imported{Group: id}, nil
+	}
+	return n.createWith(ctx, name, n.Tenant(g).Share, withLink(emptyState(quota), l, 0), install)
 }
 
-// ReadHead returns the head of keyspace g with every command that was committed before the call.
+// ReadHead returns the head of keyspace g, which is its state apart from the keys, leases, users
+// and roles. The head reflects every command that was committed before the call.
 func (n *Node) ReadHead(ctx context.Context, g flotilla.GroupID) (state.Head, error) {
-	// renews no lease
+	// A renewal of no lease serves as an entry without effect.
 	barrier, err := n.host.Group(g).ProposeWait(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if err != nil {
 		return state.Head{}, err

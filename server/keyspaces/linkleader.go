@@ -22,7 +22,8 @@ const (
 	rerunDelay = time.Second
 )
 
-// links knows which of the node's replicas are linked, so that the others cost nothing.
+// links tracks which of the node's replicas have a link to a source that they follow, so that
+// RunLinks spends no time on the others.
 type links struct {
 	signals changeSignals
 
@@ -71,11 +72,12 @@ type linkRun struct {
 	done   chan struct{}
 }
 
-// RunLinks calls run for each linked keyspace that this node leads, once the local replica has all
-// that earlier leaders have committed. Its ctx ends with the term, the link or the node, or when
-// the keyspace is suspended. If run returns or panics before, it is called again. A node never has
-// two calls for one group at a time, but another node may have one. Call RunLinks once,
-// after Start.
+// RunLinks calls run for each linked keyspace that this node leads, once the local replica has
+// applied all that earlier leaders have committed. Call RunLinks once, after Start.
+//
+// The context of run ends with the term, the link or the node, or when the keyspace is suspended.
+// If run returns or panics before that, it is called again. A node never has two calls for one
+// group at a time, but another node may have a call for the same group.
 func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term flotilla.Term)) {
 	running := map[flotilla.GroupID]linkRun{}
 	n.runPeriodically(linksInterval, func() {
@@ -116,6 +118,7 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	return terms
 }
 
+// startLink calls run in a goroutine, again and again until the returned linkRun is canceled.
 func (n *Node) startLink(
 	g flotilla.GroupID,
 	term flotilla.Term,

@@ -20,8 +20,8 @@ const (
 	// it besides its key.
 	maxWriteLogBytes = 256 << 10
 	writeBytes       = 64
-	// maxRejected is the number of requests that a replica keeps out of its log. Each beyond
-	// unmeteredRejected takes rejectedBytes of the keyspace's memory.
+	// maxRejected is how many cancelled requests a replica remembers, to keep their writes out of
+	// the Raft log. Each one beyond unmeteredRejected takes rejectedBytes of the keyspace's memory.
 	maxRejected       = 4096
 	unmeteredRejected = 128
 	rejectedBytes     = 16
@@ -49,8 +49,8 @@ type lockWriteTracker struct {
 type writeLog struct {
 	mu     sync.Mutex
 	writes []lockWrite
-	// Once bytes exceeds capacity, the log is compacted. reservation covers the capacity beyond
-	// unmeteredBytes.
+	// bytes is the size of writes. Once it exceeds capacity, add shrinks the write log. reservation
+	// covers the capacity beyond unmeteredBytes.
 	bytes, capacity int64
 	reservation     *budget.Reservation
 	// rejected has the requests that were cancelled before their write came, oldest first.
@@ -67,7 +67,8 @@ type lockWrite struct {
 
 func (w lockWrite) size() int64 { return writeBytes + int64(len(w.key)) }
 
-// recordBatch records the tags of a batch that m has applied.
+// recordBatch records the tags of a batch that m has applied. A tag with a key marks a write. A tag
+// without a key says that its request was cancelled.
 func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, results [][]byte) {
 	for i, result := range results {
 		tag, tagged := mvccwire.ReadClaimMark(batch[i].Data)
@@ -120,7 +121,7 @@ func (m machine) Vet(command []byte) error {
 		return err
 	}
 	if err := m.node.requireLevel(command); err != nil {
-		// the proposer may know of a rise before this node does
+		// The proposer may learn of a higher upgrade level before this node does.
 		return multiraft.NotYet(err.Error())
 	}
 	return nil
@@ -137,8 +138,8 @@ func (t *lockWriteTracker) isRejected(g flotilla.GroupID, request uint64) bool {
 	return slices.Contains(l.rejected, request)
 }
 
-// reject keeps the write of request out of the log. If there is no memory for it, the keyspace's
-// oldest rejected request is evicted.
+// reject keeps the write of request out of the Raft log. If there is no memory to remember that,
+// the keyspace's oldest rejected request is evicted.
 func (l *writeLog) reject(request uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,7 +164,11 @@ func (l *writeLog) cancel(request uint64) bool {
 	return i >= 0
 }
 
-// add is called only by the replica's Apply, so it reads the keyspace's file without the lock.
+// add appends a write. If the write log then exceeds its capacity, add drops the writes of deleted
+// keys, adjusts the capacity, and drops the oldest writes until half of the capacity is free.
+//
+// Only the replica's Apply calls add, so it can release the lock while it reads the
+// keyspace's file.
 func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 	l.mu.Lock()
 	l.writes, l.bytes = append(l.writes, w), l.bytes+w.size()
@@ -194,7 +199,8 @@ func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 	l.writes = slices.Clone(kept)
 }
 
-// keyExists reports whether the key that w wrote has not been deleted since.
+// keyExists reports whether the key that w wrote has not been deleted since. After an error it
+// reports true.
 func keyExists(m *mvcc.Machine, w lockWrite) bool {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, w.key)
 	query = mvccwire.AppendBool(query, etcdfield.RangeRequestKeysOnly, true)
@@ -213,18 +219,17 @@ func keyExists(m *mvcc.Machine, w lockWrite) bool {
 func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	revisions := map[int64]bool{} // a replica that is rebuilt applies commands again
+	revisions := map[int64]bool{} // a set, because a rebuilt replica applies commands again
 	for _, w := range l.writes {
-		if w.cancelled &&
-			w.revision >= kv.CreateRevision &&
-			w.revision <= kv.ModRevision &&
-			bytes.Equal(w.key, kv.Key) {
+		inLifetime := kv.CreateRevision <= w.revision && w.revision <= kv.ModRevision
+		if w.cancelled && inLifetime && bytes.Equal(w.key, kv.Key) {
 			revisions[w.revision] = true
 		}
 	}
 	return kv.Version > 0 && int64(len(revisions)) == kv.Version
 }
 
+// serve answers lockAbandonedService. The lease field of kv holds the group's id.
 func (t *lockWriteTracker) serve(_ context.Context, _ flotilla.NodeID, kv mvccwire.KeyValue) (abandoned bool, _ error) {
 	l, found := t.writeLogs.Load(flotilla.GroupID(kv.Lease))
 	return found && l.(*writeLog).abandoned(kv), nil

@@ -47,8 +47,8 @@ func (f *tempFiles) removeScratch() {
 	_ = os.RemoveAll(filepath.Join(f.dir, scratchDir)) // the next export or start tries again
 }
 
-// writeWithTail is a stateWriter for the state that the whole log here leads to. The caller holds
-// files.converting.
+// writeWithTail is a stateWriter. It writes the state that results from applying the whole local
+// log, including its tail. The caller holds tempFiles.converting.
 func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvcc.Machine, w io.Writer) error {
 	last, _, err := n.host.Group(id).LogEnd()
 	if err != nil {
@@ -90,7 +90,8 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 
 // replayTail gives copied the state of live, and applies the rest of the log to it.
 func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied *mvcc.Machine) error {
-	// before the capture, which then has every command up to status.Applied
+	// Read the status before the capture, so that the capture has every command up to
+	// status.Applied.
 	status, _ := n.host.Replica(id)
 	capture, err := live.Capture()
 	if err != nil {

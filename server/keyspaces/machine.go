@@ -22,15 +22,16 @@ const (
 	// guaranteedAnswerBytes is the memory that the responses to a batch of commands always get, so
 	// that a keyspace's lists never cost its ordinary transactions their responses.
 	guaranteedAnswerBytes = 8 << 20
-	// changeCopies allows for the lists by which a change is undone and written.
+	// changeCopies is how many times a change is counted in memory. It allows for the lists that
+	// are kept to undo the change and to write it.
 	changeCopies = 2
 	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot
 	// meanwhile.
 	queryWait = 5 * time.Second
 )
 
-// machine is a replica as the engine sees it. All its work counts in its keyspace's memory and CPU
-// share, whichever node asked for it.
+// machine is a keyspace's replica as the Raft engine sees it. It wraps mvcc.Machine, so that all
+// its work counts in the keyspace's memory and CPU share, whichever node asked for that work.
 type machine struct {
 	*mvcc.Machine
 	node     *Node
@@ -49,16 +50,17 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(quotaLogger)}, nil
 }
 
-// Apply never waits for the memory budget. From its return on, a response is counted by the node
-// that delivers it to the client.
+// Apply applies a batch of committed commands, and then notifies the parts of the node that track
+// them. It never waits for the memory budget. After it returns, the memory of a response is counted
+// by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
-	// The pause comes before the meter starts, because it is no load.
+	// Pace may pause. It comes before the meter starts, because a pause is no load.
 	m.Pace()
-	// the engine copies results
+	// A response counts twice, because the engine copies results.
 	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2}
 	defer func() {
 		meter.reservation.Close()
-		meter.changes.Close() // those that stay in memory are the store's now
+		meter.changes.Close() // changes that stay in memory are counted by the store from here on
 	}()
 
 	m.tenant.Meter.Applying.Start()
@@ -67,7 +69,7 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	results, err := m.ApplyMetered(batch, meter)
 	after := m.Summary()
 	m.node.recordApplied(m.group, before, after)
-	// a bump is no burst of writes
+	// A bump of the revision must not show as a burst of writes, so restart the write meter.
 	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) {
 		m.node.meters.begin(m.group, after.Revision)
 	}
@@ -96,7 +98,8 @@ func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	return err
 }
 
-// FreezeToCompare has the hashing count as its keyspace's work.
+// FreezeToCompare returns the state for a check of the replicas. Hashing that state counts as the
+// keyspace's work.
 func (m machine) FreezeToCompare() (flotilla.Frozen, string, error) {
 	state, format, err := m.Machine.FreezeToCompare()
 	if err != nil {
@@ -116,10 +119,11 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.ctx, w))
 }
 
-// QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Reservation,
-// that has the response's memory afterwards.
+// QueryContext implements multiraft.ContextQuerier. A query that is refused memory waits for it and
+// runs again. If ctx carries an empty budget.Reservation, that reservation holds the response's
+// memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
-	stack.Grow8KiB() // a query has a new goroutine as a rule
+	stack.Grow8KiB() // a query usually runs in a new goroutine
 	meter := &memoryMeter{
 		ctx:         ctx,
 		account:     m.tenant.Memory,

@@ -23,8 +23,9 @@ type memoryMeter struct {
 	stopwatch *diagnose.Stopwatch
 	// copies is how many times the response will be in memory.
 	copies int64
-	// Totals, as mvcc counts them: what is never refused, what the reservation covers, and what was
-	// refused last.
+	// These are totals in bytes for one copy, as mvcc counts them. Up to guaranteed, memory is
+	// never refused. covered is what the reservation covers, and refused is the last total that was
+	// refused.
 	guaranteed, covered, refused int64
 }
 
@@ -35,6 +36,7 @@ func (m *memoryMeter) ensureReservation() *budget.Reservation {
 	return m.reservation
 }
 
+// Reserve raises the memory of the response to total bytes, and reports whether that was granted.
 func (m *memoryMeter) Reserve(total int64) bool {
 	switch {
 	case total <= max(m.covered, unmeteredBytes):
@@ -49,13 +51,14 @@ func (m *memoryMeter) Reserve(total int64) bool {
 	return true
 }
 
+// Insist is Reserve for memory that cannot be refused.
 func (m *memoryMeter) Insist(total int64) {
 	m.ensureReservation().Count((total - m.covered) * m.copies)
 	m.covered = total
 }
 
-// Stage overdraws the budget for changes if no memory is free. That delays other requests until the
-// batch has written them.
+// Stage sets the memory of a batch's unwritten changes to total bytes. If no memory is free, it
+// overdraws the budget, which delays other requests until the batch has written its changes.
 func (m *memoryMeter) Stage(total int64) (available bool) {
 	if m.changes == nil {
 		m.changes = m.account.Reservation()
@@ -69,6 +72,7 @@ func (m *memoryMeter) Stage(total int64) (available bool) {
 	return available
 }
 
+// Yield lets other keyspaces have the processor, if they compete for it.
 func (m *memoryMeter) Yield() error {
 	m.stopwatch.Enter(diagnose.Admission)
 	defer m.stopwatch.Enter(diagnose.Execution)

@@ -46,12 +46,13 @@ type Node struct {
 	// freeSpace is mvcc.Options.FreeSpace.
 	freeSpace func(dir string) (int64, error)
 
-	// The host comes later, with Start, but replicas are made and may end while flotilla.Open runs.
+	// The host is set later, by Start, but replicas are made and may end while flotilla.Open runs.
 	// Code that can run that early must check hasHost or wait for started before it uses host.
 
 	host    *flotilla.Host
 	hasHost atomic.Bool
-	// started releases the reports of damage that came before there was a host.
+	// started is called by Start. It releases the reports of damage that came before there was
+	// a host.
 	started context.CancelFunc
 
 	// The background work. None of it runs before firstReplica is closed, and none after Close or
@@ -64,15 +65,16 @@ type Node struct {
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 
-	// What brings history to watches. Each has its own lock or needs none.
+	// These fields bring history to watches. Each has its own lock or needs none.
 
 	feeds   feeds
 	changes changeSignals
 	polls   atomic.Int32 // calls that wait at other nodes for a revision
 	hung    hungReads
-	slice   func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error) // Machine.Slice, but for tests
+	// Machine.Slice, unless a test replaces it
+	slice func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error)
 
-	// What the status shows besides the meters. Likewise safe for concurrent use.
+	// These fields feed the status, as the meters do. Each is safe for concurrent use.
 
 	events        events
 	prefixCounts  *prefixCounts
@@ -81,7 +83,7 @@ type Node struct {
 	// replaced.
 	retired sync.Map
 
-	// What proposals consult. Likewise safe for concurrent use.
+	// Proposals consult these fields. Each is safe for concurrent use.
 
 	lockWrites lockWriteTracker
 	links      links
@@ -161,16 +163,17 @@ func (n *Node) nameOf(g flotilla.GroupID) string {
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	// each machine validates its own commands, in Vet
+	// The Kind needs no validator, because each machine validates its own commands in Vet.
 	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}}
 	cfg.Keyspaces = true
 	maps.Copy(kinds, cfg.Kinds)
 	cfg.Kinds = kinds
-	others, use := cfg.OpenKind, sync.OnceFunc(func() { close(n.firstReplica) })
+	others := cfg.OpenKind
+	noteFirstReplica := sync.OnceFunc(func() { close(n.firstReplica) })
 	cfg.OpenKind = func(kind string, id flotilla.GroupID) (flotilla.StateMachine, error) {
 		switch {
 		case kind == mvccwire.Kind:
-			use()
+			noteFirstReplica()
 			return n.openMachine(id)
 		case others != nil:
 			return others(kind, id)

@@ -9,7 +9,7 @@ import (
 )
 
 // Housekeeping that takes longer than slowHousekeeping has probably used the disk. The next
-// jitteredTicks rounds then run off the shared tick.
+// jitteredTicks rounds then run at a random offset from the tick that all nodes share.
 const (
 	slowHousekeeping = time.Millisecond
 	jitteredTicks    = 5 * mvcc.TicksPerSecond
@@ -21,7 +21,7 @@ func (n *Node) runPeriodically(interval time.Duration, do func()) {
 	n.withTicker(interval, func(*ticks.Ticker) { do() })
 }
 
-// withTicker is runPeriodically for work that moves its own ticks.
+// withTicker is runPeriodically for work that adjusts its own ticker.
 func (n *Node) withTicker(interval time.Duration, do func(*ticks.Ticker)) {
 	n.runLoop("periodic work", func() {
 		select {
@@ -36,8 +36,9 @@ func (n *Node) withTicker(interval time.Duration, do func(*ticks.Ticker)) {
 	})
 }
 
-// doHousekeeping ticks the store. The replicas of a keyspace have the same housekeeping. If they
-// wrote their files at the same instant, no majority would be left with a free disk for the log.
+// doHousekeeping ticks the store, and adds jitter after a slow tick. The replicas of a keyspace all
+// have the same housekeeping to do. If they wrote their files at the same instant, no majority
+// would have an idle disk for the log.
 func (n *Node) doHousekeeping(ticker *ticks.Ticker) {
 	began := time.Now()
 	n.store.Tick()

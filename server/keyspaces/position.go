@@ -20,9 +20,11 @@ const (
 	positionBackoff = 5 * time.Second
 )
 
-// sharedPosition lets the streams of a keyspace share linearizable reads. One read is in progress
-// at a time. It may miss a write that was acknowledged after it began, so callers that arrive
-// meanwhile wait, and share the next.
+// sharedPosition lets the watch streams of a keyspace share linearizable reads of its position: the
+// current revision and the compact revision.
+//
+// One read is in progress at a time. It may miss a write that was acknowledged after it began, so
+// callers that arrive meanwhile wait, and share the next read.
 type sharedPosition struct {
 	reading *semaphore.Weighted // a lock that can be waited for with a context; held during a read
 	begun   atomic.Uint64       // counts the reads
@@ -33,7 +35,8 @@ type sharedPosition struct {
 	noQuorum time.Time // when a read last timed out
 }
 
-// get returns the result of a call of read that began after get did, and whether there is one.
+// get returns the result of a call of read that began after get was called. ok is false if that
+// read failed, or if a recent read found no quorum.
 func (p *sharedPosition) get(
 	ctx context.Context,
 	read func(context.Context) (watch.Position, error),

@@ -30,8 +30,9 @@ const (
 
 var errTooManyCounts = errors.New("too many keyspaces are being counted, so try again")
 
-// prefixCounts has the latest count of each keyspace that somebody has asked about. All callers
-// share it.
+// prefixCounts caches which key prefixes take most space in a keyspace. Counting them scans all
+// keys, so it keeps the latest count of each keyspace that somebody has asked about, and all
+// callers share that count.
 type prefixCounts struct {
 	running *semaphore.Weighted
 	mu      sync.Mutex
@@ -64,16 +65,17 @@ func (c *prefixCount) ended() bool {
 	}
 }
 
-// describes reports whether a count that has ended will do for the state s. It does not once a
-// tenth of the data has changed, so that an operator sees the effect of a deletion or a compaction
-// at once.
+// describes reports whether a finished count may be reused for the state s. It may not after a
+// compaction, or once a tenth of the data has changed, so that an operator immediately sees the
+// effect of either.
 func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
 	if c.err != nil || s.Compacted != c.state.Compacted {
 		return false
 	}
 	near := func(a, b int64) bool { return max(a-b, b-a) <= s.Size/10 }
-	return !c.listing.Provisional && s.Revision == c.listing.Revision ||
-		now.Before(c.reuseUntil) && near(s.Size, c.state.Size) && near(s.SizeInUse, c.state.SizeInUse)
+	unchanged := !c.listing.Provisional && s.Revision == c.listing.Revision
+	similar := near(s.Size, c.state.Size) && near(s.SizeInUse, c.state.SizeInUse)
+	return unchanged || now.Before(c.reuseUntil) && similar
 }
 
 // find returns the count for the state s of g. If isNew is set, the caller must carry it out.
@@ -105,8 +107,8 @@ func (cs *prefixCounts) evict() bool {
 	return false
 }
 
-// largestPrefixes returns the prefixes of the replica m. If counting them takes long, it returns
-// the previous ones and pending.
+// largestPrefixes returns the largest prefixes of the replica m. If counting them takes long, it
+// returns the previous listing with pending set.
 func (n *Node) largestPrefixes(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -157,7 +159,9 @@ func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 		began, state := time.Now(), m.Summary()
 		listing, err := m.LargestPrefixes(meter)
 		if err == nil {
-			c.state, c.listing, c.reuseUntil = state, listing, time.Now().Add(countReuse*time.Since(began))
+			c.state = state
+			c.listing = listing
+			c.reuseUntil = time.Now().Add(countReuse * time.Since(began))
 			return nil
 		} else if !errors.Is(err, mvcc.ErrNoMemory) {
 			return err

@@ -12,9 +12,11 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Propose is Group.Propose for a client's command to a keyspace. It refuses with
-// mvccwire.ErrNoSpace what would make the keyspace grow while too few of its voters have space on
-// their disks, and what would exceed the quota by the values that it stores again.
+// Propose is Group.Propose for a client's command to a keyspace. It refuses the command with
+// mvccwire.ErrNoSpace in two cases:
+//   - The command would grow the keyspace while too few of its voters have disk space.
+//   - The command would exceed the quota with existing values that it stores again, as a put with
+//     ignore_value does.
 //
 // Both checks come before the log, so that replicas of all versions compute the same state from it.
 // But a check here misses concurrent commands, and a node without a replica cannot measure values.
@@ -38,7 +40,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	demand := mvcc.DemandOf(command)
 	size, kept := demand.Size, demand.Kept
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
-		// brings m up to date
+		// Add the existing values that the command stores again. The query brings m up to date.
 		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
 			return flotilla.Result{}, err
 		}
@@ -77,9 +79,9 @@ func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
 	return entry.Members.Voters
 }
 
-// requireLevel refuses a command whose operation waits for the operator to finalize an upgrade. An
-// older replica would skip it while the others apply it. Both the proposer and the keyspace's
-// leader ask.
+// requireLevel refuses a command whose operation is not allowed until the operator finalizes an
+// upgrade. An older replica would skip the command while the others apply it. Both the proposer and
+// the keyspace's leader make this check.
 func (n *Node) requireLevel(command []byte) error {
 	if len(command) == 0 {
 		return nil
@@ -87,7 +89,7 @@ func (n *Node) requireLevel(command []byte) error {
 	needed, _ := level.OfKeyspaceOp(command[0])
 	switch {
 	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil:
-		// a malformed command gets the leader's refusal
+		// A malformed command is left for the leader to refuse.
 		return nil
 	case !n.hasHost.Load(): // a forwarded command can come between flotilla.Open and Start
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}

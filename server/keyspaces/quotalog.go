@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// nearlyFull is the share of its quota from which the log names a keyspace. The status warns
-	// from the same.
+	// nearlyFull is the share of its quota at which the log warns of a keyspace. Status warns at
+	// the same share.
 	nearlyFull = 0.8
-	// freedLogInterval is how long after a line the log omits that space was freed. So a tenant
-	// that stays at its quota causes a few lines a minute at most.
+	// freedLogInterval is how long after any line the logger does not report that space was freed.
+	// So a tenant that stays at its quota causes a few lines a minute at most.
 	freedLogInterval = time.Minute
 )
 
@@ -42,20 +42,20 @@ type quotaLogger struct {
 	loggedAt time.Time
 }
 
-// update logs a change since the last line.
-func (f *quotaLogger) update(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
+// update logs a line if the fullness has changed since the last line.
+func (q *quotaLogger) update(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
 	now := fullnessOf(s)
-	if now == f.logged || now < f.logged && time.Since(f.loggedAt) < freedLogInterval {
+	if now == q.logged || now < q.logged && time.Since(q.loggedAt) < freedLogInterval {
 		return
 	}
 	args := []any{"group", g, "size_bytes", s.Size, "quota_bytes", s.Quota}
 	switch {
-	case now < f.logged:
+	case now < q.logged:
 		log.Info("a keyspace has free quota again", args...)
 	case now == filling:
 		log.Warn("a keyspace uses 80% of its quota or more", args...)
 	default:
 		log.Warn("a keyspace is full, and refuses puts", args...)
 	}
-	f.logged, f.loggedAt = now, time.Now()
+	q.logged, q.loggedAt = now, time.Now()
 }

@@ -19,9 +19,9 @@ const (
 	sameEventWithin = time.Minute
 )
 
-// Recent returns what the nodes in reach remember of the keyspace of this name. It is meant for
-// server.Config.KeyspaceHistory. A node that has not answered when ctx ends is left out. It wakes
-// no group.
+// Recent returns the recent load and events of the named keyspace, merged from all reachable nodes.
+// It is meant for server.Config.KeyspaceHistory. A node that has not answered when ctx ends is left
+// out. It wakes no group.
 func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory {
 	if !n.hasHost.Load() {
 		return mergeRecent(nil)
@@ -29,7 +29,7 @@ func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory
 	nodes := n.host.Reached()
 	replies := recentService.Gather(ctx, n.host, nodes, []byte(name))
 	parts := make([]protocol.KeyspaceHistory, len(nodes))
-	// in a fixed order, because the first node to name an event gives it its time
+	// Merge in a fixed order, because the first node that has an event determines its time.
 	for i, node := range nodes {
 		parts[i] = replies[node]
 	}
@@ -40,8 +40,8 @@ func (n *Node) serveRecent(_ context.Context, _ flotilla.NodeID, name []byte) (p
 	return n.recentHere(string(name)), nil
 }
 
-// recentHere returns this node's part. Each limit that has refused something gives one event, so a
-// flood of refusals hides no other.
+// recentHere returns this node's part of Recent. Each limit that has refused something gives just
+// one event, so a flood of refusals hides no other event.
 func (n *Node) recentHere(name string) protocol.KeyspaceHistory {
 	h := protocol.KeyspaceHistory{Events: n.events.of(name)}
 	id, found := n.host.View().Keyspace(name)
@@ -63,8 +63,8 @@ func (n *Node) recentHere(name string) protocol.KeyspaceHistory {
 	return h
 }
 
-// mergeRecent adds up the steps of several nodes, and lists an event that several have
-// noticed once.
+// mergeRecent adds up the load of several nodes for each step of time, and merges their events,
+// newest first. An event that several nodes have noticed is listed once.
 func mergeRecent(parts []protocol.KeyspaceHistory) protocol.KeyspaceHistory {
 	all := protocol.KeyspaceHistory{Steps: make([]protocol.Load, activity.Steps), Events: []protocol.KeyspaceEvent{}}
 	for _, part := range parts {

@@ -41,38 +41,41 @@ type renewReply struct{ Answers [][]byte }
 // keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
 type renewals struct {
 	mu sync.Mutex
-	// waiting has an entry, perhaps an empty one, while sendRenewals runs or is about to run for
-	// that keyspace.
+	// waiting has the queued keep-alives of each keyspace. A keyspace has an entry, perhaps an
+	// empty one, exactly while its sender (sendRenewals) runs or is about to run.
 	waiting map[flotilla.GroupID][]renewal
 	batcher renewalBatcher
 }
 
+// renewal is one keep-alive that waits for its response.
 type renewal struct {
 	command []byte
 	answer  chan []byte // is buffered for the response
 	since   time.Time
 }
 
-// renewInMemory returns the response to a command of mvccwire.OpLeaseRenew, or nothing if that must
-// go through the log.
+// renewInMemory returns the response to a command of mvccwire.OpLeaseRenew, or nothing if the
+// command must go through the log.
 func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command []byte) []byte {
 	var ttl int64
 	guard.Locked(&l.mu, func() {
 		ttl = l.queue.TTL(g.ID(), leaseOf(command))
 	})
-	// A node without a replica learns the term for its responses from the log.
+	// A node without a replica learns the term for its responses from the log, so it uses the log
+	// while it knows no term.
 	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes || g.Term() == 0 {
 		return nil
 	}
 
-	// the caller may leave first
+	// Copy the command, because the caller may return before it is sent.
 	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()}
 	delay, sending := l.renewals.add(g.ID(), r)
 	sendGuarded := func() {
-		if l.node.guard.Do(g.ID(), "renewing leases", func() error {
+		err := l.node.guard.Do(g.ID(), "renewing leases", func() error {
 			l.sendRenewals(g)
 			return nil
-		}) != nil {
+		})
+		if err != nil {
 			l.renewals.abandon(g.ID())
 		}
 	}
@@ -96,7 +99,8 @@ func leaseOf(command []byte) int64 {
 	return fields[etcdfield.LeaseKeepAliveRequestID]
 }
 
-// add queues a keep-alive. It returns how long that is to wait, and whether g has a sender already.
+// add queues a keep-alive. It returns how long to wait before sending it, and whether g already has
+// a sender.
 func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, sending bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -107,8 +111,9 @@ func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, se
 }
 
 // take returns the next keep-alives of g. If there are none, the caller stops being the sender.
-// Those that have waited too long go to the log, which takes more of them in a round trip to a
-// distant leader than a call does.
+//
+// Keep-alives that have waited too long are told to use the log. With a distant leader, the log
+// takes more of them in one round trip than a call does.
 func (r *renewals) take(g flotilla.GroupID) []renewal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -144,6 +149,8 @@ func (r *renewals) abandon(g flotilla.GroupID) {
 	delete(r.waiting, g)
 }
 
+// sendRenewals is the sender of g. It sends the queued keep-alives to the leader, batch by batch,
+// until none is left.
 func (l *leases) sendRenewals(g *flotilla.Group) {
 	for batch := l.renewals.take(g.ID()); len(batch) > 0; batch = l.renewals.take(g.ID()) {
 		commands := make([][]byte, len(batch))
@@ -158,7 +165,7 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 		})
 		if err != nil || len(answers) != len(batch) {
 			answers = make([][]byte, len(batch))
-			// or a long queue would wait for one failure after the other
+			// Otherwise a long queue would wait for one failure after the other.
 			l.renewals.dropWaiting(g.ID())
 		}
 		for i, r := range batch {
@@ -203,8 +210,9 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewReque
 	return renewReply{answers}, err
 }
 
-// extend carries out keep-alives at the leader. One linearizable read confirms the leadership for
-// all, and brings the machine up to date.
+// extend carries out keep-alives at the leader. The query for the first one is a linearizable read,
+// which confirms the leadership for all and brings the machine up to date. An empty answer says
+// that the keep-alive must go through the log.
 func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]byte) (answers [][]byte, err error) {
 	leader, term := l.updateLeader(g)
 	if leader != l.node.host.NodeID() {
@@ -217,8 +225,8 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		return answers, nil
 	}
 
-	// A tenant can make the check of its rights as costly as it likes. So that counts in its share,
-	// and ends when the caller gives up.
+	// Check each caller's right to renew. A tenant can make that check as costly as it likes, so it
+	// counts in the tenant's share, and ends when the caller gives up.
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	metered := machine{Machine: stored, tenant: l.node.Tenant(g)}
@@ -246,7 +254,8 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	for i, command := range commands {
 		ttl, refusal := readRenewal(answers[i])
 		l.changeLocked(g, func() {
-			// Only the proposing node knows whether a retired keyspace was resumed.
+			// A keep-alive for a retired keyspace uses the log, because only the proposing node
+			// knows whether the keyspace was resumed.
 			if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
 				answers[i] = nil
 			}

@@ -28,20 +28,20 @@ type renewalBatcher struct {
 	present, previous map[flotilla.GroupID]bool
 }
 
-// delay records that g has a keep-alive, and returns how long that is to wait.
-func (c *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration {
-	if window := now.Truncate(batchWindow); !window.Equal(c.window) {
-		c.previous = c.present
-		if window.Sub(c.window) != batchWindow {
-			c.previous = nil
+// delay records that g has a keep-alive, and returns how long to hold it back.
+func (b *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration {
+	if window := now.Truncate(batchWindow); !window.Equal(b.window) {
+		b.previous = b.present
+		if window.Sub(b.window) != batchWindow {
+			b.previous = nil
 		}
-		c.window = window
-		c.present = make(map[flotilla.GroupID]bool, len(c.previous))
+		b.window = window
+		b.present = make(map[flotilla.GroupID]bool, len(b.previous))
 	}
-	justRenewed := c.present[g] || c.previous[g]
-	c.present[g] = true
-	if justRenewed || len(c.previous) < minBatchKeyspaces {
+	justRenewed := b.present[g] || b.previous[g]
+	b.present[g] = true
+	if justRenewed || len(b.previous) < minBatchKeyspaces {
 		return 0
 	}
-	return c.window.Add(batchWindow).Sub(now)
+	return b.window.Add(batchWindow).Sub(now)
 }

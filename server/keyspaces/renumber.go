@@ -16,20 +16,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// copyRestored copies a saved state, and gives it the head and the revisions that it has after a
-// restore.
-func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *restorePlan) (etcdfile.Summary, error) {
+// copyRestored copies a saved state, and gives it the head and the revisions that it must have
+// after a restore.
+//
+// A restore raises (bumps) the revision, so that clients never see it go back. Revisions of more
+// than 14 digits are called long, and some clients cannot handle them (see package revisions).
+// Renumbering replaces long revisions by short ones in the same order.
+func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, plan *restorePlan) (etcdfile.Summary, error) {
 	saved, r, err := carry.Peek(r)
 	if err != nil {
 		return etcdfile.Summary{}, err
 	}
 
-	// Once a restore has given the name short revisions, an old backup must not bring long ones
-	// back. A keyspace that was merely created again is different: the clients of the lost one may
-	// still remember long revisions. A recovery sets nothing back.
-	liveRevision := p.liveRevision
-	renumbers := revisions.Long(saved.Revision) && !p.Recover && (p.Renumber || revisions.FromClock(liveRevision))
-	revisionDrops := p.Renumber && revisions.Long(liveRevision)
+	// Renumber on request, and also if an earlier restore has given the live keyspace short
+	// revisions: an old backup must not bring long ones back. A keyspace that was merely created
+	// again is different, because the clients of the lost one may still remember long revisions. A
+	// recovery never renumbers.
+	liveRevision := plan.liveRevision
+	wantsShort := plan.Renumber || revisions.FromClock(liveRevision)
+	renumbers := revisions.Long(saved.Revision) && !plan.Recover && wantsShort
+	revisionDrops := plan.Renumber && revisions.Long(liveRevision)
 	if revisionDrops {
 		liveRevision = 0
 	}
@@ -37,17 +43,17 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *re
 	raise := func(h *state.Head) error {
 		switch {
 		case renumbers:
-			return h.Bump(max(p.Bump, 1))
-		case p.Replace:
-			return h.Bump(max(revisions.Fresh(max(liveRevision, h.Revision), time.Now())-h.Revision, p.Bump))
-		case p.Bump > 0:
-			return h.Bump(p.Bump)
+			return h.Bump(max(plan.Bump, 1))
+		case plan.Replace:
+			return h.Bump(max(revisions.Fresh(max(liveRevision, h.Revision), time.Now())-h.Revision, plan.Bump))
+		case plan.Bump > 0:
+			return h.Bump(plan.Bump)
 		}
 		return nil
 	}
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
-			return n.carryHead(ctx, p, h, raise)
+			return n.carryHead(ctx, plan, h, raise)
 		})
 	}
 	if !renumbers {
@@ -58,10 +64,11 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *re
 		return summary, err
 	}
 
-	return rewritten(func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
-		const add = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
-		return etcdfile.Summary{Notes: []string{add}}, renumber(w, r, n.tempFiles.dir, liveRevision)
-	}, rewrite)(ctx, w)
+	renumbered := func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
+		const note = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
+		return etcdfile.Summary{Notes: []string{note}}, renumber(w, r, n.tempFiles.dir, liveRevision)
+	}
+	return rewritten(renumbered, rewrite)(ctx, w)
 }
 
 // renumber copies a state, with fresh short revisions above liveRevision in place of its long ones.
@@ -72,7 +79,8 @@ func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 		return err
 	}
 
-	// where an open file can be removed, not even a crash leaves it behind
+	// Remove the file while it is open, so that not even a crash leaves it behind. Some systems do
+	// not allow that.
 	if os.Remove(file.Name()) != nil {
 		defer os.Remove(file.Name())
 	}
@@ -101,6 +109,8 @@ type renumbering struct {
 	first  int64
 }
 
+// planRenumbering reads a state, and returns a renumbering whose results lie above highestShort and
+// above all short revisions in the state.
 func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 	saved, err := state.NewReader(r)
 	if err != nil {
@@ -132,6 +142,7 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 	return m, err
 }
 
+// of returns the short revision that replaces revision.
 func (m renumbering) of(revision int64) int64 {
 	if !revisions.Long(revision) {
 		return revision

@@ -59,7 +59,7 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 		return r.lowest, nil
 	}
 
-	// other callers share the result, so it must not end with this one
+	// Other callers share the result, so the calls must not end with this caller's context.
 	ctx, cancel := context.WithTimeout(n.ctx, peerTimeout)
 	defer cancel()
 	var lowest *RequestLimits
@@ -75,7 +75,8 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	return r.lowest, nil
 }
 
-// LargestWrites reads all keys and the history of this node's replica of g.
+// LargestWrites returns the largest writes in this node's replica of g. It reads all keys and the
+// history.
 func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest etcdfile.Largest, _ error) {
 	m := n.store.Lookup(g)
 	if m == nil {
@@ -94,9 +95,10 @@ func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest e
 	return largest, err
 }
 
-// Excess returns a sentence for each limit that some write of a history has exceeded, and that says
-// what to do. A revision is only a strong hint, because nested transactions can put more keys than
-// the limit, and a put with ignore_value stores bytes that it does not send.
+// Excess returns a sentence for each limit that some write in a history has exceeded. Each sentence
+// says what to do. The size of a revision is only a strong hint at the size of its request: nested
+// transactions can put more keys than the limit, and a put with ignore_value stores bytes that it
+// does not send.
 func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
 	switch {
 	case largest.PairBytes > l.Bytes:

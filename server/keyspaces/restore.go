@@ -26,19 +26,24 @@ import (
 )
 
 const (
-	// swapTimeout is how long a restore waits for the nodes to learn of it, and queryTimeout for
-	// the keyspace that it replaces.
+	// swapTimeout is how long a restore waits for the nodes to learn of it. queryTimeout is how
+	// long it waits for answers from the keyspace that it replaces.
 	swapTimeout  = 5 * time.Second
 	queryTimeout = 2 * time.Second
-	// regrantedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its
-	// own TTL is no longer known.
+	// regrantedTTL is the TTL, in seconds, of a lease that has ended and that a copy at an earlier
+	// revision grants again. The lease's own TTL is no longer known.
 	regrantedTTL = 60
 )
 
 var _ steward.Restorer = (*Node)(nil)
 
-// RestoreKeyspace implements steward.Restorer, as do the next methods. Programs call those
-// of Admin.
+// RestoreKeyspace makes a keyspace from the snapshot or saved state in r. It implements
+// steward.Restorer, as do CopyKeyspace and HashKeyspace. Programs call the methods of Admin
+// instead.
+//
+// Restores and copies are pipelines. A producer writes a keyspace's state, wrappers such as
+// rewritten and edited change it on the way, and createWith makes a group from the result. The head
+// of a state has its revision, quota, alarms and link.
 func (n *Node) RestoreKeyspace(
 	ctx context.Context,
 	name string,
@@ -70,7 +75,8 @@ func (n *Node) RestoreKeyspace(
 		imported, err = n.create(ctx, name, o.Replace, produce)
 	}
 	if err != nil && plan.notedLink && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
-		// at worst, status reports a link that is not missing
+		// The restore has failed, so withdraw its note that the link is missing. If this fails too,
+		// status reports a missing link that is not missing.
 		_ = n.host.Admin().SettleMissing(ctx, name, property.Link)
 	}
 	return imported, err
@@ -83,15 +89,15 @@ func copyState(
 	r io.Reader,
 	edit func(*state.Head) ([]string, error),
 	added ...state.Lease,
-) (s etcdfile.Summary, err error) {
+) (summary etcdfile.Summary, err error) {
 	counted := &byteio.CountingWriter{To: w}
 	err = state.Copy(counted, r, func(h *state.Head) (err error) {
-		s.Notes, err = edit(h)
-		s.Revision, s.HasAuth = h.Revision, h.Auth.Revision != 0
+		summary.Notes, err = edit(h)
+		summary.Revision, summary.HasAuth = h.Revision, h.Auth.Revision != 0
 		return err
 	}, added...)
-	s.Size = counted.N
-	return s, err
+	summary.Size = counted.N
+	return summary, err
 }
 
 // edited returns a producer of a copy of the state that produce writes, with another head and
@@ -105,33 +111,33 @@ func edited(produce producer, edit func(*state.Head) error, added ...state.Lease
 	})
 }
 
-// rewritten returns a producer of what rewrite makes of the state that produce writes.
+// rewritten returns a producer that pipes the state from produce through rewrite.
 func rewritten(
 	produce producer,
 	rewrite func(context.Context, io.Writer, io.Reader) (etcdfile.Summary, error),
 ) producer {
-	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
+	return func(ctx context.Context, w io.Writer) (summary etcdfile.Summary, _ error) {
 		first, err := piped(ctx, produce, func(r io.Reader) (err error) {
-			s, err = rewrite(ctx, w, r)
+			summary, err = rewrite(ctx, w, r)
 			return err
 		})
-		s.Notes = append(first.Notes, s.Notes...)
-		return s, err
+		summary.Notes = append(first.Notes, summary.Notes...)
+		return summary, err
 	}
 }
 
 // piped is byteio.Pipe for a producer and a consumer that may panic.
-func piped(ctx context.Context, produce producer, consume func(io.Reader) error) (s etcdfile.Summary, _ error) {
+func piped(ctx context.Context, produce producer, consume func(io.Reader) error) (summary etcdfile.Summary, _ error) {
 	err := byteio.Pipe(
 		func(w io.Writer) error {
 			return guard.Catch(func() (err error) {
-				s, err = produce(ctx, w)
+				summary, err = produce(ctx, w)
 				return err
 			})
 		},
 		func(r io.Reader) error { return guard.Catch(func() error { return consume(r) }) },
 	)
-	return s, err
+	return summary, err
 }
 
 // scanState calls scan with a reader of the state that produce writes.
@@ -146,8 +152,9 @@ func scanState(ctx context.Context, produce producer, scan func(*state.Reader) e
 	return err
 }
 
-// replace makes a keyspace of a state, gives it a name that may be taken, and waits until the nodes
-// serve it under that name.
+// replace makes a keyspace from the state in r, gives it a name that another keyspace may have, and
+// waits until the nodes serve it under that name. The replaced keyspace is kept, and retired so
+// that it takes no more writes (retire.go).
 func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported flotilla.Imported, err error) {
 	var oldName string
 	imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r)
@@ -164,7 +171,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 		return imported, nil
 	}
 
-	// no quorum is left
+	// A keyspace that has permanently lost its quorum cannot commit its retirement.
 	if g, _ := n.host.View().FindGroup(old); 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1) {
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		imported.Notes = append(imported.Notes, fmt.Sprintf(
@@ -193,9 +200,11 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	return imported, nil
 }
 
-// succeedLost gives a name to a new keyspace, and deletes the one that had it. That one must have
-// lost voters for good. Any other may be the result of the same recovery, run twice at once, and
-// have later writes. The transfer may take long, so that is checked after it too.
+// succeedLost gives a name to a new keyspace, and deletes the old keyspace of that name.
+//
+// The old keyspace must have lost voters permanently. If it has all its voters, it may be the
+// result of the same recovery, run twice at once, and have later writes. The transfer may take
+// long, so this is checked both before and after it.
 func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
 	old, exists := n.host.View().Keyspace(name)
 	checkLost := func(context.Context, flotilla.GroupID) error {
@@ -213,37 +222,33 @@ func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (
 		return flotilla.Imported{}, err
 	}
 
-	return n.createWith(
-		ctx,
-		name,
-		n.tenants.scheduler.Share(),
-		produce,
-		func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-			imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, checkLost)
-			if err != nil {
-				return imported, err
-			}
+	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
+		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, checkLost)
+		if err != nil {
+			return imported, err
+		}
 
-			crashpoint.Here(crashpoint.RescueSucceeded)
-			n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
-			defer cancel()
-			if exists {
-				if err := n.host.Admin().DiscardKeyspace(ctx, old); err != nil {
-					return imported, &wire.Error{
-						Code:   wire.CodeUnknownOutcome,
-						Group:  old,
-						Cause:  err,
-						Detail: "it is restored, but the old group may be left",
-					}
+		crashpoint.Here(crashpoint.RescueSucceeded)
+		n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
+		defer cancel()
+		if exists {
+			if err := n.host.Admin().DiscardKeyspace(ctx, old); err != nil {
+				return imported, &wire.Error{
+					Code:   wire.CodeUnknownOutcome,
+					Group:  old,
+					Cause:  err,
+					Detail: "it is restored, but the old group may be left",
 				}
 			}
-			catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-			return imported, nil
-		},
-	)
+		}
+		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+		return imported, nil
+	}
+	return n.createWith(ctx, name, n.tenants.scheduler.Share(), produce, install)
 }
 
+// unconfirmedNote tells the operator what the nodes that have not confirmed a restore may still do.
 func unconfirmedNote(unconfirmed []flotilla.NodeID, retired bool) string {
 	const until = "until it hears of the restore"
 	who := "no answer from " + survey.Names("node", unconfirmed)
@@ -265,8 +270,8 @@ type copyRequest struct {
 	Revision int64
 }
 
-// CopyKeyspace has a node with a replica do the work, so the data travels only to the voters of
-// the copy.
+// CopyKeyspace makes a new keyspace from another one at a revision. A node with a replica does the
+// work, so the data travels only to the voters of the copy.
 func (n *Node) CopyKeyspace(
 	ctx context.Context,
 	from flotilla.GroupID,
@@ -293,22 +298,22 @@ func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyRequest) 
 	}
 	original, _ := n.host.View().FindGroup(q.From)
 	return n.create(ctx, q.Name, false, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		s, err := writeCopy(ctx, w, machine, q.Revision)
-		s.Notes = append(s.Notes, carry.TenantNotes(property.Copy, original)...)
-		return s, err
+		summary, err := writeCopy(ctx, w, machine, q.Revision)
+		summary.Notes = append(summary.Notes, carry.TenantNotes(property.Copy, original)...)
+		return summary, err
 	})
 }
 
-// writeCopy writes the state of machine as of a revision, or with 0 as it is.
+// writeCopy writes the state of machine as of a revision, or the current state if revision is 0.
 func writeCopy(
 	ctx context.Context,
 	w io.Writer,
 	machine *mvcc.Machine,
 	revision int64,
-) (s etcdfile.Summary, err error) {
+) (summary etcdfile.Summary, err error) {
 	capture, err := machine.Capture()
 	if err != nil {
-		return s, &wire.Error{Code: wire.CodeStorage, Cause: err}
+		return summary, &wire.Error{Code: wire.CodeStorage, Cause: err}
 	}
 	defer capture.Close()
 
@@ -321,6 +326,7 @@ func writeCopy(
 	}
 
 	revision = cmp.Or(revision, capture.Revision)
+	// Find the leases that had keys at that revision, and have ended since.
 	var lost []state.Lease
 	if revision < capture.Revision {
 		_, err := piped(ctx, write, func(r io.Reader) (err error) {
@@ -328,11 +334,11 @@ func writeCopy(
 			return err
 		})
 		if err != nil {
-			return s, err
+			return summary, err
 		}
 	}
 
-	s, err = edited(write, func(h *state.Head) error {
+	rewind := func(h *state.Head) error {
 		if revision > h.Revision || revision < h.Compacted {
 			return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
 				"the keyspace has the revisions %d to %d; one before those can be restored from the backup",
@@ -342,20 +348,21 @@ func writeCopy(
 		}
 		h.Revision = revision
 		return nil
-	}, lost...)(ctx, w)
+	}
+	summary, err = edited(write, rewind, lost...)(ctx, w)
 	if len(lost) > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf(
+		summary.Notes = append(summary.Notes, fmt.Sprintf(
 			"leases that had keys then and have expired or were revoked since are granted again for %d "+
 				"s: %d in all",
 			regrantedTTL,
 			len(lost),
 		))
 	}
-	return s, err
+	return summary, err
 }
 
-// unfenced returns a producer of the state that produce writes, without its fences. A copy is a new
-// tenant, from which no keyspace has taken over.
+// unfenced returns a producer of the state that produce writes, without its fences. A fence says
+// that another keyspace has taken over the writes, which is not true of a copy: it is a new tenant.
 func unfenced(produce producer) producer {
 	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
@@ -365,7 +372,7 @@ func unfenced(produce producer) producer {
 	})
 }
 
-// HashKeyspace prefers the local replica.
+// HashKeyspace returns a hash of a replica's state. It prefers the local replica.
 func (n *Node) HashKeyspace(ctx context.Context, id flotilla.GroupID) (h flotilla.StateHash, err error) {
 	return callReplica(ctx, n.host, id, hashService, id)
 }

@@ -15,46 +15,51 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// restorePlan is a restore with its path, and with what is known of the keyspace that it replaces.
+// restorePlan has what is decided before a restore reads its data: the options, the path, and what
+// is known of the live keyspace that it replaces.
 type restorePlan struct {
 	flotilla.RestoreOptions
 	name string
+	// path is the kind of restore. It determines which properties of the keyspace come from the
+	// saved state, and which from the live keyspace.
 	path property.Path
-	// live is the head of that keyspace, and nil if there is none or no replica has told it.
-	// Likewise, liveRevision may be 0.
+	// live is the head of the live keyspace: its revision, quota, alarms and link. It is nil if
+	// there is no such keyspace, or if no replica has reported its head. liveRevision is 0 if it is
+	// unknown.
 	live         *state.Head
 	liveRevision int64
 	// notedLink says that the restore has recorded the link as missing.
 	notedLink bool
 }
 
-// planRestore refuses to replace a keyspace that follows a source, since both sides would then
-// take writes.
+// planRestore chooses the path of a restore, and asks the replicas of the live keyspace for its
+// state. It refuses to replace a keyspace that follows a source, since the keyspace and the source
+// would then both take writes.
 func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreOptions) (*restorePlan, error) {
-	p := &restorePlan{RestoreOptions: o, name: name, path: property.Copy}
+	plan := &restorePlan{RestoreOptions: o, name: name, path: property.Copy}
 	id, exists := n.host.View().Keyspace(name)
 	switch {
 	case o.Recover:
-		p.path = property.FromBackup
+		plan.path = property.FromBackup
 	case o.Replace && exists:
-		p.path = property.OverLive
+		plan.path = property.OverLive
 	case o.Replace:
-		p.path = property.FreeName
+		plan.path = property.FreeName
 	}
 	if !o.Replace || !exists {
-		return p, nil
+		return plan, nil
 	}
 
 	progress, head := n.askReplicas(ctx, id)
-	p.liveRevision = progress.Revision
+	plan.liveRevision = progress.Revision
 	if !o.State {
-		p.Quota = cmp.Or(o.Quota, progress.Quota)
+		plan.Quota = cmp.Or(o.Quota, progress.Quota)
 	}
 	if o.Recover { // the replicas that are left are older than the saved state
-		return p, nil
+		return plan, nil
 	}
 
-	p.live = head
+	plan.live = head
 	follows, err := n.followsAsKnown(ctx, id, head)
 	if err != nil && progress.Index > 0 {
 		return nil, &flotilla.Error{
@@ -73,7 +78,7 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 				"if it has lost its quorum, `flotilla cluster recover` brings it back with its link",
 		}
 	}
-	return p, nil
+	return plan, nil
 }
 
 // replicaHead is the encoded state.Head of a replica, after the command at Index.
@@ -92,7 +97,7 @@ func (n *Node) serveHead(ctx context.Context, _ flotilla.NodeID, id flotilla.Gro
 }
 
 // askReplicas returns the progress and the head of the most advanced replica that answers. It needs
-// no quorum. The head is nil if no replica that has applied anything tells it.
+// no quorum. The head is nil unless a replica that has applied something reports it.
 func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) (best replicaProgress, head *state.Head) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -131,28 +136,29 @@ func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *st
 	return l.Follows(), err
 }
 
-// carryHead gives a saved head what the restore's path carries over. If the tenant loses its link
-// by that, status says so before the keyspace can take a write.
+// carryHead edits the saved head h as the restore's path demands, and returns notes for the
+// operator. raise sets the new revision. If the keyspace loses its link in the restore, carryHead
+// records that in the catalog, so that status reports it before the keyspace can take a write.
 func (n *Node) carryHead(
 	ctx context.Context,
-	p *restorePlan,
+	plan *restorePlan,
 	h *state.Head,
 	raise func(*state.Head) error,
 ) ([]string, error) {
-	h.Quota = cmp.Or(p.Quota, h.Quota)
-	if p.live != nil && p.Quota != 0 {
-		p.live.Quota = p.Quota // a change that was asked for needs no note
+	h.Quota = cmp.Or(plan.Quota, h.Quota)
+	if plan.live != nil && plan.Quota != 0 {
+		plan.live.Quota = plan.Quota // a change that was asked for needs no note
 	}
-	carried, err := carry.Head(p.path, h, p.live, raise)
-	if p.path == property.OverLive && p.live == nil {
+	carried, err := carry.Head(plan.path, h, plan.live, raise)
+	if plan.path == property.OverLive && plan.live == nil {
 		carried.Notes = append(carried.Notes, "no replica of the replaced keyspace has said whether it had a link or a fence; if it had, they are gone")
 	}
 	if err == nil && carried.LostSource != "" && n.host.View().Level() >= level.Version05 {
-		err = n.host.Admin().NoteMissing(ctx, p.name, []catalog.Missing{{
+		err = n.host.Admin().NoteMissing(ctx, plan.name, []catalog.Missing{{
 			Name:  property.Link,
 			Value: carried.LostSource,
 		}})
-		p.notedLink = true
+		plan.notedLink = true
 	}
 	return carried.Notes, err
 }

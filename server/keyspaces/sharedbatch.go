@@ -25,50 +25,53 @@ const (
 	maxSearched = 512
 )
 
-// sharedBatches has the batches that the streams of a keyspace are reading or have just read.
+// sharedBatches is a short-lived cache of history. It has the batches that the watch streams of a
+// keyspace are reading or have just read, so that streams which need the same batch read it once.
 //
-// No stream waits for another's client: a batch leaves when its time is up or newer ones need its
-// memory, and a stream that comes later reads it again. Nor does one wait for another's memory,
-// because a stream has reserved memory before it asks for a batch.
+// No stream waits for another stream's client: a batch is dropped when its time is up or newer
+// batches need its memory, and a stream that comes later reads it again. Nor does a stream wait for
+// another's memory, because it has reserved memory before it asks for a batch.
 type sharedBatches struct {
 	mu    sync.Mutex
 	byKey map[batchKey]*sharedBatch
-	kept  []*sharedBatch // those that were read, oldest first
-	bytes int64          // their sum
+	kept  []*sharedBatch // the batches that have been read, oldest first
+	bytes int64          // the memory of kept
 }
 
-// batchKey has the compact revision, so that no batch is shared across a compaction.
+// batchKey identifies a batch. It includes the compact revision, so that no batch is shared across
+// a compaction.
 type batchKey struct {
 	historyRequest
 	compacted int64
 }
 
+// sharedBatch is one read of history, in progress or finished.
 type sharedBatch struct {
 	key  batchKey
 	read chan struct{} // closed once history and err are set
 	history
 	err error
-	// leapFailed says that the replica has given up its search for the ranges of key, and has
-	// answered with all events.
+	// leapFailed says that the replica has given up searching its index for the ranges of key (a
+	// leap), and has answered with all events.
 	leapFailed bool
-	// While it is kept.
+	// reservation and expiry are set while the batch is kept.
 	reservation *budget.Reservation
 	expiry      *time.Timer
 }
 
-// readShared is read for a stream. The events must not be changed. The caller has reserved memory
-// for them. If it passes its reservation, a batch that stays for others takes its memory
-// from there.
+// readShared is historySource.read through the cache. The events must not be changed. The caller
+// has reserved memory for them. If it passes that reservation, a batch that is kept for other
+// streams takes its memory from there.
 func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error) {
-	all, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
-	all.mu.Lock()
-	b, found := all.byKey[key]
+	cache, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
+	cache.mu.Lock()
+	b, found := cache.byKey[key]
 	if !found {
 		b = &sharedBatch{key: key, read: make(chan struct{})}
-		all.byKey[key] = b
+		cache.byKey[key] = b
 	}
 
-	all.mu.Unlock()
+	cache.mu.Unlock()
 	if !found {
 		f.fill(ctx, b, reservation)
 	}
@@ -92,13 +95,13 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	if b.err == nil {
 		defer f.catchUps.Release(1)
 		b.history = f.shared.tailFor(b.key)
-		if !b.Empty() { // only now, because other reads have ended during the wait
+		if !b.Empty() { // checked after the wait, during which other reads may have ended
 			return
 		}
 		q := b.key.historyRequest
 		if f.shared.leapHasFailed(b.key) {
-			// This is how a replica answers when its search gives up. It is not kept, or it would
-			// count as another failure.
+			// Read as a replica would answer after giving up its search. This batch is not kept, or
+			// it would count as another failure.
 			q.ranges, q.maxBytes = "", minBatch
 			b.history, b.err = f.read(ctx, q)
 			return
@@ -109,17 +112,19 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	kept = f.reserveToKeep(b, reservation)
 }
 
-// tailFor answers a request with the end of a kept batch that has the same ranges and contains its
-// revision, or else with an empty batch. The stream's next request is then that of the batch's
-// reader. So streams that begin at different revisions fall into step.
-func (all *sharedBatches) tailFor(key batchKey) history {
-	all.mu.Lock()
-	defer all.mu.Unlock()
+// tailFor answers a request from the end of a kept batch that has the same ranges and contains the
+// requested revision. Without such a batch it returns an empty one.
+//
+// The stream's next request then equals the next request of the stream that read the batch. So
+// streams that begin at different revisions fall into step.
+func (cache *sharedBatches) tailFor(key batchKey) history {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
 	h := history{Batch: watch.Batch{From: key.from}}
 	if key.skip > 0 {
 		return h
 	}
-	for b := range all.like(key) {
+	for b := range cache.like(key) {
 		if b.From <= key.from && b.Through >= max(key.from, h.Through) {
 			h = b.history
 		}
@@ -131,16 +136,16 @@ func (all *sharedBatches) tailFor(key batchKey) history {
 	return h
 }
 
-// leapHasFailed reports whether a replica has just given up its search for the ranges of key. Each
-// stream with those ranges would pay for such a search again. One that is more than twice as far
-// behind gets its own, because a longer history is worth a longer search.
-func (all *sharedBatches) leapHasFailed(key batchKey) bool {
+// leapHasFailed reports whether a replica has just given up its search for the ranges of key.
+// Otherwise each stream with those ranges would pay for such a search again. A stream that is more
+// than twice as far behind gets its own search, because a longer history is worth a longer search.
+func (cache *sharedBatches) leapHasFailed(key batchKey) bool {
 	if key.ranges == "" {
 		return false
 	}
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	for b := range all.like(key) {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	for b := range cache.like(key) {
 		if b.leapFailed && b.revision-key.from <= 2*(b.revision-b.From) {
 			return true
 		}
@@ -150,9 +155,9 @@ func (all *sharedBatches) leapHasFailed(key batchKey) bool {
 
 // like yields the newest kept batches whose requests differ from key at most in the revision. The
 // caller holds the lock.
-func (all *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
+func (cache *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
 	return func(yield func(*sharedBatch) bool) {
-		for _, b := range all.kept[max(len(all.kept)-maxSearched, 0):] {
+		for _, b := range cache.kept[max(len(cache.kept)-maxSearched, 0):] {
 			key.from = b.From
 			if key == b.key && !yield(b) {
 				return
@@ -161,7 +166,8 @@ func (all *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
 	}
 }
 
-// reserveToKeep returns the reservation with which b may stay, or nil.
+// reserveToKeep returns a reservation for keeping b in the cache, or nil if b is not to be kept.
+// readers is the reservation of the stream that has read b, or nil.
 func (f *Feed) reserveToKeep(b *sharedBatch, readers *budget.Reservation) *budget.Reservation {
 	size := int64(batchOverhead + len(b.key.ranges) + memoryOf(b.Events))
 	if b.err != nil || b.Empty() || f.memory.StarvesOthers() {
@@ -178,31 +184,34 @@ func (f *Feed) reserveToKeep(b *sharedBatch, readers *budget.Reservation) *budge
 
 // keepBatch keeps a batch that was read, or drops it if it has no reservation.
 func (f *Feed) keepBatch(b *sharedBatch, reservation *budget.Reservation) {
-	all := &f.shared
-	all.mu.Lock()
-	defer all.mu.Unlock()
+	cache := &f.shared
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
 	if reservation == nil {
-		delete(all.byKey, b.key)
+		delete(cache.byKey, b.key)
 		return
 	}
 
-	b.reservation, all.kept, all.bytes = reservation, append(all.kept, b), all.bytes+reservation.Size()
+	b.reservation = reservation
+	cache.kept = append(cache.kept, b)
+	cache.bytes += reservation.Size()
 	b.expiry = time.AfterFunc(sharedBatchTTL, func() {
 		defer f.node.guard.Recover(f.group, panicLabelFeed, nil)
-		all.mu.Lock()
-		defer all.mu.Unlock()
-		all.drop(b)
+		cache.mu.Lock()
+		defer cache.mu.Unlock()
+		cache.drop(b)
 	})
-	for all.bytes > reservation.Account().MaxReservation()/sharedMemoryDivisor {
-		all.drop(all.kept[0])
+	for cache.bytes > reservation.Account().MaxReservation()/sharedMemoryDivisor {
+		cache.drop(cache.kept[0])
 	}
 }
 
 // drop forgets b if it is still kept. The caller holds the lock.
-func (all *sharedBatches) drop(b *sharedBatch) {
-	if i := slices.Index(all.kept, b); i >= 0 {
-		all.kept, all.bytes = slices.Delete(all.kept, i, i+1), all.bytes-b.reservation.Size()
-		delete(all.byKey, b.key)
+func (cache *sharedBatches) drop(b *sharedBatch) {
+	if i := slices.Index(cache.kept, b); i >= 0 {
+		cache.kept = slices.Delete(cache.kept, i, i+1)
+		cache.bytes -= b.reservation.Size()
+		delete(cache.byKey, b.key)
 		b.expiry.Stop()
 		b.reservation.Close()
 	}

@@ -13,8 +13,8 @@ type Shipper interface {
 	// Applied is called after each batch of commands at each replica, with the last index and the
 	// revision after it.
 	Applied(g flotilla.GroupID, index flotilla.Index, revision int64)
-	// Shipped returns the index up to which the backup has the commands of g, if it continues
-	// from there.
+	// Shipped returns the index up to which the backup has the commands of g, and whether the
+	// backup will continue from there.
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
 }
 
@@ -34,8 +34,8 @@ func (n *Node) deletionShipper() (shipper deletionShipper) {
 	return shipper
 }
 
-// BeforeDelete lets the backup take what it lacks of a keyspace. The host calls it, and an error
-// refuses the deletion.
+// BeforeDelete lets the backup ship the last commands of a keyspace that is about to be deleted.
+// The host calls it, and an error refuses the deletion.
 func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
 	if s := n.deletionShipper(); s != nil {
 		return s.BeforeDelete(ctx, g)
@@ -46,9 +46,10 @@ func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
 // SetShipper has s notified of all commands from now on. Call it once.
 func (n *Node) SetShipper(s Shipper) { n.shipper.Store(&s) }
 
-// LogNeededAfter lets the host keep the entries that the backup has yet to read. Replicas apply and
-// shorten their logs from flotilla.Open on, so until there is a shipper to ask, all entries that a
-// backup may need are kept.
+// LogNeededAfter returns the index after which the host must keep the log entries of g for the
+// backup, and whether the backup needs any. Replicas apply and shorten their logs from
+// flotilla.Open on, so until there is a shipper to ask, all entries that a backup may need
+// are kept.
 func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool) {
 	needed = true // the response after a panic
 	defer n.guard.Recover(g, "asking the backup", nil)

@@ -9,8 +9,9 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// serveSizes answers from memory, so it wakes no group and opens no file. A replica that still
-// replays its log is left out.
+// serveSizes returns the quotas and sizes of the local replicas of ids, for `flotilla apply`. It
+// answers from memory, so it wakes no group and opens no file. A replica that still replays its log
+// is left out.
 func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.GroupID) (sizes []dryrun.Size, _ error) {
 	for _, id := range ids {
 		replica, here := n.host.Replica(id)
@@ -46,8 +47,8 @@ func (n *Node) Describe(ctx context.Context, q ops.Declaration) (ops.Description
 	return dryrun.Describe(ctx, n.host, q)
 }
 
-// Site describes this cluster as it would to a standby. If the description has the digest known,
-// the result has nothing else.
+// Site describes this cluster as it would to a standby. known is the digest of a description that
+// the caller already has. If the digest is still the same, the result has only the digest.
 func (n *Node) Site(ctx context.Context, port ops.Port, known []byte) (*ops.Site, error) {
 	return dryrun.Site(ctx, n.host, port, known)
 }

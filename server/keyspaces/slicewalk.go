@@ -15,14 +15,18 @@ type compactedAt int64
 
 func (c compactedAt) Error() string { return fmt.Sprint("the history is compacted at ", int64(c)) }
 
-// sliceWalk delivers to some watches a revision that is too large for a batch.
+// sliceWalk reads, for some watches, a revision that is too large for one batch. It reads one slice
+// of the revision's changes in each step.
 //
-// Streams share what they read, so no slice depends on what a watch wants. All walk over the same
-// bare slices, which have every event without its previous record. Previous records can be
-// gigabytes, so a walk reads a full slice, which has them, only from an event on whose previous
-// record it wants. Walks that want the same ones share those too.
+// There are two kinds of slices. A bare slice has every event without its previous record. A full
+// slice has the previous records too.
 //
-// Between two steps a walk has only its position. So a stream whose client is slow keeps no slice
+// Streams share what they read, so no slice depends on what a watch wants, and all walks read the
+// same bare slices. Previous records can be gigabytes, so a walk reads a full slice only when it
+// reaches an event whose previous record it wants. Walks that want the same previous records share
+// those slices too.
+//
+// Between two steps a walk keeps only its position. So a stream whose client is slow keeps no slice
 // in memory.
 type sliceWalk struct {
 	feed     *Feed
@@ -35,8 +39,8 @@ type sliceWalk struct {
 	// sliceBytes is the size of the largest slice that a step may read. It grows if one event
 	// is larger.
 	sliceBytes int
-	// at counts the changes that are done, and bare those before the bare slice that has the
-	// next one.
+	// at is the number of changes that the walk has passed. bare is the offset of the bare slice
+	// that contains the next change.
 	at, bare int64
 	done     bool
 }
@@ -53,12 +57,13 @@ func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
 // stepBytes returns the memory that a step needs.
 func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes) }
 
-// each yields the events that the watches want, slice by slice, with the reservation that covers
-// them and one copy. If the caller has reserved the memory, yield gets no reservation.
+// each yields the events that the watches want, slice by slice. With them it passes a reservation
+// that covers the events and one copy of them, or nil if the caller has reserved the memory.
 func (w *sliceWalk) each(
 	ctx context.Context,
 	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
 ) (err error) {
+	// step has two kinds of errors. It returns failed to be retried, and sets err to end the walk.
 	step := func() (again bool, failed error) {
 		var reservation *budget.Reservation
 		if !w.reserved {
@@ -88,23 +93,25 @@ func (w *sliceWalk) each(
 	return err
 }
 
-// next moves on, and returns the events that it has passed. Unless ok, it has only found out what
-// to read next.
+// next advances the walk, and returns the events that it has passed. If ok is false, it has passed
+// no events and must be called again.
 func (w *sliceWalk) next(
 	ctx context.Context,
 	reservation *budget.Reservation,
 ) (events []watch.Event, ok bool, err error) {
 	bare, ok, err := w.read(ctx, w.bare, true, reservation)
-	// A compaction at this very revision may remove some of its changes, and then the events do not
-	// reveal their positions.
+	// A compaction at this very revision may remove some of its changes. Then the offset of an
+	// event cannot be found by counting the events before it.
 	countable := bare.Compacted < bare.From
 	switch {
 	case !ok:
 		return nil, false, err
 	case w.at > w.bare && !countable:
+		// Read a bare slice that begins exactly at the next change.
 		w.bare = w.at
 		return nil, false, nil
 	case bare.rest > 0 && bare.rest <= w.at:
+		// The walk has already passed all of this slice.
 		w.bare = bare.rest
 		return nil, false, nil
 	}
@@ -112,11 +119,13 @@ func (w *sliceWalk) next(
 	events = bare.Events[min(w.at-w.bare, int64(len(bare.Events))):]
 	switch n := slices.IndexFunc(events, w.needsPrev); {
 	case n < 0:
+		// No previous record is wanted, so the rest of the bare slice will do.
 		w.at = bare.rest
 		w.bare = bare.rest
 		w.done = bare.rest == 0
 		return events, true, nil
 	case n > 0 && countable:
+		// Stop before the first event whose previous record is wanted.
 		w.at += int64(n)
 		return events[:n], true, nil
 	}
@@ -128,8 +137,8 @@ func (w *sliceWalk) next(
 	return full.Events, ok, err
 }
 
-// read returns the slice after skip changes, without the events of later revisions. Unless ok, the
-// step must begin again.
+// read returns the slice after skip changes, without the events of later revisions. If ok is false,
+// the step must begin again.
 func (w *sliceWalk) read(
 	ctx context.Context,
 	skip int64,
@@ -164,7 +173,8 @@ func (w *sliceWalk) needsPrev(e watch.Event) bool {
 	return prev
 }
 
-// wanted returns a list with just what the watches want of events.
+// wanted returns the events that the watches want, without the previous records that they do
+// not want.
 func (w *sliceWalk) wanted(events []watch.Event) (kept []watch.Event) {
 	if w.wants == nil {
 		return events

@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replicaProgress is the progress of one replica.
+// replicaProgress says how far one replica has applied its log, and what its quota is.
 type replicaProgress struct {
 	Index           flotilla.Index
 	Revision, Quota int64
@@ -65,11 +65,11 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 
 // survivorSearch is the search for the best export of a keyspace that has no quorum.
 //
-// A replica can fail between reporting its progress and making the export. For example, one that
-// was just removed from the group serves until its node learns of that. Any replica that is equally
-// advanced can take its place. But the operator is about to restore from the file, so an older
-// state is taken only after every node with a newer one has said that it no longer has that in
-// service.
+// A replica can fail between reporting its progress and making the export. For example, a replica
+// that was just removed from the group serves until its node learns of the removal. Any replica
+// that is equally advanced can take its place. But the operator is about to restore from the file,
+// so an older state is taken only after every node with a newer state has said that its replica is
+// out of service.
 type survivorSearch struct {
 	via   peerrpc.Caller
 	group flotilla.GroupID
@@ -88,15 +88,15 @@ func exportFurthest(
 	nodes []flotilla.NodeID,
 	id flotilla.GroupID,
 ) (exportHandle, error) {
-	r := survivorSearch{
-		via,
-		id,
-		map[flotilla.NodeID]replicaProgress{},
-		map[flotilla.NodeID]logEnd{},
-		map[flotilla.NodeID]error{},
+	search := survivorSearch{
+		via:      via,
+		group:    id,
+		progress: map[flotilla.NodeID]replicaProgress{},
+		ends:     map[flotilla.NodeID]logEnd{},
+		failures: map[flotilla.NodeID]error{},
 	}
 	for since := time.Now(); ; {
-		r.survey(ctx, nodes)
+		search.survey(ctx, nodes)
 		if ctx.Err() != nil {
 			return exportHandle{}, &wire.Error{
 				Code:  wire.CodeTimeout,
@@ -105,7 +105,7 @@ func exportFurthest(
 			}
 		}
 
-		best := r.best()
+		best := search.best()
 		if len(best) == 0 {
 			return exportHandle{}, &wire.Error{
 				Code: wire.CodeConflict, Group: id,
@@ -114,7 +114,7 @@ func exportFurthest(
 		}
 
 		candidates := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
-			err := r.failures[node]
+			err := search.failures[node]
 			return err != nil && (!isRetryableExportError(err) || time.Since(since) > exportTimeout)
 		})
 		if len(candidates) == 0 {
@@ -123,16 +123,16 @@ func exportFurthest(
 				Group: id,
 				Detail: fmt.Sprintf(
 					"node %d has the newest state, revision %d, and cannot export it; fix that, or stop the node and try again for an older state: %v",
-					best[0], r.progress[best[0]].Revision, r.failures[best[0]]),
+					best[0], search.progress[best[0]].Revision, search.failures[best[0]]),
 			}
 		}
 
 		for _, node := range candidates {
-			handle, err := r.exportAt(ctx, node)
+			handle, err := search.exportAt(ctx, node)
 			if err == nil {
 				return handle, nil
 			}
-			r.failures[node] = err
+			search.failures[node] = err
 			// as in Snapshot, a busy node is waited for
 			if flotilla.CodeOf(err) == wire.CodeOverloaded {
 				since = time.Now()
@@ -143,24 +143,25 @@ func exportFurthest(
 }
 
 // survey updates the progress of each replica. A node that is overloaded or in another epoch is
-// asked again for twice queryTimeout, because a silent node takes up the first.
-func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
+// asked again, for up to twice queryTimeout, because a silent node can use up the first
+// queryTimeout.
+func (search *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
 		asking, cancel := context.WithTimeout(ctx, queryTimeout)
-		for a := range progressService.Each(asking, r.via, nodes, r.group) {
-			end, err := logEnd{}, a.Err
+		for answer := range progressService.Each(asking, search.via, nodes, search.group) {
+			end, err := logEnd{}, answer.Err
 			if err == nil {
-				r.progress[a.Node] = a.Reply
-				end, err = logEndService.Call(asking, r.via, a.Node, r.group)
+				search.progress[answer.Node] = answer.Reply
+				end, err = logEndService.Call(asking, search.via, answer.Node, search.group)
 			}
 			switch code := flotilla.CodeOf(err); {
 			case err == nil:
-				r.ends[a.Node] = end
+				search.ends[answer.Node] = end
 			case code == wire.CodeUnknownGroup:
-				delete(r.progress, a.Node)
+				delete(search.progress, answer.Node)
 			case code == wire.CodeStaleEpoch || code == wire.CodeOverloaded:
-				again = append(again, a.Node)
+				again = append(again, answer.Node)
 			}
 		}
 
@@ -172,35 +173,35 @@ func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	}
 }
 
-// exportAt has node make an export. It refuses one that is older than the progress that the node
-// reported, as that of a replica which is being rebuilt.
-func (r *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (exportHandle, error) {
-	handle, err := staleExportService.Call(ctx, r.via, node, r.group)
-	if err != nil || handle.Revision >= r.progress[node].Revision {
+// exportAt has node make an export. It refuses an export that is older than the progress that the
+// node reported, which happens if the replica is being rebuilt.
+func (search *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (exportHandle, error) {
+	handle, err := staleExportService.Call(ctx, search.via, node, search.group)
+	if err != nil || handle.Revision >= search.progress[node].Revision {
 		return handle, err
 	}
-	// frees the file, as the holder would later
-	_, _ = exportChunkService.Call(ctx, r.via, node, chunkRequest{handle.Ticket, handle.Size})
+	// A read at the end frees the file. If it fails, the holder frees the file later.
+	_, _ = exportChunkService.Call(ctx, search.via, node, chunkRequest{handle.Ticket, handle.Size})
 	return exportHandle{}, &wire.Error{
 		Code:   wire.CodeUnknownGroup,
-		Group:  r.group,
+		Group:  search.group,
 		Detail: "its replica was replaced",
 	}
 }
 
-// best returns the nodes with the newest log, sorted. A node that has not reported the end of its
-// log, as one before 0.4, exports only what it has applied. It is among the best only if no other
-// log goes beyond that.
-func (r *survivorSearch) best() []flotilla.NodeID {
+// best returns the nodes with the newest log, sorted. A node before version 0.4 does not report the
+// end of its log, and exports only what it has applied. Such a node is among the best only if no
+// other log goes beyond that.
+func (search *survivorSearch) best() []flotilla.NodeID {
 	var newest logEnd
-	for node := range r.progress {
-		if r.ends[node].compare(newest) > 0 {
-			newest = r.ends[node]
+	for node := range search.progress {
+		if search.ends[node].compare(newest) > 0 {
+			newest = search.ends[node]
 		}
 	}
 	candidates := map[flotilla.NodeID]replicaProgress{}
-	for node, s := range r.progress {
-		if end, reported := r.ends[node]; !reported || end == newest {
+	for node, s := range search.progress {
+		if end, reported := search.ends[node]; !reported || end == newest {
 			candidates[node] = replicaProgress{Index: max(s.Index, end.Index)}
 		}
 	}

@@ -58,9 +58,9 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	return t.(*Tenant)
 }
 
-// forgetDeleted drops the tenants whose keyspaces view has as deleted. It visits all, because work
-// that ends late may have made one again. One that still holds memory waits for the next call, so
-// that the memory is reported.
+// forgetDeleted drops the tenants whose keyspaces are deleted in view. It visits all tenants,
+// because work that ends late may have created a dropped tenant again. A tenant that still holds
+// memory stays until the next call, so that its memory is reported.
 func (ts *tenants) forgetDeleted(view *catalog.View) {
 	for id, t := range ts.byGroup.Range {
 		if g, _ := peek.Group(view, id.(flotilla.GroupID)); g.Deleted && t.(*Tenant).Memory.Used() == 0 {
@@ -86,6 +86,6 @@ func (ts *tenants) observe(store *mvcc.Store) {
 	})
 }
 
-// Tenant returns what the requests of a keyspace are counted in, whether it has a local replica or
-// not. Work that belongs to no keyspace counts under group 0.
+// Tenant returns the Tenant in which the requests of a keyspace are counted, whether the keyspace
+// has a local replica or not. Work that belongs to no keyspace counts under group 0.
 func (n *Node) Tenant(id flotilla.GroupID) *Tenant { return n.tenants.of(id) }

@@ -34,12 +34,15 @@ type revisionSample struct {
 	revision int64
 }
 
-// timeline tracks the age of one keyspace's history.
+// timeline tracks the age of one keyspace's history, for automatic compaction. Revisions carry no
+// time, so the timeline samples the current revision now and then. Once a sample is as old as the
+// retention, the history before its revision may be compacted.
 type timeline struct {
 	// samples are in the order of time. After record there is at least one, and only the first can
 	// be older than the retention.
 	samples []revisionSample
-	// policy is that of the last call of record, and since is when it was first seen.
+	// policy is the retention at the last call of record, and since is when that policy was
+	// first seen.
 	policy retention.Policy
 	since  time.Time
 	// proposed is the last compaction that this node has got into the log.
@@ -55,17 +58,18 @@ func (t *timeline) newest() revisionSample {
 	return t.samples[len(t.samples)-1]
 }
 
-// record records that the keyspace is at revision, and forgets the samples that p no longer needs.
+// record notes that the keyspace is at revision, and forgets the samples that p does not need.
 func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
 		t.policy, t.since, t.proposed = p, now, revisionSample{}
 	}
-	// if a disaster has lost these revisions, new writes get their numbers
+	// Drop the samples of revisions that a disaster has lost, because new writes get their numbers.
 	for t.newest().revision > revision {
 		t.samples = t.samples[:len(t.samples)-1]
 	}
 	last := t.newest()
-	if len(t.samples) == 0 || last.revision < revision && (p.Age <= 0 || now.Sub(last.at) >= stepOf(p)) {
+	stepPassed := p.Age <= 0 || now.Sub(last.at) >= stepOf(p)
+	if len(t.samples) == 0 || last.revision < revision && stepPassed {
 		t.samples = append(t.samples, revisionSample{now, revision})
 	}
 	for len(t.samples) > 1 && now.Sub(t.samples[1].at) >= p.Age {
@@ -80,10 +84,12 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	recently := now.Sub(t.proposed.at) < stepOf(p)
 	switch {
 	case now.Sub(oldest.at) < p.Age, revision <= max(s.Compacted, 1), s.Size == s.SizeInUse:
+		// The history is too young, or there is nothing to free.
 		return 0
 	case recently && revision == t.proposed.revision: // the keyspace has refused it
 		return 0
 	case p.Age <= 0 && (now.Sub(t.since) < revisionGrace || recently && fullnessOf(s) == belowThreshold):
+		// Retention by revisions compacts once in a step, or sooner if the keyspace is nearly full.
 		return 0
 	}
 	return revision
@@ -104,7 +110,8 @@ func (t *timeline) ages(now time.Time) []revisionAge {
 	return ages
 }
 
-// mergeOlder adds those of ages, which are oldest first, that are older than all samples of t.
+// mergeOlder adds the samples in ages that are older than all samples of t. ages is sorted
+// oldest first.
 func (t *timeline) mergeOlder(ages []revisionAge, now time.Time) {
 	var older []revisionSample
 	for _, a := range ages {

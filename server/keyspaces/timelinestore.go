@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// agesFile keeps the timelines over a restart. Without it, nodes that restart more often than
-	// the retention would never compact.
+	// agesFile keeps the timelines, which say how old each keyspace's revisions are, over a
+	// restart. Without it, nodes that restart more often than the retention would never compact.
 	agesFile = "history-ages"
-	// saveAgesInterval is the most running time that a crash takes off the ages, unless the file
-	// is large.
+	// saveAgesInterval is the longest time between two saves, unless the file is large. A crash
+	// makes the revisions seem younger by up to this much.
 	saveAgesInterval = time.Minute
 	// agesBytesPerSecond bounds the mean rate at which the file is written.
 	agesBytesPerSecond = 64 << 10
@@ -63,10 +63,12 @@ type timelineFile struct {
 	failing bool
 }
 
+// isDue reports whether it is time to save again. step is the shortest time between two
+// compactions.
 func (f *timelineFile) isDue(step time.Duration) bool {
-	return time.Since(f.savedAt) >= max(
-		min(step, saveAgesInterval), time.Duration(f.bytes/agesBytesPerSecond)*time.Second,
-	)
+	interval := min(step, saveAgesInterval)
+	rateLimit := time.Duration(f.bytes/agesBytesPerSecond) * time.Second
+	return time.Since(f.savedAt) >= max(interval, rateLimit)
 }
 
 // read returns nothing if the file is missing or of another cluster.
@@ -94,7 +96,7 @@ func (f *timelineFile) write(all []keyspaceAges) error {
 	return fileutil.WriteAtomic(filepath.Join(f.dir, agesFile), agesCodec.Marshal(&file))
 }
 
-// load runs before any other use of the timelines.
+// load reads the timelines from the file. It runs before any other use of them.
 func (c *compactor) load() {
 	all, err := c.file.read()
 	if err != nil {

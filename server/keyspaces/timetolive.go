@@ -17,8 +17,9 @@ type leaseRequest struct {
 	Lease int64 `max:"any"`
 }
 
-// TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's
-// leader. It is 0 for a lease that is due or gone. Errors are *flotilla.Error.
+// TimeToLive returns the time that a lease has left, by the clock of its keyspace's leader. ttl is
+// the time for which the lease was granted. The result is 0 for a lease that is due or gone. Errors
+// are *flotilla.Error.
 func (n *Node) TimeToLive(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -36,6 +37,8 @@ func (n *Node) TimeToLive(
 	return time.Duration(min(*left, uint64(ttl))), nil
 }
 
+// serveTimeToLive answers at the leader with the nanoseconds that a lease has left, or with nil if
+// its time has not begun or is unknown.
 func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q leaseRequest) (*uint64, error) {
 	g, lease := q.Group, q.Lease
 	if leader, _ := l.updateLeader(g); leader != l.node.host.NodeID() {
@@ -54,10 +57,11 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 		return new(uint64(left)), nil
 	}
 
-	// The lease has just ended, its time does not run yet, or the queue is full or has not been
-	// notified of it yet.
+	// The queue of deadlines cannot answer: the lease has just ended, its time does not run yet, or
+	// the queue is full or has not heard of it yet. Ask the machine whether the lease exists.
 	query := mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease))
-	// under a fence, only a link gets this far
+	// Inspect lets the query pass a fence. In a fenced keyspace, only the calls of a link get
+	// this far.
 	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query))
 	if err != nil {
 		return nil, err

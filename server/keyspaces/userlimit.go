@@ -4,8 +4,8 @@ import (
 	"flotilla/internal/status/headroom"
 )
 
-// userLimit returns the limit on users and roles for the keyspace that has most of them among the
-// replicas here.
+// userLimit returns how near the keyspaces are to the limit on the size of their users and roles.
+// It describes the fullest keyspace among the local replicas.
 func (n *Node) userLimit() headroom.Limit {
 	fullest, most := "", int64(0)
 	if n.hasHost.Load() {

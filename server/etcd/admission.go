@@ -16,12 +16,15 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// Every connection is counted somewhere. One that belongs to a role or a keyspace counts in the
-// limits on connections, and is never evicted. An anonymous connection has yet to show that it
-// belongs anywhere: it has no certificate, or is being rejected. Anyone can open those, so they
-// have a pool and a memory account of their own, and a new one always gets in by evicting another.
+// This file applies the limits on connections. Every connection is counted in one of two places:
+//
+//   - A connection that belongs to a role or a keyspace counts in the limits of Config.Limits, and
+//     is never evicted.
+//   - An anonymous connection has yet to show that it belongs anywhere: it has no certificate, or
+//     is being rejected. Anyone can open such connections, so they have their own pool and memory
+//     account. A new one always gets in, by evicting another if the pool is full.
 const (
-	// maxAnonymous is the size of that pool, unless files or memory are short.
+	// maxAnonymous is the size of the anonymous pool, unless files or memory are short.
 	maxAnonymous = 1024
 	// anonymousTurnoverTime is the time in which new connections of gRPC may replace a full pool,
 	// and the longest that one of them waits. It is below the five seconds that clients usually
@@ -32,7 +35,7 @@ const (
 	anonymousGroup flotilla.GroupID = wire.MaxNumber
 )
 
-// limitScope says in which limits a connection counts. It is under listener.mu.
+// limitScope says in which limits a connection counts. listener.mu guards it.
 type limitScope struct {
 	// sharesLimit says that it counts in Limits.KeyspaceConnections, with all others of the same
 	// keyspace.
@@ -48,7 +51,9 @@ func (l *listener) admit(c *conn) (err error) {
 		err = net.ErrClosed
 	case c.refusal != nil || kind == noCertificate:
 		err = l.admitAnonymous(c)
-	case kind == foreignCertificate: // if several keyspaces trust it, it moves with its first call
+	case kind == foreignCertificate:
+		// Count it for the first keyspace that trusts it. If there are several, it moves with its
+		// first call.
 		var g flotilla.GroupID
 		if groups := c.trustResult.Load().groups; len(groups) > 0 {
 			g = groups[0]
@@ -67,10 +72,10 @@ func (l *listener) admit(c *conn) (err error) {
 	}
 	context.AfterFunc(c.ctx, func() {
 		l.mu.Lock()
-		p := l.admitted[c]
+		scope := l.admitted[c]
 		l.unassign(c)
 		l.mu.Unlock()
-		l.recordClosed(c, p)
+		l.recordClosed(c, scope)
 		c.countIn(nil)
 		_ = c.raw.Close() // without a TLS alert, which could block
 	})
@@ -83,32 +88,33 @@ func (c *conn) disconnectAt(t time.Time) {
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
-// assign moves c to the limits of p, if they allow it. l.mu is held.
-func (l *listener) assign(c *conn, p limitScope) (err error) {
-	defer func() { l.countAssigned(c, p.keyspace, err) }()
+// assign moves c to the limits of scope, if they allow it. l.mu is held.
+func (l *listener) assign(c *conn, scope limitScope) (err error) {
+	defer func() { l.countAssigned(c, scope.keyspace, err) }()
 	was, assigned := l.admitted[c]
 	switch limits := l.cfg.Limits; {
-	case assigned && was.keyspace == p.keyspace:
+	case assigned && was.keyspace == scope.keyspace:
 		return nil
 	case !assigned && len(l.admitted) >= limits.Connections:
 		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
-	case !p.sharesLimit || l.restricted[p.keyspace] < limits.KeyspaceConnections:
+	case !scope.sharesLimit || l.restricted[scope.keyspace] < limits.KeyspaceConnections:
+		// The limits allow it.
 	case c.credential.kind == ownCertificate:
 		return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
 	default:
-		return fmt.Errorf("keyspace %s is at its limit of %d connections", p.keyspace, limits.KeyspaceConnections)
+		return fmt.Errorf("keyspace %s is at its limit of %d connections", scope.keyspace, limits.KeyspaceConnections)
 	}
 
-	id, _ := l.view().Keyspace(p.keyspace) // group 0 if the connection is not for one keyspace
-	p.memory, err = l.reserveMemory(c, id)
+	id, _ := l.view().Keyspace(scope.keyspace) // group 0 if the connection is not for one keyspace
+	scope.memory, err = l.reserveMemory(c, id)
 	if err != nil {
 		return err
 	}
 
 	l.unassign(c)
-	l.admitted[c] = p
-	if p.sharesLimit {
-		l.restricted[p.keyspace]++
+	l.admitted[c] = scope
+	if scope.sharesLimit {
+		l.restricted[scope.keyspace]++
 	}
 	return nil
 }
@@ -127,8 +133,8 @@ func (l *listener) countAssigned(c *conn, keyspace string, refusal error) {
 	}
 }
 
-// reserveMemory counts a connection in the account of a group, which becomes that of the
-// connection.
+// reserveMemory counts the memory of a connection in the account of a group, and makes that the
+// connection's account.
 func (l *listener) reserveMemory(c *conn, id flotilla.GroupID) (*budget.Reservation, error) {
 	if l.memory == nil {
 		return nil, nil
@@ -147,13 +153,13 @@ func (l *listener) reserveMemory(c *conn, id flotilla.GroupID) (*budget.Reservat
 
 // unassign removes c from the limits, if it counts in any. l.mu is held.
 func (l *listener) unassign(c *conn) {
-	if p, assigned := l.admitted[c]; assigned {
+	if scope, assigned := l.admitted[c]; assigned {
 		delete(l.admitted, c)
-		p.memory.Close()
-		if p.sharesLimit {
-			l.restricted[p.keyspace]--
-			if l.restricted[p.keyspace] == 0 {
-				delete(l.restricted, p.keyspace)
+		scope.memory.Close()
+		if scope.sharesLimit {
+			l.restricted[scope.keyspace]--
+			if l.restricted[scope.keyspace] == 0 {
+				delete(l.restricted, scope.keyspace)
 			}
 		}
 	} else if i := slices.IndexFunc(l.anonymous, func(s anonymousConn) bool { return s.conn == c }); i >= 0 {
@@ -169,10 +175,10 @@ type anonymousConn struct {
 	memory *budget.Reservation
 }
 
-// evictionDelay returns how long a new connection of gRPC waits before it evicts another. A client
-// of gRPC connects to every node, and reconnects at once. Without the wait, more clients than the
-// pool holds would keep the node busy with handshakes, and cut off its own logins. A machine that
-// has few connections does not wait behind the flood of another.
+// evictionDelay returns how long a new gRPC connection waits before it evicts another anonymous
+// one. A gRPC client connects to every node, and reconnects immediately. Without the wait, more
+// clients than the pool holds would keep the node busy with handshakes, and cut off each other's
+// logins. A client machine that has few connections does not wait behind the flood of another.
 func (l *listener) evictionDelay(from netip.Prefix) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -217,18 +223,19 @@ func (l *listener) admitAnonymous(c *conn) error {
 	return err
 }
 
-// evictAnonymous closes the oldest anonymous connection of the machine that has most. So a flood
-// from one does not affect a login from another.
+// evictAnonymous closes the oldest anonymous connection of the client machine that has most of
+// them. So a flood from one machine does not affect a login from another.
 func (l *listener) evictAnonymous() {
 	counts, highest := l.countAnonymous()
-	c := l.anonymous[slices.IndexFunc(l.anonymous, func(s anonymousConn) bool {
+	oldest := slices.IndexFunc(l.anonymous, func(s anonymousConn) bool {
 		return counts[s.from] == highest
-	})].conn
+	})
+	c := l.anonymous[oldest].conn
 	l.unassign(c)
 	c.disconnect()
 }
 
-// originOf returns the addresses of the client's machine: one of IPv4, or a network of IPv6.
+// originOf identifies the client's machine: by its IPv4 address, or by its IPv6 /64 network.
 func originOf(raw net.Conn) netip.Prefix { return originOfAddr(raw.RemoteAddr()) }
 
 func originOfAddr(from net.Addr) (origin netip.Prefix) {
@@ -249,7 +256,8 @@ func (c *conn) assignToKeyspace(k *keyspace) error {
 	l := c.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.assigned.Load() || c.ctx.Err() != nil { // its count would never be released
+	// an ended connection would never release its count
+	if c.assigned.Load() || c.ctx.Err() != nil {
 		return nil
 	}
 	if err := l.assign(c, limitScope{sharesLimit: true, keyspace: k.name}); err != nil {
@@ -259,7 +267,7 @@ func (c *conn) assignToKeyspace(k *keyspace) error {
 	return nil
 }
 
-// connections returns all that are counted.
+// connections returns all connections that are admitted or anonymous.
 func (l *listener) connections() []*conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,7 +19,8 @@ import (
 )
 
 // This file makes the lines of the audit log. It picks single fields out of a request, so no value
-// or password can get into one.
+// or password can get into a line. Errors in decoding a request are ignored: the call fails too,
+// and the line has that error.
 
 const (
 	// maxAuditedKeys and maxAuditedKeyBytes bound the keys of one line. The first is the default
@@ -85,7 +86,8 @@ func (c *call) audit(e audit.Event, err error) {
 		e.Keyspace = cmp.Or(e.Keyspace, c.keyspace.name)
 	}
 
-	e.Keyspace, e.Caller = cmp.Or(e.Keyspace, c.requestedKeyspace, c.conn.rights.Keyspace), c.conn.caller()
+	e.Keyspace = cmp.Or(e.Keyspace, c.requestedKeyspace, c.conn.rights.Keyspace)
+	e.Caller = c.conn.caller()
 	err = statusOf(err)
 	e.User, e.Error = user, status.Convert(err).Message()
 	switch code := status.Code(err); {
@@ -145,14 +147,15 @@ func (c *call) auditUsers(action string, which mvccwire.AuthCall, request []byte
 		target += " " + rangeText(fields[2], fields[3])
 	case mvccwire.RoleGrantPermission:
 		var r pb.AuthRoleGrantPermissionRequest
-		_ = decode(request, &r) // the line has the error
+		_ = decode(request, &r)
 		target += fmt.Sprintf(" %v %s", r.Perm.GetPermType(), rangeText(r.Perm.GetKey(), r.Perm.GetRangeEnd()))
 	}
 	c.audited = true
 	c.audit(audit.Event{Kind: audit.Users, Action: action, Target: target}, err)
 }
 
-// auditWrite logs a command, without its caller, if the keyspace asks for that.
+// auditWrite logs a command and its result, if the keyspace has its writes audited. command must
+// not have the caller added yet.
 func (c *call) auditWrite(command, result []byte, err error) {
 	if c.server.cfg.Audit == nil || !c.server.host.View().AuditsWrites(c.keyspace.id) {
 		return
@@ -165,7 +168,7 @@ func (c *call) auditWrite(command, result []byte, err error) {
 
 	answer, err := answerOf(result, err)
 	var numbers [3]int64
-	_ = mvccwire.Decode(message, numbers[:], nil) // the line has the error
+	_ = mvccwire.Decode(message, numbers[:], nil)
 	switch op {
 	case mvccwire.OpPut:
 		e.Keys = appendKey(nil, "put", message)
@@ -199,9 +202,9 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 	results := mvccwire.Fields{Rest: response}
 	for op := (mvccwire.Fields{Rest: txn}); len(keys) <= maxAuditedKeys && op.Next(); {
 		inSuccess := op.Number == etcdfield.TxnRequestSuccess
-		if op.Bytes == nil ||
-			!inSuccess && op.Number != etcdfield.TxnRequestFailure ||
-			answered && inSuccess != succeeded {
+		inBranch := inSuccess || op.Number == etcdfield.TxnRequestFailure
+		skipped := answered && inSuccess != succeeded
+		if op.Bytes == nil || !inBranch || skipped {
 			continue
 		}
 
@@ -240,9 +243,9 @@ func operationOf(op []byte) (field int, message []byte) {
 // key in the same field.
 func appendKey(keys []audit.Key, op string, request []byte) []audit.Key {
 	var fields [etcdfield.DeleteRangeRequestRangeEnd + 1][]byte
-	_ = mvccwire.Decode(request, nil, fields[:]) // the line has the error
+	_ = mvccwire.Decode(request, nil, fields[:])
 	key := audit.Key{Op: op, Key: keyText(fields[etcdfield.PutRequestKey])}
-	if op == "delete" { // a put has its value there
+	if op == "delete" { // a put has its value in that field
 		key.End = keyText(fields[etcdfield.DeleteRangeRequestRangeEnd])
 	}
 	return append(keys, key)

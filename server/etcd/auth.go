@@ -65,8 +65,9 @@ func authMethod(name, path string) method {
 // authCommand returns a method that changes users or roles. hash, if not nil, replaces the
 // request's password by its hash.
 //
-// The keyspace checks the caller when it applies the command. It is asked first too, so that only
-// an administrator can have a password hashed, or have the cluster rise to upgrade level 3.
+// The keyspace checks the caller's rights when it applies the command. They are also checked
+// beforehand, so that only an administrator can have a password hashed, or make the cluster rise to
+// upgrade level 3.
 func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []byte) ([]byte, error)) method {
 	m := authMethod(name, path)
 	m.writes, m.secret = true, hash != nil
@@ -98,9 +99,9 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 // users nor roles.
 func (c *call) mayHaveOldNodes() bool { return c.server.host.View().Level() < level.Tenants }
 
-// firstAuthCommand proposes a command of the Auth service in a cluster that has to rise to level 3
-// for it. A rise cannot be undone, so a command that fails or changes nothing is answered without
-// the log.
+// firstAuthCommand proposes a command of the Auth service in a cluster that must first rise to
+// upgrade level 3. A rise cannot be undone, so a command that would fail or change nothing is
+// answered without the log.
 func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	if err := c.mayWrite(mvccwire.Request(mvccwire.OpAuth, message)); err != nil {
 		return mvccwire.Answer{}, err
@@ -110,7 +111,8 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 		return answer, err
 	}
 
-	// else this node's catalog lags
+	// Try the command on an empty set of users. If the keyspace already has an Auth revision, the
+	// level has risen and this node's catalog lags.
 	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 {
 		if changes, err := mvcc.TryFirstAuth(message); !changes {
 			return mvccwire.Answer{Revision: answer.Revision}, statusOf(err)
@@ -129,12 +131,14 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	return c.propose(mvccwire.OpAuth, message)
 }
 
-// authQuery returns a method that reads users or roles. ifNone is its error, if any, in a keyspace
-// that has none.
+// authQuery returns a method that reads users or roles. A replica of version 0.2 does not
+// understand the query, and has no users or roles. ifNone, which may be nil, is the error to return
+// in that case.
 func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method {
 	m := authMethod(name, path)
 	m.unary = func(c *call, request []byte) (encoded, error) {
-		// so that only a replica of version 0.2 finds it malformed
+		// Reject a malformed request here, so that ErrMalformed below can only mean a replica of
+		// version 0.2.
 		if err := decode(request, &pb.AuthUserListRequest{}); err != nil {
 			return nil, err
 		}
@@ -172,8 +176,9 @@ func (c *call) hashNewUser(request []byte) (_ []byte, err error) {
 	return proto.Marshal(hashed)
 }
 
-// hashNewPassword takes a client's own hash as it is, as etcd does, unless no login could be
-// checked against it in time.
+// hashNewPassword replaces the password in the request by its hash. Like etcd, it accepts a hash
+// that the client has computed, unless the hash is so costly that no login could be checked
+// in time.
 func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
 	var r pb.AuthUserChangePasswordRequest
 	if err := decode(request, &r); err != nil {
@@ -195,7 +200,7 @@ func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
 	return proto.Marshal(hashed)
 }
 
-// hash returns what is stored of a password, in base64.
+// hash returns the bcrypt hash of a password, in base64.
 func (c *call) hash(password string) (string, error) {
 	q, err := c.server.passwords.join(queueName{keyspace: c.keyspace.id})
 	if err != nil {

@@ -24,8 +24,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// What one response of the browser holds at most, so that it stays below a MiB whatever the
-// keyspace has.
+// These bound one response of the status page's browser of keys, so that it stays below a MiB
+// whatever the keyspace contains.
 const (
 	browsedKeys       = 50
 	browsedVersions   = 10
@@ -34,8 +34,8 @@ const (
 	// maxBrowsing bounds the requests in progress. Each decodes one response outside the
 	// memory budget.
 	maxBrowsing = 4
-	// tokenHeader has the token of a login. Authorization is taken by the token of the node's
-	// HTTP port.
+	// tokenHeader is the HTTP header for the token of a login. The header Authorization is taken by
+	// the token of the node's HTTP port.
 	tokenHeader = "Keyspace-Token"
 )
 
@@ -61,8 +61,8 @@ type browserPage struct {
 	// next page.
 	Count int64  `json:"count,omitzero"`
 	Next  []byte `json:"next,omitzero"`
-	// Older is the parameter "revision" of the versions before these. Compacted says that there
-	// were some, and that they are gone.
+	// Older is the parameter "revision" for the page of earlier versions. Compacted says that there
+	// were earlier versions, and that they are gone.
 	Older     int64 `json:"older,omitzero"`
 	Compacted bool  `json:"compacted,omitzero"`
 }
@@ -118,12 +118,13 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	}
 
 	what := r.Method + " " + r.PathValue("what")
-	// not within maxBrowsing, where a client that never sends its body would keep others out
+	// A login does not count in maxBrowsing, or a client that never sends its body would keep
+	// others out.
 	if what == "POST login" {
 		return caller.login(r.Body)
 	}
 
-	// not within maxBrowsing either: it is small, and may wait for a node that is down
+	// Nor does a diagnosis: it is small, and may wait for a node that is down.
 	if what == "GET diagnosis" {
 		return caller.diagnosis()
 	}
@@ -181,16 +182,14 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 	prefix := []byte(query.Get("prefix"))
 	from := []byte(max(string(prefix), query.Get("from"), "\x00"))
 	var answer pb.RangeResponse
-	err := caller.askRange(
-		&pb.RangeRequest{
-			Key:      from,
-			RangeEnd: prefixEnd(prefix),
-			Limit:    browsedKeys,
-			KeysOnly: true,
-			Revision: revision,
-		},
-		&answer,
-	)
+	request := &pb.RangeRequest{
+		Key:      from,
+		RangeEnd: prefixEnd(prefix),
+		Limit:    browsedKeys,
+		KeysOnly: true,
+		Revision: revision,
+	}
+	err := caller.askRange(request, &answer)
 	page := browserPage{
 		Revision: cmp.Or(revision, answer.GetHeader().GetRevision()),
 		Count:    answer.Count,
@@ -204,7 +203,8 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 		last := page.Keys[len(page.Keys)-1]
 		page.Next = append(slices.Clip(last.Key), 0)
 		if last.KeyBytes > len(last.Key) {
-			// the whole key would not fit a URL, so all that begin like it are passed over
+			// The whole key would not fit in a URL, so skip all keys that begin with the
+			// shortened one.
 			page.Next = prefixEnd(last.Key)
 		}
 	}
@@ -238,7 +238,7 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 }
 
 // askRange reads linearizably. A standby refuses that, as does a fenced keyspace for keys with a
-// lease. They show what they have.
+// lease. askRange then falls back to a serializable read.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) ||

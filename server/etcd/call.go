@@ -18,8 +18,9 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// Anybody who can connect can make calls that count for no keyspace, such as logins. These bound
-// how many a connection without rights may have, and the size and the delay of their message.
+// A call is unassigned if it counts for no keyspace, as a login does. Anybody who can connect can
+// make such calls. These constants bound how many of them a connection without rights may have, and
+// the size and the delay of their message.
 const (
 	maxUnassignedCalls = 64
 	maxUnassignedBytes = 64 << 10
@@ -32,20 +33,21 @@ const panicLabelRequest = "a request"
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has
 // returned.
 type transport interface {
-	// recv reads a message once admit has agreed.
+	// recv reads a message, after admit has accepted its size.
 	recv(admit admitFunc) ([]byte, error)
-	// send calls released, unless that is nil, when the message is written or lost. It may do so
-	// more than once.
+	// send sends a message. Unless released is nil, send calls it when the message is written or
+	// lost, perhaps more than once.
 	send(message encoded, released func()) error
 }
 
-// call is one request or stream of a client, over gRPC or JSON. The transport creates it, and serve
-// admits it and runs its handler.
+// call is one request or stream of a client, over gRPC or JSON. The transport creates it. serve
+// chooses its keyspace and its caller, applies the limits, and runs the handler of its method. A
+// method is long-lived if it is a stream or may wait indefinitely, as Lock does.
 type call struct {
-	// What the transport knows when the call arrives.
+	// The transport sets these fields when the call arrives.
 
-	// ctx ends when the client leaves. If the method is long-lived, it also ends with the keyspace,
-	// the server and a required leader.
+	// ctx ends when the client leaves. If the method is long-lived, it also ends when the keyspace
+	// is deleted, the server closes, or a required leader is lost.
 	ctx       context.Context
 	server    *Server
 	conn      *conn
@@ -53,16 +55,16 @@ type call struct {
 	window    *window
 	// hostHeader is the host and port that the client asked for, in the header Host or :authority.
 	hostHeader string
-	// pathKeyspace is the keyspace that a link has named before the method, or "". It counts in
-	// place of the host name.
+	// pathKeyspace is the keyspace that the link of another cluster has named in the gRPC path,
+	// before the method, or "". It counts in place of the host name.
 	pathKeyspace string
 	// token is what the client has sent as its token, if anything.
 	token string
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
 	needsLeader bool
 
-	// For which keyspace, and as whom. serve settles this before the handler runs, so no handler
-	// reaches a keyspace unchecked.
+	// These fields say for which keyspace the call is, and who makes it. serve sets them before the
+	// handler runs, so no handler reaches a keyspace unchecked.
 
 	keyspace *keyspace
 	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
@@ -77,7 +79,7 @@ type call struct {
 	requestedKeyspace string
 	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
 	hostKeyspace string
-	// tokenDigest is that of a token with a proof.
+	// tokenDigest is the digest of the client's token, if that is signed.
 	tokenDigest tokenDigest
 	// readOnly says that the client's certificate allows no writes.
 	readOnly bool
@@ -90,8 +92,8 @@ type call struct {
 	needsSlot bool
 	// audited says that a unary handler has put the call into the audit log.
 	audited bool
-	// isDiagnostic says that the call reports on the node, so it takes any state that a cut-off
-	// replica has.
+	// isDiagnostic says that the call reports on the node, so it accepts even the stale state of a
+	// replica that is cut off.
 	isDiagnostic bool
 	// answeredBySource says that the source which the keyspace follows has answered a query
 	// about leases.
@@ -100,11 +102,11 @@ type call struct {
 	stopwatch diagnose.Stopwatch
 	keysRead  atomic.Int64
 
-	// What the call counts in the budget and the limits. When the handler returns, run gives back
-	// all that was not passed on with a response.
+	// These fields say what the call counts in the memory budget and the limits. When the handler
+	// returns, run releases all that was not passed on with a response.
 
-	// memory has the client's current message. responseMemory has what the latest read or write has
-	// returned.
+	// memory reserves the memory of the client's current message. responseMemory reserves that of
+	// the latest result of a read or write.
 	memory         *budget.Reservation
 	responseMemory atomic.Pointer[budget.Reservation]
 	// received is the size of the request that recvRequest has counted.
@@ -141,7 +143,7 @@ func (c *call) releaseResponse() { c.responseMemory.Swap(nil).Close() }
 // The message counts until the next call.
 func (c *call) recv() ([]byte, error) {
 	c.memory.Shrink(0)
-	// a client that only renews its lease still uses its token
+	// A client that only renews its lease still uses its token, which must not expire.
 	if c.tokenDigest != (tokenDigest{}) {
 		c.keyspace.tokens.use(c.tokenDigest, time.Now())
 	}
@@ -190,6 +192,7 @@ func (c *call) serve(m *method) (err error) {
 	if c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
+	// Choose the keyspace and the caller.
 	if !m.nodeLevel {
 		c.keyspace, err = c.choose()
 		switch {
@@ -202,6 +205,7 @@ func (c *call) serve(m *method) (err error) {
 		}
 	}
 
+	// Count the call for its keyspace, or else as an unassigned call.
 	if c.keyspace != nil {
 		counted := c.count(m)
 		defer func() { counted.end(err) }()
@@ -211,7 +215,7 @@ func (c *call) serve(m *method) (err error) {
 		if c.conn.rights == (pki.Rights{}) {
 			limit := int32(maxUnassignedCalls)
 			refusal := rpctypes.ErrGRPCRequestTooManyRequests
-			// refused watches must leave capacity for the login that they ask for
+			// Refused watches must leave capacity for the login that they ask for.
 			if c.loginError != nil && m.isLongLived() {
 				limit, refusal = limit/2, errWatchNeedsLogin
 			}
@@ -222,13 +226,15 @@ func (c *call) serve(m *method) (err error) {
 		}
 	}
 
+	// Run the handler within the limits.
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
 	}
 	c.needsSlot = m.needsSlot
 	if m.isLongLived() {
 		err = c.serveLongLived(m)
-		// clients open their streams again at once, and may meet the same bug
+		// The handler has panicked. Delay the error, because clients reopen their streams
+		// immediately and may meet the same bug.
 		if guard.Aborted(err) {
 			_ = syncutil.Sleep(c.conn.ctx, c.server.cfg.ElectionTimeout/2)
 		}
@@ -243,7 +249,8 @@ func (c *call) serve(m *method) (err error) {
 	}))
 }
 
-// run calls the handler of m.
+// run calls the handler of m, within the memory budget. For a unary method it also receives the
+// request and sends the response.
 func (c *call) run(m *method) error {
 	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer func() {
@@ -255,7 +262,7 @@ func (c *call) run(m *method) error {
 	purpose, memory := m.fixedCost()
 	fixed := c.keyspace.tenant.Memory.ReservationFor(purpose)
 	defer fixed.Close()
-	// a call that waited would use this memory meanwhile
+	// Do not wait for the call's own memory, because a waiting call would already be using it.
 	if err := fixed.TryTake(memory); err != nil {
 		return err
 	}
@@ -281,8 +288,8 @@ func (c *call) run(m *method) error {
 	return c.sendResponse(response, c.unread())
 }
 
-// serveLongLived runs m in a goroutine of its own, because only the return of gRPC's handler
-// unblocks recv and send.
+// serveLongLived runs m until it returns or something ends the call. m runs in its own goroutine,
+// because only the return of gRPC's handler unblocks recv and send.
 func (c *call) serveLongLived(m *method) error {
 	k := c.keyspace
 	ctx, cancel := context.WithCancelCause(c.ctx)

@@ -10,11 +10,15 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
+// This file avoids false warnings about client certificates that expire soon.
+//
 // TLS shows a certificate only in the handshake. etcd's Go client reads its files again for each
-// handshake, but keeps a connection for months, so a kube-apiserver whose files were renewed in
-// time would look like one that is about to be locked out. A connection is closed anyway when its
-// certificate expires. This file moves that disconnect to an idle moment before the warning, so the
-// warning is about a client that has come back with the old certificate.
+// handshake, but keeps a connection for months. So a kube-apiserver whose files were renewed in
+// time would look like one that is about to be locked out.
+//
+// A connection is closed anyway when its certificate expires. This file moves that disconnect to an
+// idle moment before the warning begins. A warning is then about a client that has reconnected with
+// the old certificate.
 
 const (
 	// idleTime is how long a connection must have had no request, so that its last response
@@ -25,8 +29,8 @@ const (
 	recheckDivisor = 8
 )
 
-// scheduleRecheck has a connection of gRPC closed once before its certificate is due for a warning.
-// One that is never idle stays.
+// scheduleRecheck arranges for a gRPC connection to be closed shortly before its certificate is due
+// for a warning. A connection that is never idle stays open.
 func (c *conn) scheduleRecheck() {
 	if c.certificate == nil {
 		return
@@ -34,16 +38,19 @@ func (c *conn) scheduleRecheck() {
 	warning := c.certificate.WarningBegins()
 	window := c.certificate.Ends.Sub(warning) / recheckDivisor
 	wait := time.Until(warning.Add(-window))
-	// the handshake is recent enough, as is that of a client that comes back
+	// The handshake is recent enough. That is also the case for a client that reconnects after the
+	// recheck.
 	if wait <= 0 || window <= 0 {
 		return
 	}
-	// the connections of one client do not all end together
+	// Pick a random time, so that the connections of one client do not all end together.
 	at := warning.Add(rand.N(window)/2 - window)
 	timer := time.AfterFunc(time.Until(at), c.disconnectWhenIdle)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
+// disconnectWhenIdle closes the connection once it has had no call for idleTime, and no response
+// waits to be read.
 func (c *conn) disconnectWhenIdle() {
 	for {
 		ended := c.callsEnded.Load()
@@ -56,7 +63,7 @@ func (c *conn) disconnectWhenIdle() {
 	}
 }
 
-// resumes reports whether clients carry a call of m on over their next connection.
+// resumes reports whether clients resume a call of m on their next connection.
 func (m *method) resumes() bool {
 	return m.kind == watchKind || m.name == pb.Lease_LeaseKeepAlive_FullMethodName
 }

@@ -18,8 +18,11 @@ import (
 )
 
 // This file decides the keyspace and the identity of every call. docs/reference/access.md has the
-// rules as tables. What the caller may then do is for the keyspace to say, where it applies or
-// answers the request.
+// rules as tables. The keyspace itself checks what the caller may do, when it applies or answers
+// the request.
+//
+// Three things can name a keyspace: the client's certificate, the host name that it has dialled,
+// and its login (USER@KEYSPACE) or the token from that login. selectKeyspace combines them.
 //
 // An anonymous caller has no certificate and is not on a plain loopback port. Such callers get the
 // same refusal whether a keyspace is missing or closed to them.
@@ -33,6 +36,8 @@ var unverifiedLogin = mvccwire.Caller{Login: 1}
 func (c *call) choose() (*keyspace, error) {
 	presented := c.conn.readToken(c.token)
 	t, isToken := presented.token, presented.ours
+
+	// Find the keyspace. A token for a wrong or replaced keyspace calls for a new login.
 	k, err := c.keyspaceFor(t.keyspace)
 	if err != nil && isMismatch(err) {
 		c.refusalCause = err
@@ -54,13 +59,15 @@ func (c *call) choose() (*keyspace, error) {
 		}
 	}
 
+	// Decide who the caller is.
 	switch {
 	case verified:
 		c.conn.recordLogin(k.id)
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k):
-		// not left to the keyspace, whose replicas of version 0.2 would not refuse
-		if c.token == "" { // a client with a token logs in again, and that shows why it fails
+		// Refuse here instead of leaving it to the keyspace, whose replicas of version 0.2 would
+		// not refuse.
+		if c.token == "" { // a client with a token logs in again, and that failure is logged
 			c.refusalCause = errNotOpen
 		}
 		return nil, c.loginNeeded()
@@ -78,7 +85,7 @@ func (c *call) choose() (*keyspace, error) {
 	return k, nil
 }
 
-// loginNeeded returns the error after which a client with a password logs in.
+// loginNeeded returns the error that makes a client with a password log in.
 func (c *call) loginNeeded() error {
 	if c.token != "" {
 		return rpctypes.ErrGRPCInvalidAuthToken
@@ -86,26 +93,27 @@ func (c *call) loginNeeded() error {
 	return rpctypes.ErrGRPCUserEmpty
 }
 
-// asksForLogin reports whether err is one of loginNeeded.
+// asksForLogin reports whether err is an error that loginNeeded returns.
 func asksForLogin(err error) bool {
 	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) || errors.Is(err, rpctypes.ErrGRPCUserEmpty)
 }
 
 func (c *conn) isAnonymous() bool { return c.credential.kind == noCertificate }
 
-// loginTarget is where a login leads.
+// loginTarget is the keyspace of a login, and how its name is to be read.
 type loginTarget struct {
 	keyspace *keyspace
-	// shortName is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name
-	// may be that of a user too.
+	// shortName is the login name without its suffix @KEYSPACE, if the suffix names this keyspace.
+	// The whole name may be a user's name too.
 	shortName string
-	// namesOtherKeyspace says that the name ends in @KEYSPACE for another keyspace than the
-	// certificate's or the host's. So it can only be a user's.
+	// namesOtherKeyspace says that the suffix names another keyspace than the certificate or the
+	// host does. So the whole name can only be a user's name.
 	namesOtherKeyspace bool
 }
 
-// chooseForLogin returns where a login with this name leads. An anonymous caller who names a wrong
-// keyspace is led to c.keyspace, which stands for none, and there fails like a wrong password.
+// chooseForLogin returns the keyspace for a login with this name. An anonymous caller who names a
+// wrong keyspace gets c.keyspace, the placeholder for no keyspace. The login then fails as with a
+// wrong password.
 func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	var named string
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
@@ -115,15 +123,14 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	to.keyspace, err = c.keyspaceFor(named)
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
-		to.shortName, to.namesOtherKeyspace = "", c.hostKeyspace == "" ||
+		to.shortName = ""
+		to.namesOtherKeyspace = c.hostKeyspace == "" ||
 			certauth.IsKeyspaceName(c.server.host.View(), named)
 	}
 	if isMismatch(err) {
 		c.refusalCause = err
-		if status.Code(err) == codes.NotFound &&
-			named != "" &&
-			c.hostKeyspace == "" &&
-			!certauth.IsKeyspaceName(c.server.host.View(), named) {
+		loginNamesMissing := status.Code(err) == codes.NotFound && named != "" && c.hostKeyspace == ""
+		if loginNamesMissing && !certauth.IsKeyspaceName(c.server.host.View(), named) {
 			c.refusalCause = errLoginMismatch
 		}
 	}
@@ -141,26 +148,26 @@ func isMismatch(err error) bool {
 		errors.Is(err, errNoBoundKeyspace)
 }
 
-// keyspaceFor gathers the facts for selectKeyspace, and opens the keyspace that it selects. login
-// comes from a token or a login, and may be empty.
+// keyspaceFor gathers the facts for selectKeyspace, and returns the keyspace that it selects. login
+// is the keyspace that a token or a login names, and may be empty.
 func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	conn := c.conn
-	s := selectors{
+	facts := selectors{
 		rights:        conn.rights,
 		hostCertified: conn.certifiedFor != "" || c.pathKeyspace != "",
 		login:         login,
 		foreign:       conn.credential.kind == foreignCertificate,
 	}
-	if s.rights.Keyspace != "" {
-		if c.pathKeyspace != "" && c.pathKeyspace != s.rights.Keyspace {
+	if facts.rights.Keyspace != "" {
+		if c.pathKeyspace != "" && c.pathKeyspace != facts.rights.Keyspace {
 			return nil, errOtherPath
 		}
 		c.recordWrongHost()
-	} else if s.rights.Scope != pki.ScopeMetrics {
-		// a call that is refused anyway must not cause a lookup in group 0
-		s.host, err = c.namedByHost()
-		if err == nil && s.foreign && s.host != "" && login == "" {
-			err = c.confirmHost(s.host)
+	} else if facts.rights.Scope != pki.ScopeMetrics {
+		// A metrics certificate is refused anyway, so it must not cause a lookup in group 0.
+		facts.host, err = c.namedByHost()
+		if err == nil && facts.foreign && facts.host != "" && login == "" {
+			err = c.confirmHost(facts.host)
 		}
 		if err != nil {
 			return nil, err
@@ -168,24 +175,24 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	}
 
 	view := c.server.host.View()
-	if s.foreign {
-		v := conn.trustResultAt(view)
-		s.trustedBy = v.groups
-		s.boundKeyspace = v.boundKeyspace
-		s.isBound = v.isBound
+	if facts.foreign {
+		trusted := conn.trustResultAt(view)
+		facts.trustedBy = trusted.groups
+		facts.boundKeyspace = trusted.boundKeyspace
+		facts.isBound = trusted.isBound
 	}
 
-	chosen, err := selectKeyspace(view, s)
+	chosen, err := selectKeyspace(view, facts)
 	c.hostKeyspace = chosen.host
 	switch {
 	case err != nil:
 		return nil, err
-	case s.foreign:
+	case facts.foreign:
 		return c.cachedKeyspace(chosen.name, chosen.id)
 	case conn.lostIssuer(view):
 		return nil, errNotTrusted
 	case conn.credential.issuer.CA != "":
-		// the keyspace that has the issuer, and no later one of its name
+		// Use the very keyspace that accepts the issuer, not a later one of the same name.
 		id, _ := view.Keyspace(chosen.name)
 		return c.cachedKeyspace(chosen.name, id)
 	}
@@ -212,12 +219,13 @@ func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, erro
 // find returns the keyspace of this name, even if another node has only just created it.
 func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.acceptsStaleNames()) }
 
-// acceptsStaleNames reports whether the call can do without group 0 to learn that a keyspace is
-// missing. A tenant is told to try again, since its keyspace may be new. But a health check must go
-// on to the node, and an anonymous caller must not learn which names exist.
+// acceptsStaleNames reports whether the call may conclude that a keyspace is missing while group 0
+// has no leader. A tenant is told to try again instead, since its keyspace may be new. But a health
+// check must go on to check the node, and an anonymous caller must not learn which names exist.
 func (c *call) acceptsStaleNames() bool { return c.isDiagnostic || c.conn.isAnonymous() }
 
-// lookUp is find. With bestEffort, the newest catalog in reach decides while group 0 has no leader.
+// lookUp implements find. It asks group 0 if the local catalog lacks the name. With bestEffort, the
+// newest catalog in reach decides while group 0 has no leader.
 func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	s := c.server
 	if id, found := s.host.View().Keyspace(name); found {

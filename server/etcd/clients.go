@@ -22,11 +22,11 @@ import (
 const (
 	// recordsGroup is the id under which the memory of those records is counted. No group has it.
 	recordsGroup = anonymousGroup - 1
-	// recordsMemoryDivisor limits them to this part of what one keyspace may hold, which is about
-	// half of the budget.
+	// recordsMemoryDivisor limits the records to this fraction of the memory that one keyspace may
+	// hold. A keyspace may hold about half of the budget.
 	recordsMemoryDivisor = 8
-	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps
-	// the table's lock away from most watch events.
+	// streamBatch is how many bytes a stream sends before they are added to its client's record. So
+	// most watch events do not take the lock of the records.
 	streamBatch = 4 << 10
 	// hashGrace is added to the threshold of a request with a password, because bcrypt is slow
 	// by design.
@@ -98,13 +98,13 @@ func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 // describe fills in who has made the call.
 func (t *countingTransport) describe(r *diagnose.Request) {
 	c := t.call
-	// the other transports have named their agent already
+	// Only the status page gets this agent. The other transports have already called peerOf.
 	r.Peer = c.server.peerOf(c.conn, "flotilla status page")
 	r.Login = t.login
 }
 
-// recordMessage counts a message that has arrived on a call that blocks by design. Such a call may
-// last for days, so its client cannot wait for the end to be counted.
+// recordMessage counts a message that has arrived on a call that blocks by design, such as a watch.
+// Such a call may last for days, so it is counted as it goes and not at its end.
 func (t *countingTransport) recordMessage(size int) {
 	counts := diagnose.Counts{Other: 1, ReceivedBytes: int64(size)}
 	if t.method.kind == watchKind {
@@ -134,8 +134,11 @@ func (t *countingTransport) recordEnd(timing *diagnose.Timing, err error) {
 	}
 
 	t.method.kind.classify(message, &r)
-	r.Keys, r.SentBytes, r.ReceivedBytes = c.keysRead.Load(), t.sent.Load(), int64(len(message))
-	r.TimeUS, r.ExecutionUS = took.Microseconds(), timing[diagnose.Execution].Microseconds()
+	r.Keys = c.keysRead.Load()
+	r.SentBytes = t.sent.Load()
+	r.ReceivedBytes = int64(len(message))
+	r.TimeUS = took.Microseconds()
+	r.ExecutionUS = timing[diagnose.Execution].Microseconds()
 	if err != nil {
 		r.Failed = 1
 	}
@@ -171,6 +174,8 @@ func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timin
 	})
 }
 
+// recordSlow records a slow request. If this node has no replica with state, the wait for the
+// quorum counts as time for forwarding.
 func (s *Server) recordSlow(k *keyspace, r *diagnose.Request, timing *diagnose.Timing, failure string) {
 	if replica, _ := s.host.Replica(k.id); !replica.Condition.HasState() {
 		timing[diagnose.Quorum], timing[diagnose.Forwarded] = 0, timing[diagnose.Quorum]
@@ -185,11 +190,14 @@ func (c *call) timedOut(err error) bool {
 		return false
 	}
 	deadline, has := c.ctx.Deadline()
-	return has && time.Until(deadline) < deadlineSlack || c.ctx.Err() == nil && errors.Is(err, rpctypes.ErrGRPCTimeout)
+	if has && time.Until(deadline) < deadlineSlack {
+		return true
+	}
+	return c.ctx.Err() == nil && errors.Is(err, rpctypes.ErrGRPCTimeout)
 }
 
-// failureOf returns the text of etcd's fixed errors, and only the code of others, because those may
-// quote the request.
+// failureOf returns how err is shown in the record of a slow request: the text for etcd's fixed
+// errors, and only the code for others, because their text may quote the request.
 func (c *call) failureOf(err error) string {
 	switch s := status.Convert(err); {
 	case err == nil:

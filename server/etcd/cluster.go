@@ -12,9 +12,9 @@ import (
 	"flotilla/catalog"
 )
 
-// memberList names the nodes that serve etcd's API. None is called a learner, because all take
-// every request. A voter that does not serve it is left out: clients rely on a client URL for every
-// started member.
+// memberList serves etcd's MemberList. It lists the nodes that serve etcd's API. None is marked as
+// a learner, because every node takes every request. A node without an etcd port is left out,
+// because clients expect a client URL for every started member.
 func (c *call) memberList(message []byte) (encoded, error) {
 	var request pb.MemberListRequest
 	if err := decode(message, &request); err != nil {
@@ -33,15 +33,16 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	return encode(&pb.MemberListResponse{Header: c.header(0), Members: c.members()})
 }
 
-// membersBeforeLogin tells an anonymous caller where to dial, and nothing of any keyspace. Patroni
-// asks before it logs in.
+// membersBeforeLogin is memberList for an anonymous caller. It tells where to dial, and nothing
+// about any keyspace. Patroni asks for the members before it logs in.
 func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error) {
 	if request.Linearizable || !c.conn.isAnonymous() {
 		return nil, c.loginNeeded()
 	}
 	var err error
+	// Look at the host name again: with a token, choose keeps it only if its keyspace exists.
 	c.hostKeyspace, err = c.namedByHost()
-	if err != nil { // with a token, choose keeps the name only if that keyspace exists
+	if err != nil {
 		return nil, err
 	}
 	response := &pb.MemberListResponse{
@@ -72,13 +73,14 @@ func (c *call) members() (members []*pb.Member) {
 	return members
 }
 
-// clientURLs returns where this client finds its keyspace at a node. Clients replace their
-// endpoints with these, so one that chose its keyspace by host name must never get a node's bare
-// address.
+// clientURLs returns the URL at which this client finds its keyspace at a node, or nil. Clients
+// replace their endpoints with these URLs. So a client that has chosen its keyspace by host name
+// must never get a node's bare address, which would lead to another keyspace.
 func (c *call) clientURLs(node flotilla.NodeID) []string {
 	s := c.server
 	u, dialled := s.advertised(node), c.dialled()
-	// without TLS, a certificate would select nothing
+	// Leave out a node whose port differs from this one in TLS. Without TLS, the client's
+	// certificate would not select its keyspace.
 	if u.Host == "" || (u.Scheme == "http") != s.cfg.Plain {
 		return nil
 	}
@@ -90,8 +92,9 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 	case c.hostKeyspace == "" ||
 		c.pathKeyspace != "" ||
 		c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
+		// The client does not rely on the host name, so the advertised URL will do.
 	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()):
-		// each node has a wildcard of its own
+		// Each node has its own wildcard name, so put the keyspace before that node's host.
 		u.Host = c.hostKeyspace + "." + u.Host
 	case port == "" || port == own.Port():
 		u.Host = net.JoinHostPort(dialled, cmp.Or(u.Port(), "443"))
@@ -101,7 +104,8 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 	return []string{u.String()}
 }
 
-// dialledURL is how the client has reached this node, for one that advertises no URL.
+// dialledURL returns the URL by which the client has reached this node. It is used if the node
+// advertises no URL.
 func (c *call) dialledURL() string {
 	u := url.URL{Scheme: "https", Host: firstAddress(c.hostHeader)}
 	if c.server.cfg.Plain {

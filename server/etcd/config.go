@@ -17,7 +17,7 @@ import (
 // DefaultKeyspace is the keyspace of a client that names none.
 const DefaultKeyspace = "default"
 
-// DefaultProgressInterval is etcd's.
+// DefaultProgressInterval is the default of Config.ProgressInterval, the same as in etcd.
 const DefaultProgressInterval = 10 * time.Minute
 
 // DefaultSlowRequest is the duration from which etcd, too, warns of a request.
@@ -32,8 +32,8 @@ type Config struct {
 	// in the clear. Its callers count as having no certificate, so they reach only keyspaces that
 	// have Auth on or are marked as open.
 	UnsafePlain bool
-	// Passwords lets clients connect over TLS without a certificate. They too reach only such
-	// keyspaces.
+	// Passwords lets clients connect over TLS without a certificate. They too reach only keyspaces
+	// that have Auth on or are marked as open.
 	Passwords bool
 	// Certificate, if set, is shown to clients in place of the node's, unless they dial a host that
 	// only the node's covers.
@@ -89,9 +89,11 @@ type Limits struct {
 	// Connections is the number of all connections. It is lowered to three eighths of the limit on
 	// open files, and KeyspaceConnections then to half of that.
 	Connections int
-	// Calls is the number of all requests in progress, and again of all streams.
+	// Calls is the number of all requests in progress. The same limit applies separately to all
+	// streams.
 	Calls int
-	// Bytes is the size of all requests in progress, and again of all unread responses.
+	// Bytes is the size of all requests in progress. The same limit applies separately to all
+	// unread responses.
 	Bytes int
 	// KeyspaceConnections is the number of connections of one keyspace: those with its
 	// certificates, and those that it has let in otherwise.
@@ -135,19 +137,19 @@ func DefaultLimits() Limits {
 
 // complete fills in the defaults and checks the result.
 func (c *Config) complete() error {
-	l, d := &c.Limits, DefaultLimits()
+	limits, defaults := &c.Limits, DefaultLimits()
 	for limit, standard := range map[*int]int{
-		&l.RequestBytes:        d.RequestBytes,
-		&l.TxnOps:              d.TxnOps,
-		&l.Connections:         d.Connections,
-		&l.KeyspaceConnections: d.KeyspaceConnections,
-		&l.KeyspaceRequests:    d.KeyspaceRequests,
-		&l.KeyspaceStreams:     d.KeyspaceStreams,
-		&l.KeyspaceBytes:       d.KeyspaceBytes,
-		&l.KeyspaceWatches:     d.KeyspaceWatches,
-		&l.KeyspaceWrites:      d.KeyspaceWrites,
-		&l.Calls:               d.Calls,
-		&l.Bytes:               d.Bytes,
+		&limits.RequestBytes:        defaults.RequestBytes,
+		&limits.TxnOps:              defaults.TxnOps,
+		&limits.Connections:         defaults.Connections,
+		&limits.KeyspaceConnections: defaults.KeyspaceConnections,
+		&limits.KeyspaceRequests:    defaults.KeyspaceRequests,
+		&limits.KeyspaceStreams:     defaults.KeyspaceStreams,
+		&limits.KeyspaceBytes:       defaults.KeyspaceBytes,
+		&limits.KeyspaceWatches:     defaults.KeyspaceWatches,
+		&limits.KeyspaceWrites:      defaults.KeyspaceWrites,
+		&limits.Calls:               defaults.Calls,
+		&limits.Bytes:               defaults.Bytes,
 	} {
 		*limit = cmp.Or(*limit, standard)
 		if *limit < 0 {
@@ -155,9 +157,9 @@ func (c *Config) complete() error {
 		}
 	}
 
-	if upperBound := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > upperBound {
+	if upperBound := min(MaxRequestBytes, limits.KeyspaceBytes, limits.Bytes/2); limits.RequestBytes > upperBound {
 		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d",
-			l.RequestBytes, upperBound)
+			limits.RequestBytes, upperBound)
 	}
 
 	c.Plain = c.Plain || c.UnsafePlain
@@ -165,7 +167,7 @@ func (c *Config) complete() error {
 		return errors.New("etcd: a Certificate needs TLS")
 	}
 
-	l.fitFiles(runtimeutil.OpenFiles())
+	limits.fitFiles(runtimeutil.OpenFiles())
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second
 	}

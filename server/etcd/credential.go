@@ -42,7 +42,8 @@ type credential struct {
 	// begins with the holder's certificate.
 	commonName string
 	chain      []*x509.Certificate
-	// issuer is set for an ownCertificate that another cluster has made, and issuerEnds is when its
+	// issuer is set for an ownCertificate that another cluster has issued, and which a keyspace
+	// accepts because it is a copy from that cluster (standby.go). issuerEnds is when the issuer's
 	// CA expires.
 	issuer     catalog.Issuer
 	issuerEnds time.Time
@@ -52,15 +53,15 @@ type credential struct {
 // signatures.
 const maxChain = 8
 
-// Why a caller is rejected. No text tells which keyspaces exist.
+// These errors say why a caller is rejected. No text reveals which keyspaces exist.
 var (
 	errNoCertificate = errors.New("no client certificate was shown, and this port needs one: " +
 		"use one of `flotilla cert client` or of a CA that the keyspace trusts, or have the operator set --etcd-passwords")
 	errLongChain = fmt.Errorf("the client's certificate comes with more than %d others", maxChain-1)
 )
 
-// handshake runs TLS on c, and sets its credential. A client that completes the handshake but may
-// not come in gets c.refusal.
+// handshake runs TLS on c, and sets its credential. If the client completes the handshake but may
+// not come in, it sets c.refusal and returns nil.
 func (l *listener) handshake(ctx context.Context, c *conn) error {
 	secure := tls.Server(c.raw, &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -101,8 +102,8 @@ func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certifi
 	l.recordCertificate(c)
 }
 
-// configFor returns the configuration of one handshake. It takes the node's own, and lets
-// c.identify verify the client.
+// configFor returns the TLS configuration of one handshake. It starts from the node's own
+// configuration, and lets c.identify verify the client.
 func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, error) {
 	conf, err := l.tls.GetConfigForClient(hello)
 	if err != nil {
@@ -110,8 +111,8 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	}
 
 	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
-	// Clients do not send a certificate whose issuer is not in ClientCAs, and a list of all would
-	// tell anonymous callers who the tenants are.
+	// Leave ClientCAs empty. Clients do not send a certificate whose issuer is missing from the
+	// list, and a list of all trusted CAs would tell anonymous callers who the tenants are.
 	conf.ClientAuth = tls.RequestClientCert
 	conf.ClientCAs = nil
 	node := conf.Certificates[0].Leaf
@@ -130,12 +131,14 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	return conf, nil
 }
 
-// identify sets the credential of a client that presents a certificate. An error fails the
+// identify sets the credential of a client that presents a certificate. node is this node's
+// certificate, and verifyOwn verifies a chain against the cluster's CA. An error fails the
 // handshake.
 //
 // Only verifyOwn and the issuers of a keyspace grant rights, so a foreign certificate gains nothing
 // by imitating our names. And a certificate that our CA has issued with a flotilla name is never
-// foreign, so trust in that CA or its parent widens no role.
+// foreign, so a keyspace that trusts our CA or its parent gives such a certificate no
+// further rights.
 func (c *conn) identify(
 	state tls.ConnectionState,
 	node *x509.Certificate,
@@ -170,8 +173,9 @@ func (c *conn) identify(
 		chain:      chain,
 	}
 	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
-		// While the cluster's CA is rotated, other nodes may accept it. Clients go on to those only
-		// after a failed handshake.
+		// The certificate names this cluster, but its CA is unknown here. While the cluster's CA is
+		// rotated, other nodes may accept it. Fail the handshake, because only then do clients try
+		// another node.
 		c.refusal = err
 		return err
 	}

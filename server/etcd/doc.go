@@ -90,9 +90,9 @@
 //	credential.go     the TLS handshake, and which rights a client's certificate gives
 //	open.go           which connections rely on a keyspace being open
 //	trust.go          which keyspaces accept a certificate of a foreign CA
-//	standby.go        what the standby of this cluster may do, and the certificates of the cluster that this one follows
+//	standby.go        what a standby cluster may do here; the certificates of a source cluster
 //	reject.go         telling a client why its connection is refused
-//	suspend.go        revoked certificates, suspended keyspaces, and a node that gets no updates of either
+//	suspend.go        revoked certificates, suspended keyspaces, and a node that is cut off
 //
 // Transports:
 //
@@ -116,14 +116,14 @@
 //	hostname.go       the keyspace that a host name selects
 //	instructions.go   the lines to paste with which a client reaches a keyspace
 //	refusallog.go     logging why a client is refused, within limits
-//	notices.go        reporting clients that dial the wrong keyspace, are locked out, or use an unsafe proxy
+//	notices.go        reporting clients whose access is set up wrongly
 //	keyspace.go       what the server keeps of each keyspace
 //	write.go          proposing a command
 //	read.go           running a query
 //	retry.go          trying again after a failure that has had no effect
 //	ownwrites.go      letting a client read what it has written at the same node
 //	fenced.go         what the link that fences a keyspace may still read, and is told
-//	linked.go         a keyspace that follows a source: forwarding its writes, and the barrier before its reads
+//	linked.go         the writes and reads of a keyspace that follows a source
 //	requireleader.go  clients that prefer an error to a node without a leader
 //	stranded.go       failing the calls at a node that has fallen behind the cluster
 //	header.go         the header of a response

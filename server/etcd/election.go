@@ -10,13 +10,15 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// Codes and texts are etcd's.
+// These errors have the codes and texts of etcd's Election service.
 var (
 	errNoLeaderKey = status.Error(codes.Unknown, `"leader" field must be provided`)
 	errNotElected  = status.Error(codes.Unknown, "election: not leader")
 	errNoneElected = status.Error(codes.Unknown, "election: no leader")
 )
 
+// campaign serves Campaign. An election is a lock (lock.go) whose key has a value: the candidate
+// with the oldest key under the election's name is its leader.
 func (c *call) campaign(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
@@ -26,6 +28,7 @@ func (c *call) campaign(request []byte) (encoded, error) {
 	return c.responseWith(revision, etcdfield.CampaignResponseLeader, lock.leaderKey()), err
 }
 
+// proclaim serves Proclaim: it changes the leader's value, if the leader's key still exists.
 func (c *call) proclaim(request []byte) (encoded, error) {
 	lock, value, err := readProclaim(request)
 	if err == nil {
@@ -41,6 +44,7 @@ func (c *call) proclaim(request []byte) (encoded, error) {
 	return c.bareResponse(result.revision), err
 }
 
+// resign serves Resign: it deletes the leader's key.
 func (c *call) resign(request []byte) (encoded, error) {
 	lock, _, err := readProclaim(request)
 	if err != nil {
@@ -50,6 +54,7 @@ func (c *call) resign(request []byte) (encoded, error) {
 	return c.bareResponse(result.revision), err
 }
 
+// elected serves Leader: it returns the oldest key of the election.
 func (c *call) elected(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
@@ -66,6 +71,7 @@ func (c *call) elected(request []byte) (encoded, error) {
 	return c.responseWith(result.revision, etcdfield.LeaderResponseKv, kv), err
 }
 
+// observe serves Observe: it streams the values of one leader after the other.
 func (c *call) observe() error {
 	request, err := c.recvRequest()
 	if err != nil {
@@ -78,11 +84,13 @@ func (c *call) observe() error {
 	return err
 }
 
-// observeOne sends the values of the present leader, or else of the next, until its key is deleted.
+// observeOne sends the values of the current leader until its key is deleted. Without a leader it
+// waits for the next one.
 func (c *call) observeOne(name []byte) error {
 	keyRange := oldestLockKey(name)
 	result, err := c.transact(nil, rangeOp(keyRange))
-	// as for a watch, so that the stream ends if it relies on the keyspace being open
+	// Check the right as for a watch. That makes the stream end if it relies on the keyspace being
+	// open, and the keyspace is closed.
 	if err == nil && c.conn.isAnonymous() {
 		_, err = c.permit(mvccwire.NeedRead, keyRange.Key, keyRange.RangeEnd)
 	}
@@ -102,17 +110,15 @@ func (c *call) observeOne(name []byte) error {
 		}
 	}
 
-	return c.watchUntil(
-		watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1},
-		func(e watch.Event) (bool, error) {
-			switch {
-			case leader != "" && leader != string(e.Key):
-				return false, nil
-			case e.Deleted:
-				return true, nil
-			}
-			leader = string(e.Key)
-			return false, c.send(c.responseWith(e.Revision, etcdfield.LeaderResponseKv, e.KV))
-		},
-	)
+	request := watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1}
+	return c.watchUntil(request, func(e watch.Event) (bool, error) {
+		switch {
+		case leader != "" && leader != string(e.Key):
+			return false, nil
+		case e.Deleted:
+			return true, nil
+		}
+		leader = string(e.Key)
+		return false, c.send(c.responseWith(e.Revision, etcdfield.LeaderResponseKv, e.KV))
+	})
 }

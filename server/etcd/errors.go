@@ -44,7 +44,8 @@ func statusOf(err error) error {
 	return status.Error(codes.Internal, "flotilla: "+err.Error())
 }
 
-// readError surfaces a refusal of memory, here or at the replica's node. A read has no outcome that
+// readError returns the error for a failed read. If the cause is a refusal of memory, here or at
+// the replica's node, it returns that refusal. That is safe, because a read has no outcome that
 // could be unknown.
 func readError(err error) error {
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
@@ -84,7 +85,7 @@ func statusOfHost(e *flotilla.Error) error {
 	case flotilla.CodeUnknownGroup:
 		return status.Error(codes.NotFound, "flotilla: the keyspace was deleted")
 	case flotilla.CodeStorage, flotilla.CodeQuarantined:
-		// the detail names files, which a tenant must not see
+		// The detail names files, which a tenant must not see.
 		return rpctypes.ErrGRPCUnhealthy
 	case flotilla.CodeBadRequest:
 		code = codes.InvalidArgument
@@ -94,8 +95,8 @@ func statusOfHost(e *flotilla.Error) error {
 	return status.Error(code, "flotilla: "+e.Error())
 }
 
-// errReplaced makes clients open their streams again. Those then find that their revisions are
-// compacted.
+// errReplaced ends the calls of a keyspace that a restore has replaced. Its code makes clients open
+// their streams again, and they then find that their revisions are compacted.
 var errReplaced = status.Error(codes.Unavailable, "flotilla: the keyspace has just been restored: try again")
 
 func noSuchKeyspace(name string) error {

@@ -43,18 +43,21 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	// a response must leave while its call counts; see limitUnread
+	// Over HTTP/2, a response must be flushed while its call still counts in the limits; see
+	// limitUnread.
 	flushes := m.stream != nil || r.ProtoMajor == 2
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
 	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {
-		_ = t.control.EnableFullDuplex() // HTTP/1 has it
+		_ = t.control.EnableFullDuplex() // only HTTP/1 needs it
 		_ = t.control.SetReadDeadline(time.Time{})
 		t.decoder = json.NewDecoder(&t.body)
 	}
 
 	c := s.httpCall(r)
-	c.transport, t.call, t.declared = t, c, r.ContentLength
+	c.transport = t
+	t.call = c
+	t.declared = r.ContentLength
 	if r.ProtoMajor == 2 {
 		c.window = &t.window
 		defer t.window.close()
@@ -66,16 +69,18 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 func (s *Server) httpCall(r *http.Request) *call {
 	conn := r.Context().Value(http.LocalAddrContextKey).(connAddr).conn
 	s.peerOf(conn, r.UserAgent())
+	requireLeader := r.Header.Get(gateway.MetadataHeaderPrefix + rpctypes.MetadataRequireLeaderKey)
 	return &call{
-		ctx: r.Context(), server: s, conn: conn, hostHeader: r.Host,
+		ctx:        r.Context(),
+		server:     s,
+		conn:       conn,
+		hostHeader: r.Host,
 		token: cmp.Or(
 			r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC),
 			r.Header.Get("Authorization"),
 			r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameSwagger),
 		),
-		needsLeader: r.Header.Get(
-			gateway.MetadataHeaderPrefix+rpctypes.MetadataRequireLeaderKey,
-		) == rpctypes.MetadataHasLeader,
+		needsLeader: requireLeader == rpctypes.MetadataHasLeader,
 	}
 }
 
@@ -91,7 +96,7 @@ type jsonTransport struct {
 
 	reading  sync.Mutex
 	body     io.LimitedReader
-	arriving admittedReader // below body
+	arriving admittedReader // the reader that body wraps
 	// declared is the length of the body, or -1.
 	declared int64
 	// decoder splits the body of a stream into messages.
@@ -99,6 +104,7 @@ type jsonTransport struct {
 	received bool
 }
 
+// recv reads the next JSON message, and translates it to protobuf.
 func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	t.reading.Lock()
 	defer t.reading.Unlock()
@@ -144,11 +150,12 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	return proto.Marshal(m)
 }
 
-// admittedReader asks for memory once a message turns out not to be small.
+// admittedReader reads a request's body. It reads the first minCounted bytes of each message
+// freely, and calls admit for memory before it reads more.
 type admittedReader struct {
 	from    io.Reader
 	free    int          // bytes that may still be read without asking
-	admit   func() error // nil once it was asked
+	admit   func() error // nil once it was called
 	refusal error
 	// ended says that the body was read to its end.
 	ended atomic.Bool
@@ -208,8 +215,8 @@ func (t *jsonTransport) send(message encoded, released func()) error {
 }
 
 // jsonOutput gathers the text of one message, and passes it on in chunks of about jsonFlushBytes.
-// Some clients of streams parse chunk by chunk, so a stream's message stays in one piece as long as
-// there is memory for it.
+// Some clients of streams parse each chunk separately, so a stream's message stays in one piece as
+// long as there is memory for it.
 type jsonOutput struct {
 	t           *jsonTransport
 	text        []byte
@@ -219,12 +226,15 @@ type jsonOutput struct {
 func (o *jsonOutput) Write(p []byte) (n int, err error) {
 	needed := len(o.text) + len(p)
 	if needed > max(cap(o.text), jsonFlushBytes) && len(o.text) > 0 && !o.grow(2*needed) {
-		err, o.text = o.t.write(o.text), o.text[:0]
+		err = o.t.write(o.text)
+		o.text = o.text[:0]
 	}
 	o.text = append(o.text, p...)
 	return len(p), err
 }
 
+// grow enlarges the buffer of a stream's message to size bytes, and reports whether that was
+// allowed.
 func (o *jsonOutput) grow(size int) bool {
 	if o.t.method.stream == nil || size > maxJSONChunk {
 		return false
@@ -267,10 +277,12 @@ func (t *jsonTransport) finish(err error) {
 	}
 }
 
-// closeAfterReply ends the connection with the response, even if its header has left. "Connection:
-// close" would have to be sent in advance with every stream, and Python's client then releases the
-// socket, so that nobody can shut it down to leave a watch. net/http offers this only to a reader
-// that passes its limit.
+// closeAfterReply makes net/http close the connection after the response, even if the header has
+// already been sent. net/http does that when a MaxBytesReader exceeds its limit, and offers no
+// other way.
+//
+// "Connection: close" would have to be sent in advance with every stream. Python's client then
+// releases the socket, so that nobody can shut it down to leave a watch.
 func closeAfterReply(w http.ResponseWriter) {
 	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))
 }

@@ -24,12 +24,12 @@ import (
 )
 
 const (
-	// Fixed windows avoid the pings with which gRPC measures the link. It widens a stream's window
-	// for a message that is being read.
+	// These are the flow-control windows of HTTP/2. Fixed windows avoid the pings with which gRPC
+	// measures the link. gRPC still widens a stream's window for a message that is being read.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
-	// readBuffer stays with a connection, and one kube-apiserver has two hundred. Larger frames are
-	// read past it, and TLS has a buffer of its own.
+	// readBuffer is small, because each connection keeps one and a kube-apiserver has two hundred
+	// connections. Larger frames bypass it, and TLS has a buffer of its own.
 	readBuffer = 4 << 10
 	// maxHeaderBytes leaves space for tokens and tracing.
 	maxHeaderBytes = 16 << 10
@@ -38,7 +38,8 @@ const (
 	pingAfter       = time.Minute
 	pingTimeout     = 20 * time.Second
 	minPingInterval = time.Second
-	// minPooled is a capacity from which gRPC tells a buffer's pool that it has been freed.
+	// minPooled is a capacity at which gRPC returns a buffer to its pool. It does not return small
+	// buffers.
 	minPooled = 2 << 10
 )
 
@@ -53,7 +54,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.MaxRecvMsgSize(s.cfg.messageBytes()),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.ConnectionTimeout(handshakeTimeout),
-		// one more, to be refused instead of queued
+		// Allow one stream more than the limits, so that it is refused instead of queued.
 		grpc.MaxConcurrentStreams(uint32(limits.KeyspaceRequests+limits.KeyspaceStreams+1)),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
@@ -85,9 +86,9 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	}
 	defer t.window.close()
 	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {
-		// gRPC would answer in kind, and its compressed copy would wait for the client without
-		// being counted.
-		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // every client takes that
+		// gRPC would compress the response too, and the compressed copy would wait for the client
+		// without being counted. every client accepts uncompressed messages
+		_ = grpc.SetSendCompressor(ctx, encoding.Identity)
 	}
 	if t.conn.peer.Load() == nil { // reading a header allocates
 		s.peerOf(t.conn, incoming(ctx, "user-agent"))
@@ -157,6 +158,8 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	return t.recvFrom(r, admit)
 }
 
+// recvFrom reads the header of a message, has admit accept its size, and only then reads the
+// message.
 func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error) {
 	if err := t.awaitMessage(r); err != nil {
 		return nil, readFailure(err)
@@ -181,9 +184,9 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 	case err != nil || t.method.clientStreams:
 	case t.method.stream != nil:
 		err = t.awaitEnd(r)
-	// etcd answers a unary call without waiting for the end, so the window stays reserved. To learn
-	// of the end takes a goroutine, which is worth its time only when memory is in demand, or the
-	// call may wait for long.
+	// etcd answers a unary call without waiting for the end of the client's stream, so the window's
+	// memory stays reserved. Learning of the end takes a goroutine. That is worth its cost only if
+	// memory is in demand, or if the call may wait for long.
 	case t.method.waits || !t.window.reservation.Account().Uncontended():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
@@ -205,8 +208,8 @@ func (t *grpcReceiver) awaitMessage(r messageReader) error {
 	return t.window.reserveAgain(t.ctx)
 }
 
-// awaitEnd reads the end of the client's stream, which usually follows its only message at once.
-// gRPC takes no more bytes then.
+// awaitEnd reads the end of the client's stream, which usually follows its only message
+// immediately. gRPC buffers no more bytes after that, so the window's memory is released.
 func (t *grpcReceiver) awaitEnd(r messageReader) error {
 	switch err := r.ReadMessageHeader(t.header[:]); {
 	case err == nil:
@@ -242,8 +245,11 @@ func (t *grpcTransport) send(message encoded, released func()) error {
 	return err
 }
 
-// track calls released when gRPC releases part: SendMsg only queues it.
-// If a connection or stream breaks, gRPC may drop a buffer without freeing it.
+// track wraps part in a buffer that calls released when gRPC has written it. SendMsg only queues a
+// message.
+//
+// If a connection or stream breaks, gRPC may drop a buffer without freeing it. So released is also
+// called when the connection ends, or when the buffer is garbage collected.
 func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
 	if cap(part) < minPooled {
 		part = append(make([]byte, 0, minPooled), part...)
@@ -257,7 +263,7 @@ func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
 	return mem.NewBuffer(&part, pool)
 }
 
-// onFree is the pool of a single buffer.
+// onFree is a pool for a single buffer. It calls freed when gRPC returns the buffer.
 type onFree struct {
 	mem.NopBufferPool
 	freed func()

@@ -11,10 +11,11 @@ import (
 	"flotilla/internal/format/etcdfield"
 )
 
-// Clients such as Patroni leave a member whose raft_term is below one that they have seen, so a
-// header must name the real term: that of the local replica, or of the one that answered for it.
-// The keyspace's monotonic handle knows both.
+// Clients such as Patroni leave a member whose raft_term is below one that they have seen. So a
+// header must have the real term: that of the local replica, or of the replica that answered in its
+// place. keyspace.group is a monotonic handle, which knows both.
 
+// header returns the header of a response at this revision.
 func (c *call) header(revision int64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{
 		ClusterId: c.keyspace.clusterID,
@@ -24,9 +25,9 @@ func (c *call) header(revision int64) *pb.ResponseHeader {
 	}
 }
 
-// learnTerm is for answers that come from no replica. Unless the one here serves, it asks another,
-// so that their header does not make this node look stale. If none answers in time, the node
-// is stale.
+// learnTerm brings the term up to date before a response that comes from no replica. Unless the
+// local replica serves, it queries another one, so that the header does not make this node look
+// stale. If no replica answers in time, the node really is stale.
 func (c *call) learnTerm() {
 	if c.keyspace.group.Condition().Serves() {
 		return

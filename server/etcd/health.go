@@ -55,9 +55,8 @@ func (c *call) watchHealth() error {
 		err = decode(message, &request)
 	}
 
-	for lastSent := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = ticks.Sleep(
-		c.ctx, c.server.cfg.ElectionTimeout,
-	) {
+	lastSent := healthpb.HealthCheckResponse_UNKNOWN
+	for err == nil {
 		if now := c.server.healthOf(request.Service).Status; now != lastSent {
 			lastSent = now
 			response, err := encode(&healthpb.HealthCheckResponse{Status: now})
@@ -68,6 +67,7 @@ func (c *call) watchHealth() error {
 				return err
 			}
 		}
+		err = ticks.Sleep(c.ctx, c.server.cfg.ElectionTimeout)
 	}
 	return err
 }
@@ -92,8 +92,9 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 	return slices.Compact(names), err
 }
 
-// probe reads the alarms of the client's keyspace. If the client names none and can reach none, it
-// checks the node instead.
+// probe is the check behind /health and /readyz. It reads the alarms of the client's keyspace,
+// without a leader if stale is set. If the client names no keyspace and can reach none, it checks
+// the node instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
 	c.needsLeader, c.isDiagnostic = !stale, true
@@ -107,11 +108,12 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 		return alarms, err
 	}
 
-	scope, unknown := c.conn.rights.Scope, c.conn.isAnonymous() && asksForLogin(err)
+	scope := c.conn.rights.Scope
+	anonymous := c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
-	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && noDefault {
+	if anonymous || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && noDefault {
 		err = nil
-		if !s.host.Serving() || unknown && !stale && !s.reachesMajority(r.Context()) {
+		if !s.host.Serving() || anonymous && !stale && !s.reachesMajority(r.Context()) {
 			err = rpctypes.ErrGRPCNoLeader
 		}
 	}
@@ -132,9 +134,9 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 	return s.awaitsGroup0() && s.contact.Err() == nil
 }
 
-// logWorks goes by group 0, which has a replica on every node and shares the log with all others.
-// After a start without a leader that replica may continue replaying, because nobody commits the
-// end of its log.
+// logWorks reports whether the node's Raft log works. It judges by group 0, which has a replica on
+// every node and shares the log with all other groups. After a start without a leader that replica
+// may stay in the state Replaying, because nobody commits the end of its log.
 func (s *Server) logWorks() bool {
 	c := s.host.Group(wire.MetadataGroup).Condition()
 	return c.Serves() || c == multiraft.Replaying && s.host.Health().Disk == nil

@@ -15,12 +15,12 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// hostChoice is the keyspace that a host header has named on one connection, or "" if it
-// names none.
+// hostChoice caches, for one connection, the keyspace that a host header names. keyspace is "" if
+// it names none.
 type hostChoice struct{ hostHeader, keyspace string }
 
-// namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace
-// need not exist.
+// namedByHost returns the name of the keyspace that the dialled host selects, or "". As a rule that
+// is the host's first label: shop.etcd.example.com selects shop. The keyspace need not exist.
 func (c *call) namedByHost() (string, error) {
 	if name := cmp.Or(c.pathKeyspace, c.conn.certifiedFor); name != "" {
 		return name, nil
@@ -42,9 +42,9 @@ func (c *call) namedByHost() (string, error) {
 	return name, nil
 }
 
-// confirmHost catches up with group 0 before this node first ignores a dialled name. The name may
-// be that of a keyspace which the node does not know yet, and its clients would then land in the
-// one that their CA is bound to.
+// confirmHost catches up with group 0 before this node first ignores a dialled name, for a client
+// with a foreign certificate. The name may belong to a keyspace that the node does not know yet.
+// The client would then land in the wrong keyspace: the default one for its CA.
 func (c *call) confirmHost(name string) error {
 	_, exists := c.server.host.View().Keyspace(name)
 	if exists || c.server.host.Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
@@ -76,9 +76,11 @@ func (c *call) dialled() string {
 	return hostOf(c.conn.serverName)
 }
 
-// keyspaceIn returns the keyspace that a host name selects, or "". A name that is spelled out in
-// the node's certificate may be that of a load balancer, so it counts only if there is or was such
-// a keyspace. Any other name always counts, because it may be mistyped.
+// keyspaceIn returns the keyspace that a host name selects, or "".
+//
+// A host that is spelled out in the node's certificate may be a load balancer's. For such a host
+// ifItExists is set: it selects the keyspace only if that exists or has existed. Any other host
+// always selects a keyspace, so that a mistyped name fails instead of reaching another keyspace.
 func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 	if !hostName.MatchString(host) ||
 		isAddress(host) ||

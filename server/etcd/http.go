@@ -25,10 +25,11 @@ const idleTimeout = 5 * time.Minute
 func bothHTTPVersions() *http.Protocols {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
-	protocols.SetUnencryptedHTTP2(true) // the listener has taken TLS off
+	protocols.SetUnencryptedHTTP2(true) // the listener has already terminated TLS
 	return &protocols
 }
 
+// newHTTP returns the server for the JSON gateway, the health checks and the metrics.
 func (s *Server) newHTTP() *http.Server {
 	mux := http.NewServeMux()
 	for _, m := range s.methods {
@@ -93,14 +94,16 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 			refuseRequest(w, r, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
 		case s.enter():
 			defer s.running.Done()
-			// etcd answers that with 200 for any path, and it is HAProxy's default check
+			// OPTIONS gets an empty response with status 200 for any path, as in etcd. It is
+			// HAProxy's default check.
 			if r.Method != http.MethodOptions {
 				err := s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
 					next.ServeHTTP(w, r)
 					return nil
 				})
 				if err != nil {
-					// a part of the response may be written, so net/http must cut it off
+					// The handler has panicked. A part of the response may be written, so net/http
+					// must cut it off.
 					panic(http.ErrAbortHandler)
 				}
 			}

@@ -23,16 +23,18 @@ func http2Limits() *http.HTTP2Config {
 		PingTimeout:          pingTimeout,
 		// A stream's deadline does not end a write to the socket.
 		WriteByteTimeout: writeTimeout,
-		// no request blocks another
+		// The connection's buffer holds the windows of all streams, so no request blocks another.
 		MaxReceiveBufferPerStream:     streamWindow,
 		MaxReceiveBufferPerConnection: maxHTTP2Streams * streamWindow,
 	}
 }
 
-// limitUnread bounds what a client of HTTP/2 can leave in the server outside its calls. net/http
-// sends a short reply, such as a refusal, after the handler has returned, and keeps the request and
-// its body until the client takes that reply. So the reply is sent here, where it counts as a call
-// without a keyspace. If that limit is reached, the stream is reset.
+// limitUnread bounds the memory that an HTTP/2 client can tie up by not reading its replies.
+//
+// net/http sends a short reply, such as a refusal, after the handler has returned. It keeps the
+// request and its body until the client takes that reply, and no limit counts them. So limitUnread
+// flushes the reply itself. Beyond freeReplies, the wait counts as a call without a keyspace, and
+// if the limit on such calls is reached, the stream is reset.
 func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
@@ -40,7 +42,7 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		if r.Method != http.MethodPost {
-			// nothing reads or counts such a body, so net/http must not buffer it
+			// Nothing reads or counts such a body, so net/http must not buffer it.
 			_ = r.Body.Close()
 		}
 

@@ -17,7 +17,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// Why the browser of keys shows nothing to a caller.
+// These errors say why the status page's browser of keys shows nothing to a caller.
 var (
 	errNotLocal = status.Error(codes.PermissionDenied,
 		"flotilla: this node's etcd port serves only its own machine, so keys are shown only there: open this page as localhost, without a proxy")
@@ -37,9 +37,11 @@ type httpCaller struct {
 }
 
 // admitHTTPCaller admits the sender of r as if it had dialled the etcd port under a keyspace's host
-// name. It has the certificate that it has presented to the HTTP port, and the token of a login.
-// The HTTP port's own token counts for nothing here. From then on its calls take the same path as
-// all others, with the same checks and limits. The caller must close the connection of the result.
+// name. Its calls then take the same path as all others, with the same checks and limits.
+//
+// The sender is identified by the certificate that it has presented to the HTTP port, and by the
+// token of a login. The HTTP port's own token counts for nothing here. Call conn.disconnect on the
+// result when done.
 func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace string) (*httpCaller, error) {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
 	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
@@ -128,7 +130,7 @@ func (caller *httpCaller) invoke(name string, request, response proto.Message) e
 	}
 	err = c.serve(m)
 	id, _ := caller.server.host.View().Keyspace(caller.keyspace)
-	// a certificate or a token has led elsewhere
+	// A certificate or a token may have selected another keyspace than the page has asked for.
 	if err == nil && !m.nodeLevel && c.keyspace.id != id {
 		proto.Reset(response)
 		return errTwoKeyspaces
@@ -143,23 +145,23 @@ type memoryTransport struct {
 	received bool
 }
 
-func (e *memoryTransport) recv(admit admitFunc) ([]byte, error) {
-	if e.received {
+func (t *memoryTransport) recv(admit admitFunc) ([]byte, error) {
+	if t.received {
 		return nil, io.EOF
 	}
-	e.received = true
-	return e.request, admit(len(e.request), int64(len(e.request))*requestCopies)
+	t.received = true
+	return t.request, admit(len(t.request), int64(len(t.request))*requestCopies)
 }
 
-func (e *memoryTransport) send(message encoded, released func()) error {
+func (t *memoryTransport) send(message encoded, released func()) error {
 	if released != nil {
 		defer released()
 	}
-	return decode(bytes.Join(message, nil), e.response)
+	return decode(bytes.Join(message, nil), t.response)
 }
 
-// remoteConn stands for a connection of another server. The etcd port only asks where it comes
-// from, and closes it.
+// remoteConn stands in for a connection of the node's HTTP port. The etcd server only asks it for
+// the remote address, and closes it.
 type remoteConn struct {
 	net.Conn
 	peer net.Addr

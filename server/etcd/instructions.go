@@ -17,9 +17,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file writes the lines that `keyspace create`, `keyspace show` and a keyspace's page offer to
-// paste. They follow from the rules in selection.go and hostname.go. A certificate or a login
-// chooses the keyspace wherever it can, because neither needs DNS.
+// This file writes the commands and code snippets with which a client connects to a keyspace.
+// `keyspace create`, `keyspace show` and the keyspace's status page show them. They follow from the
+// rules in selection.go and hostname.go. They choose the keyspace by a certificate or a login
+// wherever possible, because neither needs DNS.
 
 // maxListedEndpoints keeps the lines short in a large cluster. Any node serves any keyspace.
 const maxListedEndpoints = 3
@@ -35,7 +36,8 @@ type route struct {
 	// otherCA says that clients are shown the operator's server certificate, which the cluster's CA
 	// does not verify.
 	otherCA bool
-	// open, trustsCAs and suspended are the keyspace's, and so is auth unless authUnknown is set.
+	// These describe the keyspace. auth says that it has Auth on, and is valid unless authUnknown
+	// is set. isNew says that it was just created.
 	open, trustsCAs, suspended, auth, authUnknown bool
 	isNew                                         bool
 }
@@ -89,10 +91,8 @@ func (s *Server) listedEndpoints() (urls []url.URL) {
 
 	for _, n := range s.host.View().Topology.Nodes {
 		u := s.advertised(n.ID)
-		if n.State != catalog.NodeRemoved &&
-			u.Scheme == scheme &&
-			!slices.Contains(urls, u) &&
-			len(urls) < maxListedEndpoints {
+		usable := n.State != catalog.NodeRemoved && u.Scheme == scheme
+		if usable && !slices.Contains(urls, u) && len(urls) < maxListedEndpoints {
 			urls = append(urls, u)
 		}
 	}
@@ -121,8 +121,8 @@ func (r route) snippets() (all []ops.Snippet) {
 	return append(all, r.inPlainText()...)
 }
 
-// withCertificate uses a certificate of the cluster, which reaches its keyspace under any host
-// name, with Auth on or off.
+// withCertificate returns the snippets for a port with TLS. They use a certificate of the cluster,
+// which reaches its keyspace under any host name, with Auth on or off.
 func (r route) withCertificate() []ops.Snippet {
 	dir := r.keyspace
 	if dir == "ca" { // the tenant gets this directory, so it must not be the one with the CA's key
@@ -169,17 +169,18 @@ func (r route) withCertificate() []ops.Snippet {
 	}
 }
 
-// inPlainText uses a login. While Auth is off, any password will do, and the token only chooses the
-// keyspace.
+// inPlainText returns the snippets for a port without TLS. They use a login. While Auth is off, any
+// password will do, and the login only chooses the keyspace.
 func (r route) inPlainText() []ops.Snippet {
 	var flags, fields, note string
 	switch user := "any@" + r.keyspace; {
 	case r.auth:
-		flags, fields = " --user USER@"+r.keyspace, fmt.Sprintf(`, Username: "USER@%s", Password: "PASSWORD"`,
-			r.keyspace)
+		flags = " --user USER@" + r.keyspace
+		fields = fmt.Sprintf(`, Username: "USER@%s", Password: "PASSWORD"`, r.keyspace)
 		note = "The keyspace has Auth on, so put one of its users in place of USER."
 	case r.keyspace != DefaultKeyspace:
-		flags, fields = " --user "+user+":any", fmt.Sprintf(`, Username: %q, Password: "any"`, user)
+		flags = " --user " + user + ":any"
+		fields = fmt.Sprintf(`, Username: %q, Password: "any"`, user)
 		note = "The login only chooses the keyspace. Without it, a client reaches the keyspace default."
 	}
 	if r.authUnknown {
@@ -195,7 +196,8 @@ func (r route) inPlainText() []ops.Snippet {
 	}
 }
 
-// kubernetesInPlainText uses a host name, because kube-apiserver cannot log in.
+// kubernetesInPlainText returns the snippet for kube-apiserver without TLS. It chooses the keyspace
+// by a host name, because kube-apiserver cannot log in.
 func (r route) kubernetesInPlainText() ops.Snippet {
 	snippet := ops.Snippet{Title: "kube-apiserver"}
 	urls := slices.Clone(r.endpoints)
@@ -223,7 +225,8 @@ func (r route) kubernetesInPlainText() ops.Snippet {
 	return snippet
 }
 
-// etcdctl uses flags and no variables: one that was left from another keyspace would lead there.
+// etcdctl returns the snippet for etcdctl. It uses flags and no environment variables, because a
+// variable that was left from another keyspace would lead there.
 func (r route) etcdctl(flags, note string) ops.Snippet {
 	action := "endpoint health"
 	if r.isNew {

@@ -18,9 +18,10 @@ import (
 // its size in memory.
 const jsonSlice = 32 << 10
 
-// writeJSONOf writes a protobuf message of the type of kind as compact JSON. It takes a large one
-// apart, so its memory does not follow the message. The items of a repeated field must follow each
-// other, as in every message of this server.
+// writeJSONOf writes an encoded protobuf message as compact JSON. kind gives the message's type.
+//
+// A large message is translated field by field, so the memory does not grow with its size. The
+// items of a repeated field must be adjacent, as they are in every message of this server.
 func writeJSONOf(w io.Writer, kind protoreflect.Message, message encoded) error {
 	if message.size() <= jsonSlice {
 		text, err := translate(kind, slices.Concat(message...))
@@ -39,6 +40,7 @@ func writeJSONOf(w io.Writer, kind protoreflect.Message, message encoded) error 
 	return o.err
 }
 
+// translate converts a whole encoded message to compact JSON.
 func translate(kind protoreflect.Message, message []byte) ([]byte, error) {
 	m := kind.New().Interface()
 	if err := proto.Unmarshal(message, m); err != nil {
@@ -58,7 +60,7 @@ type jsonObject struct {
 	w       io.Writer
 	kind    protoreflect.Message
 	list    protoreflect.FieldDescriptor // the repeated field that is open, or nil
-	written bool                         // whether a field was
+	written bool                         // whether any field was written
 	err     error
 }
 
@@ -68,7 +70,7 @@ func (o *jsonObject) print(text string) {
 	}
 }
 
-// field writes the first field of rest, and removes it.
+// field writes the first field of rest as JSON, and removes it from rest.
 func (o *jsonObject) field(rest *encoded) {
 	head := rest.peek(2 * binary.MaxVarintLen64)
 	number, wireType, tagBytes := protowire.ConsumeTag(head)
@@ -150,7 +152,8 @@ func (o *jsonObject) base64(content encoded) {
 	o.print(`"`)
 }
 
-// scalar translates a message that has only this field, and writes what is between its braces.
+// scalar writes one encoded field. It translates the field as a message of its own, and writes what
+// is between the braces.
 func (o *jsonObject) scalar(field []byte) {
 	var text []byte
 	text, o.err = translate(o.kind, field)
@@ -173,7 +176,8 @@ func (e *encoded) cut(n int) (head encoded) {
 	for n > 0 && len(*e) > 0 {
 		first := (*e)[0]
 		taken := min(n, len(first))
-		head, n = append(head, first[:taken]), n-taken
+		head = append(head, first[:taken])
+		n -= taken
 		(*e)[0] = first[taken:]
 		if taken == len(first) {
 			*e = (*e)[1:]

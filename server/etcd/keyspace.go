@@ -13,11 +13,11 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// keyspace is what the server keeps of one keyspace. If its name is deleted and created again, that
-// is another keyspace.
+// keyspace is what the server keeps of one keyspace. If a name is deleted and created again, it
+// gets a new keyspace value.
 type keyspace struct {
-	// Which keyspace it is. These never change. group is nil in the placeholder that noKeyspace
-	// returns.
+	// These fields identify the keyspace, and never change. group is nil in the placeholder that
+	// noKeyspace returns.
 
 	name      string
 	id        flotilla.GroupID
@@ -27,8 +27,8 @@ type keyspace struct {
 	ctx context.Context
 	end context.CancelCauseFunc
 
-	// What all its clients at this node share, so that more connections gain them nothing. Each is
-	// safe for concurrent use.
+	// All clients of the keyspace at this node share these fields, so more connections gain them
+	// nothing. Each is safe for concurrent use.
 
 	usage
 	tenant      *keyspaces.Tenant
@@ -42,7 +42,7 @@ type keyspace struct {
 	writtenRevision atomic.Int64
 	following       following
 
-	// Under Server.mu.
+	// Server.mu guards the fields below.
 
 	// strandedCtx is cancelled by cancelStranded when the node is found stuck in an old epoch
 	// (stranded.go). It is then nil until the next stream.
@@ -75,10 +75,10 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 			clusterID: link.ClusterID(view, id),
 			usage:     s.keyspaceUsage(),
 		}
-		k.tenant, k.tokenLookup.gate = s.node.Tenant(id), fair.NewGate(1)
-		k.tokens.verifiedQuota, k.tokens.learnedQuota = s.tokens.part(maxTokensInUse), s.learnedTokens.part(
-			maxTokensInUse,
-		)
+		k.tenant = s.node.Tenant(id)
+		k.tokenLookup.gate = fair.NewGate(1)
+		k.tokens.verifiedQuota = s.tokens.part(maxTokensInUse)
+		k.tokens.learnedQuota = s.learnedTokens.part(maxTokensInUse)
 		k.clients = s.recorder.NewTable(name)
 		k.ctx, k.end = context.WithCancelCause(s.ctx)
 		s.keyspaces[id] = k
@@ -86,7 +86,8 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	return k, nil
 }
 
-// noKeyspace returns the limits of a role's calls that need no keyspace.
+// noKeyspace returns a placeholder keyspace, which holds the limits for a role's calls that need no
+// keyspace.
 func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,8 +120,8 @@ func (s *Server) followDeletions(was *catalog.View) {
 	}
 }
 
-// endIfRenamed ends the keyspace of group id if that no longer has its name. The caller holds s.mu,
-// and has taken view under it.
+// endIfRenamed ends the keyspace of group id, and with it the long-lived calls, if the group no
+// longer has the keyspace's name. The caller holds s.mu, and has taken view under it.
 func (s *Server) endIfRenamed(id flotilla.GroupID, view *catalog.View) {
 	k, name := s.keyspaces[id], view.NameOf(id)
 	if k == nil || k.name == name {

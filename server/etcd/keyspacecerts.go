@@ -104,9 +104,12 @@ func readKeyspaceCertificate(dir, keyspace string) (*tls.Certificate, error) {
 	return pair.Current(), nil
 }
 
-// choose returns the certificate for a client that dials host, and the keyspace whose own it is. If
-// there is none, it returns the certificate shared and "". A host that shared covers has other
-// clients, so only the keyspace that it selects anyway may take it.
+// choose returns the certificate for a client that dials host, and the keyspace that it belongs to.
+// If no keyspace has a certificate for host, it returns shared, the certificate of the whole node,
+// and "".
+//
+// If shared covers host too, other clients may be using that name. Then only the keyspace that host
+// selects anyway, by its first label, may show its own certificate.
 func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *tls.Certificate, keyspace string) {
 	set := k.current.Load()
 	if set == nil || host == "" || host == "localhost" {
@@ -119,14 +122,14 @@ func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *
 		name = "*." + domain
 	}
 
-	switch keyspacesByHost := set.keyspacesByHost[name]; {
+	switch owners := set.keyspacesByHost[name]; {
 	case shared.Leaf.VerifyHostname(host) == nil:
-		if slices.Contains(keyspacesByHost, label) {
+		if slices.Contains(owners, label) {
 			return set.byKeyspace[label], label
 		}
-	case len(keyspacesByHost) == 1:
-		return set.byKeyspace[keyspacesByHost[0]], keyspacesByHost[0]
-	case len(keyspacesByHost) > 1:
+	case len(owners) == 1:
+		return set.byKeyspace[owners[0]], owners[0]
+	case len(owners) > 1:
 		set.ambiguousHost.Store(&name)
 	}
 	return shared, ""

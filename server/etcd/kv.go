@@ -76,7 +76,8 @@ func hasRangeEnd(rangeRequest []byte) bool {
 	return mvccwire.Decode(rangeRequest, nil, fields[:]) == nil && len(fields[etcdfield.RangeRequestRangeEnd]) > 0
 }
 
-// rangeStream reads a chunk when the client has taken the one before.
+// rangeStream serves etcd's RangeStream. It reads each chunk only when the client has taken the
+// previous one.
 func (c *call) rangeStream() error {
 	message, err := c.recvRequest()
 	if err != nil {
@@ -98,10 +99,9 @@ func (c *call) rangeStream() error {
 		if last {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
-		head := append(
-			mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, len(header)+len(chunk.Message)),
-			header...,
-		)
+		size := len(header) + len(chunk.Message)
+		head := mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, size)
+		head = append(head, header...)
 		return c.sendResponse(encoded{head, chunk.Message}, c.unreadLists())
 	})
 }

@@ -49,11 +49,8 @@ func (c *call) leaseGrant(request []byte) (encoded, error) {
 
 func (c *call) grant(id, ttl int64) (mvccwire.Answer, error) {
 	ttl = max(ttl, c.server.cfg.minTTL())
-	request := mvccwire.AppendInt(
-		mvccwire.AppendInt(nil, etcdfield.LeaseGrantRequestTTL, ttl),
-		etcdfield.LeaseGrantRequestID,
-		id,
-	)
+	request := mvccwire.AppendInt(nil, etcdfield.LeaseGrantRequestTTL, ttl)
+	request = mvccwire.AppendInt(request, etcdfield.LeaseGrantRequestID, id)
 	return c.propose(mvccwire.OpLeaseGrant, request)
 }
 
@@ -65,6 +62,8 @@ func (c *call) leaseLeases([]byte) (encoded, error) {
 	return c.reply(answerOf(c.scan(mvccwire.Request(mvccwire.OpLeases, nil), false)))
 }
 
+// leaseTimeToLive serves LeaseTimeToLive. The machine knows only the granted TTL, so the time that
+// is left comes from the leader's clock.
 func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	answer, err := answerOf(c.scan(mvccwire.Request(mvccwire.OpLeaseInfo, request), false))
 	if err != nil {
@@ -96,27 +95,32 @@ type renewal struct {
 	err      error
 	// counted is set while the renewal counts as a request of the keyspace; see countAsRequest.
 	counted *budget.Reservation
-	// done is closed when the outcome is there. It is nil if the renewal is left to the goroutine
-	// that answers it.
+	// done is closed when the outcome is set. It is nil if the answering goroutine is to carry out
+	// the renewal itself.
 	done chan struct{}
-	// answered is nil if the renewal's memory is reserved. Otherwise it is closed once the response
-	// is sent.
+	// answered is nil if the renewal's memory is reserved. Otherwise the reading goroutine waits
+	// for it, and it is closed once the response is sent.
 	answered chan struct{}
 }
 
-// keepAlives is what the two goroutines of a stream share: one reads the requests, and one
-// answers them.
+// keepAlives is the state of one LeaseKeepAlive stream, which has two goroutines. The reading
+// goroutine (beginNext) receives requests, starts their renewals, and queues them in renewals. The
+// answering goroutine (leaseKeepAlive) sends their responses in that order.
+//
+// A renewal is carried out by the answering goroutine if that is idle, or else by a new goroutine.
+// If the limits or the memory allow neither, the reading goroutine does it, which slows the
+// stream down.
 type keepAlives struct {
 	*call
 	renewals chan *renewal
-	// unanswered counts those in renewals, and the one that is being answered.
+	// unanswered counts the queued renewals, and the one that is being answered.
 	unanswered atomic.Int32
-	// queued has the memory of those whose memory is reserved.
+	// queued holds the memory that is reserved for unanswered renewals.
 	queued *budget.Reservation
 }
 
-// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they
-// share the round trip to the leader.
+// leaseKeepAlive serves a LeaseKeepAlive stream. It answers in the order of the requests, but
+// renews many leases concurrently, so that they share the round trip to the leader.
 func (c *call) leaseKeepAlive() error {
 	k := &keepAlives{
 		call:     c,
@@ -170,10 +174,10 @@ func (k *keepAlives) beginNext() error {
 		r.answered = make(chan struct{})
 	}
 
-	// If the answering goroutine is idle, it renews the lease itself. A new one would first have to
-	// grow its stack.
+	// If the answering goroutine is idle, it renews the lease itself. A new goroutine would first
+	// have to grow its stack.
 	if k.unanswered.Add(1) == 1 && k.countAsRequest(r) {
-		k.renewals <- r // it is empty
+		k.renewals <- r // the queue is empty, so this does not block
 		return nil
 	}
 
@@ -209,8 +213,10 @@ func (k *keepAlives) beginNext() error {
 }
 
 // countAsRequest counts r as a request if the keyspace's limit allows that, and reports whether it
-// does. Only then may the stream's next keep-alive be read meanwhile. Keep-alives come in bursts.
-// They leave half of the limit to requests that would be refused.
+// did. Only then may the stream's next keep-alive be read while r is in progress.
+//
+// Keep-alives come in bursts and can wait. So they use only half of the limit, and leave the rest
+// to other requests, which would be refused.
 func (k *keepAlives) countAsRequest(r *renewal) bool {
 	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Reservation()
 	if r.answered != nil ||
@@ -224,6 +230,7 @@ func (k *keepAlives) countAsRequest(r *renewal) bool {
 	return true
 }
 
+// execute renews the lease of r, and sets its outcome.
 func (k *keepAlives) execute(r *renewal) {
 	r.err = k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() (err error) {
 		r.response, err = k.reply(k.renew(r.lease))
@@ -238,6 +245,7 @@ func (k *keepAlives) execute(r *renewal) {
 	}
 }
 
+// finish waits for the outcome of r, or carries r out if it was left to the answering goroutine.
 func (k *keepAlives) finish(r *renewal) error {
 	if r.done == nil {
 		k.execute(r)
@@ -251,9 +259,9 @@ func (k *keepAlives) finish(r *renewal) error {
 	}
 }
 
-// renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one
-// leader, which may be about to be replaced: the client's own deadline runs meanwhile. Each try
-// gets twice the time of the last, so a slow leader still succeeds.
+// renew gives a lease its full time. Renewing twice is harmless, so renew tries again instead of
+// waiting long for a leader that may be about to be replaced, while the client's own deadline runs.
+// Each try gets twice the time of the last, so a slow leader still succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	cfg, try := &c.server.cfg, c.withContext(c.ctx)
 	defer try.releaseResponse()

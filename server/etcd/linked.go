@@ -16,9 +16,13 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// This file serves a keyspace that follows a source. Its machine refuses writes and linearizable
-// reads with ErrFollowing, and only that makes the server forward them. So the requests of other
-// keyspaces pay nothing for it, and a node that is wrong about a link does no harm.
+// This file serves a keyspace that follows a source: it is a copy of another etcd or keyspace,
+// until it is switched and takes over. Its writes are forwarded to the source. Its linearizable
+// reads first pass a barrier: they wait until the copy has reached the source's current revision.
+//
+// The machine of such a keyspace refuses writes and linearizable reads with ErrFollowing, and only
+// that refusal makes the server forward them. So the requests of other keyspaces pay nothing for
+// this, and a node that is wrong about a link does no harm.
 
 const (
 	// barrierTimeout is how long a watch waits for the source's revision. After a timeout, no watch
@@ -36,22 +40,22 @@ const (
 type following struct {
 	// forwarder is set from the first sign of a link until the first sign of its switch.
 	forwarder atomic.Pointer[link.Forwarder]
-	// neverFollows says that the keyspace was seen without a source. It can only get one when it
-	// is made.
+	// neverFollows says that the keyspace was seen without a source. That is permanent, because a
+	// keyspace can only get a source when it is made.
 	neverFollows atomic.Bool
 	// barrierFailed is when a watch last timed out waiting for the source.
 	barrierFailed atomic.Pointer[time.Time]
 }
 
-// forwarder returns that of the keyspace, which is known to follow. It is nil if this server
-// forwards nothing.
+// forwarder returns the forwarder of the keyspace, which must be known to follow a source. It is
+// nil if this server forwards nothing.
 func (c *call) forwarder() *link.Forwarder {
-	known := &c.keyspace.following.forwarder
-	f := known.Load()
+	cached := &c.keyspace.following.forwarder
+	f := cached.Load()
 	if links := c.server.cfg.Links; f == nil && links != nil {
 		f = links.Forwarder(c.keyspace.group)
-		if !known.CompareAndSwap(nil, f) {
-			return cmp.Or(known.Load(), f)
+		if !cached.CompareAndSwap(nil, f) {
+			return cmp.Or(cached.Load(), f)
 		}
 	}
 	return f
@@ -117,7 +121,7 @@ func (c *call) readBehindSource(
 	return c.localOrForwarded(
 		func() ([]byte, error) { return c.readDespiteFence(query, ask) },
 		func(f *link.Forwarder) ([]byte, error) {
-			// a scan's extra time is not for the source
+			// The extra time that a scan gets does not apply to the wait for the source.
 			ctx, cancel := context.WithTimeout(ctx, c.server.cfg.requestTimeout())
 			defer cancel()
 			switch mvccwire.Op(query[0]) {
@@ -126,7 +130,8 @@ func (c *call) readBehindSource(
 					break
 				}
 				revision, err := f.Barrier(ctx)
-				// the machine refuses too, but first tells a client to log in again
+				// Leave the refusal to the machine, which first tells a client to log in again if
+				// its token has ended.
 				if errors.Is(err, mvccwire.ErrFollowing) {
 					break
 				} else if err != nil {
@@ -134,7 +139,7 @@ func (c *call) readBehindSource(
 				}
 				return ask(linkwire.AfterBarrier(query, revision))
 			case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-				// a standby answers from its copy
+				// A standby does not forward, and answers from its copy.
 				if answer, err := f.Send(ctx, query); !errors.Is(err, mvccwire.ErrFollowing) {
 					c.answeredBySource = err == nil
 					return answer, err
@@ -145,39 +150,40 @@ func (c *call) readBehindSource(
 	)
 }
 
-// knownLink returns the keyspace's link as some replica has it, or none if no replica answers. It
-// is for what no machine would refuse: watches and health checks.
+// knownLink returns the keyspace's link as some replica has it, or the zero Link if no replica
+// answers. It is for calls that no machine would refuse with ErrFollowing: watches and
+// health checks.
 func (c *call) knownLink() linkwire.Link {
 	k := c.keyspace
 	if k.following.neverFollows.Load() || c.server.host.View().Level() < level.Numbered {
 		return linkwire.Link{}
 	}
 
-	l, local := c.server.node.LocalLink(k.id)
-	if local && (l.Follows() || k.group.Condition().Serves()) {
-		if l.State == linkwire.Switched {
+	known, local := c.server.node.LocalLink(k.id)
+	if local && (known.Follows() || k.group.Condition().Serves()) {
+		if known.State == linkwire.Switched {
 			k.following.neverFollows.Store(true)
 		}
-		return l
+		return known
 	}
 
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
 	answer, err := answerOf(c.server.host.Group(k.id).QuerySerializable(ctx, linkwire.InfoQuery()))
 	if err == nil {
-		l, err = linkwire.Read(answer.Message)
+		known, err = linkwire.Read(answer.Message)
 	}
-	if err == nil && !l.Follows() {
+	if err == nil && !known.Follows() {
 		k.following.neverFollows.Store(true)
 	}
-	return l
+	return known
 }
 
 // copyRefusal returns why the keyspace's copy serves not even serializable reads and watches,
 // or nil.
-func copyRefusal(l linkwire.Link) error {
-	if l.State == linkwire.Copying || l.State == linkwire.Diverged {
-		return statusOf(link.Refusal(l))
+func copyRefusal(known linkwire.Link) error {
+	if known.State == linkwire.Copying || known.State == linkwire.Diverged {
+		return statusOf(link.Refusal(known))
 	}
 	return nil
 }
@@ -185,12 +191,12 @@ func copyRefusal(l linkwire.Link) error {
 // watchWhileCopyServes refuses a watch stream of a copy that gets no events, and ends the stream if
 // the copy diverges later.
 func (c *call) watchWhileCopyServes() error {
-	l := c.knownLink()
-	if !l.Follows() {
+	known := c.knownLink()
+	if !known.Follows() {
 		return nil
 	}
-	if err := copyRefusal(l); err != nil {
-		// clients open their streams again at once
+	if err := copyRefusal(known); err != nil {
+		// Delay the error, because clients reopen their streams immediately.
 		_ = syncutil.Sleep(c.ctx, c.server.cfg.ElectionTimeout/2)
 		return err
 	}
@@ -213,8 +219,8 @@ func (c *call) watchWhileCopyServes() error {
 
 // linkHealth returns the error that the keyspace's link gives a read of keys, if any.
 func (c *call) linkHealth(stale bool) error {
-	if l := c.knownLink(); stale || !l.Follows() {
-		return copyRefusal(l)
+	if known := c.knownLink(); stale || !known.Follows() {
+		return copyRefusal(known)
 	}
 	_, err := c.passBarrier(c.server.cfg.leaderWait())
 	return statusOf(err)

@@ -14,9 +14,10 @@ const (
 	// client widens its windows only if more than 42 KiB arrive during one ping, so a shorter
 	// measurement would tell it nothing.
 	ackAfterBytes = 16 << 10
-	// A link ping that comes longLink after the last write is acknowledged at once. The client
-	// takes the wait for part of the round trip, and widens no window until several more pings have
-	// corrected that. On a long link they take too long.
+	// A link ping that comes longLink or more after the last write is acknowledged immediately. The
+	// client would take a delay for part of the round trip, and widen no window until several more
+	// pings had corrected its estimate. On a link with a long round trip, those pings take
+	// too long.
 	longLink = 10 * time.Millisecond
 )
 
@@ -38,16 +39,21 @@ type linkPings struct {
 	net.Conn
 	written framePosition
 	wroteAt time.Time
-	// holding says that an acknowledgement waits, and since is the number of bytes that have
-	// passed it.
+	// holding says that an acknowledgement is held back, and since is the number of bytes written
+	// since then.
 	holding bool
 	since   int
 }
 
+// Write passes gRPC's bytes on. If they begin with the acknowledgement of a link ping, it may hold
+// that back until ackAfterBytes have been written.
 func (c *linkPings) Write(p []byte) (int, error) {
-	between, kept := c.written.betweenFrames(), 0
+	between := c.written.betweenFrames()
+	kept := 0
 	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) && time.Since(c.wroteAt) < longLink {
-		c.holding, c.since, kept = true, 0, len(linkPingAck)
+		c.holding = true
+		c.since = 0
+		kept = len(linkPingAck)
 	}
 
 	p = p[kept:]
@@ -84,11 +90,14 @@ func (f *framePosition) betweenFrames() bool {
 	return f.headerBytes == 0 && f.payloadLeft == 0 && !f.inHeaders
 }
 
+// advance moves the position past the bytes p.
 func (f *framePosition) advance(p []byte) {
 	for len(p) > f.payloadLeft {
-		p, f.payloadLeft = p[f.payloadLeft:], 0
+		p = p[f.payloadLeft:]
+		f.payloadLeft = 0
 		n := copy(f.header[f.headerBytes:], p)
-		p, f.headerBytes = p[n:], f.headerBytes+n
+		p = p[n:]
+		f.headerBytes += n
 		if f.headerBytes < frameHeaderBytes {
 			return
 		}

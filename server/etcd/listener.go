@@ -29,8 +29,8 @@ import (
 const (
 	// handshakeTimeout bounds the TLS handshake and the wait for a connection's first bytes.
 	handshakeTimeout = 20 * time.Second
-	// maxHandshakes bounds the connections in that state. The oldest is evicted, so silent ones
-	// keep nobody out.
+	// maxHandshakes bounds the connections that are still in their handshake. The oldest is
+	// evicted, so silent connections keep nobody out.
 	maxHandshakes = 2048
 	// http2Start begins every HTTP/2 connection, and no HTTP/1 request.
 	http2Start = "PRI "
@@ -47,7 +47,7 @@ type listener struct {
 	refusals      refusalLog
 	maxHandshakes int
 	maxAnonymous  int
-	// refused has the connections that are rejected.
+	// refused queues the rejected connections for the server that tells them why (reject.go).
 	refused *connQueue
 	// keyspaceCerts are those of Config.CertificateDir.
 	keyspaceCerts keyspaceCertificates
@@ -55,13 +55,13 @@ type listener struct {
 	memory func(flotilla.GroupID) *budget.Account
 	// meter returns where the connections of a keyspace are counted. It may be nil.
 	meter func(flotilla.GroupID) *activity.Meter
-	// view returns the node's catalog. catchUp waits until that has all acknowledged changes, and
-	// catchUps bounds how often.
+	// view returns the node's catalog. catchUp waits until the catalog has all acknowledged
+	// changes, and catchUps limits how often handshakes may do so.
 	view     func() *catalog.View
 	catchUp  func(context.Context)
 	catchUps *rate.Limiter
 	trust    trust
-	// certificates remembers those of closed connections that expire soon.
+	// certificates remembers the client certificates of closed connections, if they expire soon.
 	certificates diagnose.Certificates
 
 	// mu guards where all connections count. Each is in handshaking, admitted or anonymous, and in
@@ -134,7 +134,8 @@ func (l *listener) warn(addr net.Addr, err error) {
 	}
 }
 
-// route queues a new connection, or closes it.
+// route authenticates and admits a new connection, and queues it for the right server. If that
+// fails, it closes the connection.
 func (l *listener) route(raw net.Conn) {
 	c := &conn{
 		Conn:     raw,
@@ -161,7 +162,7 @@ func (l *listener) route(raw net.Conn) {
 	if c.refusal != nil {
 		c.auditRefusal(c.refusal)
 	} else if err == nil {
-		c.disconnectIfRevoked() // followAccess may have passed between the handshake and admit
+		c.disconnectIfRevoked() // followAccess misses a revocation between the handshake and admit
 	}
 
 	switch {
@@ -236,8 +237,8 @@ type conn struct {
 	// certificate describes leaf if that was accepted, and is nil otherwise.
 	certificate *diagnose.Use
 
-	// What the latest request has looked up. The next one uses it only if it asks the same, so
-	// concurrent calls may overwrite it.
+	// These cache what the latest request has looked up. A request uses a cached value only if it
+	// asks for the same thing, so concurrent calls may overwrite them.
 
 	lastKeyspace atomic.Pointer[keyspace]
 	lastHost     atomic.Pointer[hostChoice]
@@ -255,9 +256,9 @@ type conn struct {
 	callsBegun, callsEnded atomic.Uint32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
-	// peer is under whom its calls are recorded. The first one sets it.
+	// peer is the identity under which the connection's calls are recorded. The first call sets it.
 	peer atomic.Pointer[diagnose.Peer]
-	// counted is the meter that has the connection among its own, if any.
+	// counted is the meter of the keyspace that counts this connection, if any.
 	counted atomic.Pointer[activity.Meter]
 
 	// Changed under listener.mu, together with the connection's count in the limits.
@@ -272,8 +273,8 @@ type conn struct {
 
 	// mu is held to replace trustResult, and guards openUses.
 	mu sync.Mutex
-	// trustResult has those that trust its foreign certificate, and openUses those that are open
-	// to all.
+	// trustResult has the keyspaces that trust the client's foreign certificate. openUses has the
+	// keyspaces that have let it in because they are open to all.
 	trustResult atomic.Pointer[trustResult]
 	openUses    []*openUse
 }

@@ -12,13 +12,15 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// check is one line of /livez or /readyz. It has etcd's name, and a path of its own below theirs.
+// check is one line of /livez or /readyz. It has the name that etcd uses, and can be run alone, as
+// /livez/NAME or /readyz/NAME.
 type check struct {
 	name string
 	run  func() error
 }
 
-// livez checks the node alone, because no keyspace's problem should get it restarted.
+// livez serves /livez. It checks only the node, because no keyspace's problem should get the node
+// restarted.
 func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 	alive := func() error {
 		if s.host.Health().Alive != nil {
@@ -27,7 +29,7 @@ func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 		return nil
 	}
 	name := "node"
-	// etcd's only check of liveness, which probes may name
+	// This is the name of etcd's only liveness check, which probes may ask for.
 	if r.PathValue("check") == "serializable_read" {
 		name = "serializable_read"
 	}
@@ -61,7 +63,10 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 func serveChecks(w http.ResponseWriter, r *http.Request, checks ...check) {
 	only, query := r.PathValue("check"), r.URL.Query()
 	checks = slices.DeleteFunc(checks, func(c check) bool {
-		return only != "" && c.name != only || only == "" && slices.Contains(query["exclude"], c.name)
+		if only != "" {
+			return c.name != only
+		}
+		return slices.Contains(query["exclude"], c.name)
 	})
 	if only != "" && len(checks) == 0 {
 		http.NotFound(w, r)

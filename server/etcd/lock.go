@@ -49,6 +49,7 @@ func oldestLockKey(name []byte) *pb.RangeRequest {
 	}
 }
 
+// lock serves etcd's Lock. A LockRequest has the first fields of a CampaignRequest.
 func (c *call) lock(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
@@ -58,6 +59,7 @@ func (c *call) lock(request []byte) (encoded, error) {
 	return c.responseWith(revision, etcdfield.LockResponseKey, lock.key), err
 }
 
+// unlock serves etcd's Unlock. The request's only field, read as name, is the lock key.
 func (c *call) unlock(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
@@ -76,16 +78,20 @@ func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
 	return lease, err
 }
 
-// acquire writes a lock key and returns a revision at which that holds the lock. If the request
-// fails in any way, withdraw deletes the key. A repeated request keeps its position in the queue
-// but writes the key again, which withdraw relies on.
+// acquire writes a lock key, waits until it is the oldest, and returns a revision at which it holds
+// the lock. If the request fails in any way, withdraw deletes the key. A repeated request keeps its
+// position in the queue but writes the key again, which withdraw relies on.
 func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err error) {
 	lock.lease, err = c.leaseOrNew(r.lease)
 	if err != nil {
 		return lock, 0, err
 	}
 
-	lock.name, lock.key, lock.request = r.name, fmt.Appendf(nil, "%s/%x", r.name, lock.lease), rand.Uint64()
+	lock.name = r.name
+	lock.key = fmt.Appendf(nil, "%s/%x", r.name, lock.lease)
+	lock.request = rand.Uint64()
+
+	// Write the key, and read both it and the current holder in the same transaction.
 	detached, release := c.detach()
 	defer release()
 	result, err := detached.transactTagged(
@@ -107,7 +113,9 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	}
 
 	own, holder := result.found[0], result.found[1]
-	lock.created, revision, err = own.CreateRevision, result.revision, context.Cause(c.ctx)
+	lock.created = own.CreateRevision
+	revision = result.revision
+	err = context.Cause(c.ctx)
 	if err == nil && holder.CreateRevision != lock.created {
 		revision, err = c.awaitOldest(lock)
 	}
@@ -117,8 +125,8 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	return lock, revision, lockError(err)
 }
 
-// detach returns a call for the writes of a lock key, which must continue when the client has left.
-// They continue past the start of the server's Close by an election timeout.
+// detach returns a call for the writes of a lock key, which must continue after the client has
+// left. That call ends an election timeout after the keyspace ends or the server begins to close.
 func (c *call) detach() (_ *call, release func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.ctx))
 	detached := c.withContext(ctx)
@@ -134,9 +142,9 @@ func (c *call) detach() (_ *call, release func()) {
 	}
 }
 
-// lockError returns the error for a request whose key may have been written. "No leader" would
-// promise that there is none, but without a leader it cannot be deleted, and this node may end
-// before there is one.
+// lockError returns the error for a request whose key may have been written. It turns "no leader"
+// into a timeout, because "no leader" would promise the client that nothing was written. Without a
+// leader the key cannot be deleted, and this node may stop before there is a leader.
 func lockError(err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 		return rpctypes.ErrGRPCTimeoutDueToLeaderFail

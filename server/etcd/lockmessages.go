@@ -112,16 +112,10 @@ func readProclaim(message []byte) (leader lockKey, value []byte, err error) {
 
 // leaderKey encodes lock as a LeaderKey.
 func (lock lockKey) leaderKey() []byte {
-	b := mvccwire.AppendBytes(
-		mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, lock.name),
-		etcdfield.LeaderKeyKey,
-		lock.key,
-	)
-	return mvccwire.AppendInt(
-		mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, lock.created),
-		etcdfield.LeaderKeyLease,
-		lock.lease,
-	)
+	b := mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, lock.name)
+	b = mvccwire.AppendBytes(b, etcdfield.LeaderKeyKey, lock.key)
+	b = mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, lock.created)
+	return mvccwire.AppendInt(b, etcdfield.LeaderKeyLease, lock.lease)
 }
 
 // bareResponse encodes a response that has only a header.

@@ -36,7 +36,7 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// txnResult is what transact did. found has the pairs of all its ranges.
+// txnResult is the result of transact. found has the key-value pairs of all its ranges.
 type txnResult struct {
 	revision  int64
 	succeeded bool
@@ -48,8 +48,8 @@ func (c *call) transact(conditions []*pb.Compare, ops ...*pb.RequestOp) (txnResu
 	return c.transactTagged(nil, &pb.TxnRequest{Compare: conditions, Success: ops})
 }
 
-// transactTagged is transact for a whole transaction, which follows the encoded tag of a lock
-// request (mvccwire.ClaimMark) unless tag is nil.
+// transactTagged is transact for a whole TxnRequest. tag, unless it is nil, is the encoded
+// mvccwire.ClaimMark that says which lock request the transaction belongs to.
 func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	request, err := proto.MarshalOptions{}.MarshalAppend(slices.Clip(tag), t)
 	if err != nil {
@@ -68,9 +68,9 @@ func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	return out, err
 }
 
-// watchUntil passes the events of a watch to handle until that is done or fails. r.Start must
-// follow a revision that was read. If the events are compacted, watchUntil returns nil too, so the
-// caller must read the keys again.
+// watchUntil passes the events of a watch to handle, until handle reports done or fails. r.Start
+// must directly follow a revision that the caller has read. If the events are compacted, watchUntil
+// returns nil too, so the caller must read the keys again.
 func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, err error)) error {
 	feed, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (*keyspaces.Feed, error) {
 		return c.server.node.Feed(ctx, c.keyspace.id)
@@ -108,7 +108,7 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 			return err
 		}
 		if behind {
-			// any other is that of c.ctx
+			// Any error other than a panic means that c.ctx has ended, which ends the loop.
 			if err := feed.CatchUp(c.ctx, queue.stream, from); guard.Aborted(err) {
 				return err
 			}

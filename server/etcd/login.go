@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// maxCost is the highest cost of a hash that is checked. Each step doubles the time, nothing
-	// can interrupt bcrypt, and this takes about a second. etcd's default is 10.
+	// maxCost is the highest bcrypt cost of a hash that is checked. A check at this cost takes
+	// about a second, each further step doubles that, and nothing can interrupt it. etcd's default
+	// is 10.
 	maxCost = 14
 	// Passwords may keep half of the processors busy, and the signatures of tokens an eighth.
 	passwordShare, signatureShare = 0.5, 0.125
@@ -29,8 +30,8 @@ const (
 	// loginTimeout is how long a login waits for its hash. It is longer than a request's timeout,
 	// because etcd's Go client does not repeat its first login.
 	loginTimeout = 30 * time.Second
-	// decoyHash is a hash of cost 10 that no password has. A login without a user is checked
-	// against it, to take as long as others.
+	// decoyHash is a hash of cost 10 that matches no password. The login of an unknown user is
+	// checked against it, so that it takes as long as any other.
 	decoyHash = "$2a$10$....................................................."
 )
 
@@ -54,26 +55,28 @@ var errCostlyHash = status.Errorf(
 	maxCost,
 )
 
-// authenticate serves etcd's Authenticate: it checks the password and answers with a token. The
-// keyspace may be named in the message itself, so the call begins without one, and c.keyspace only
-// holds the limits of such calls.
+// authenticate serves etcd's Authenticate: it checks the password and answers with a token. While
+// the keyspace has Auth off, it may answer with an unsigned token that only names the keyspace.
+//
+// The keyspace may be named in the request itself, so the call begins without one. c.keyspace is
+// only the placeholder that holds the limits of such calls.
 func (c *call) authenticate(message []byte) (_ encoded, err error) {
-	var r pb.AuthenticateRequest
-	if err := decode(message, &r); err != nil {
+	var request pb.AuthenticateRequest
+	if err := decode(message, &request); err != nil {
 		return nil, err
 	}
 
-	to, err := c.chooseForLogin(r.Name)
+	to, err := c.chooseForLogin(request.Name)
 	if err != nil {
 		return nil, err
 	}
 
 	k := to.keyspace
-	q, err := c.server.passwords.join(queueName{k.id, c.conn.isAnonymous()})
+	queue, err := c.server.passwords.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return nil, err
 	}
-	defer q.leave()
+	defer queue.leave()
 
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
@@ -81,7 +84,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
 
-	user, state, err := owner.findUser(r.Name, to.shortName, false)
+	user, state, err := owner.findUser(request.Name, to.shortName, false)
 	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
 		return nil, err
@@ -95,14 +98,14 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		case to.namesOtherKeyspace:
 			return nil, errTwoKeyspaces
 		case state.HasUsers && to.shortName == "":
-			// the client continues without a token, and needs none to find its keyspace
+			// The client continues without a token, and needs none to find its keyspace.
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
-		if err := c.checkPassword(k, r.Name, state.Credentials, r.Password); err != nil {
+		if err := c.checkPassword(k, request.Name, state.Credentials, request.Password); err != nil {
 			return nil, err
 		}
-		counted.login = user // only now, because people type passwords into the wrong field
+		counted.login = user // only after the check, since people type passwords as names
 		c.recordUnsafeProxy(k)
 		t, err = c.server.issue(k, user, state.Revision)
 		if err != nil {
@@ -137,9 +140,9 @@ func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 }
 
 // chooseByPassword is choose for a scrape of /metrics that brings a name and a password, since
-// Prometheus cannot ask for a token. A replica's own state decides, because a scrape must succeed
-// without a leader. Scrapes come every few seconds, so a series of them counts like a token in use,
-// and is audited as one login.
+// Prometheus cannot ask for a token. The user is read from a replica's own state, because a scrape
+// must succeed without a leader. Scrapes come every few seconds, so a series of them counts like a
+// token in use, and is audited as one login.
 func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	c.keyspace = c.server.noKeyspace(c.conn.rights)
 	to, err := c.chooseForLogin(name)
@@ -155,11 +158,11 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return k, c.server.accessDenied(k)
 	}
 
-	q, err := c.server.passwords.join(queueName{k.id, true})
+	queue, err := c.server.passwords.join(queueName{k.id, true})
 	if err != nil {
 		return nil, err
 	}
-	defer q.leave()
+	defer queue.leave()
 
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
@@ -175,7 +178,7 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	}
 
 	err = c.checkPassword(k, name, state.Credentials, password)
-	series := digestOf("scrape " + string(state.Hash)) // no token begins so
+	series := digestOf("scrape " + string(state.Hash)) // no real token has this prefix
 	if err != nil || !k.tokens.use(series, time.Now()) {
 		c.auditLogin(scrapeAction, k, user, state, err)
 		if err != nil {
@@ -240,9 +243,9 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	return err
 }
 
-// checkToken reports whether a node has issued t for k, and t has not ended. It verifies the
-// signature only when this node first sees the token. Whether the login still counts, and what its
-// user may do, the keyspace decides with each request.
+// checkToken reports whether a node has issued t for k, and t has not expired. It verifies the
+// signature only when this node first sees the token. The keyspace decides with each request
+// whether the login is still valid, and what its user may do.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
 	s := c.server
 	c.tokenDigest = digest
@@ -254,21 +257,22 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 		return true, nil
 	}
 
-	q, err := s.signatures.join(queueName{k.id, c.conn.isAnonymous()})
+	queue, err := s.signatures.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return false, err
 	}
-	defer q.leave()
+	defer queue.leave()
 	if err := c.window.open(c.conn.account.Load()); err != nil {
 		return false, statusOf(err)
 	}
 
-	err = c.compute(q, func() {
+	err = c.compute(queue, func() {
 		verified = k.tokens.use(digest, time.Now()) || t.verify(s.host.TLS().Current(), s.host.View(), k.id)
 	})
 	if !verified {
 		return false, err
 	}
+	// An old token is still valid if some node has seen it in use.
 	if time.Since(t.issued).Abs() > tokenTTL {
 		if used, err := c.usedElsewhere(k, digest); !used || c.loginHasEnded(k, t) {
 			return false, err
@@ -285,10 +289,10 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 func (c *call) loginHasEnded(k *keyspace, t token) bool {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
-	as := c.withContext(ctx)
-	defer as.releaseResponse()
-	as.keyspace = k
-	as.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
-	_, err := as.permit(mvccwire.NeedUser, nil, nil)
+	asUser := c.withContext(ctx)
+	defer asUser.releaseResponse()
+	asUser.keyspace = k
+	asUser.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
+	_, err := asUser.permit(mvccwire.NeedUser, nil, nil)
 	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken)
 }

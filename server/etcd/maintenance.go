@@ -23,7 +23,9 @@ func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	}
 }
 
-// status answers without a leader too, if a replica has a state to show.
+// status serves etcd's Status. It answers without a leader too, if a replica has a state to show.
+// The response to a link, which follows this keyspace from another cluster, also has the keyspace's
+// identity.
 func (c *call) status([]byte) (encoded, error) {
 	c.isDiagnostic = true
 	summary, err := c.summary(true)
@@ -85,7 +87,8 @@ func newStatus(header *pb.ResponseHeader, size int64, position flotilla.Position
 	return response
 }
 
-// alarmText is etcd's text for an alarm. Protobuf's own varies its spaces on purpose.
+// alarmText returns etcd's text for an alarm. The String method of protobuf would not do, because
+// it varies its spaces on purpose.
 func alarmText(a *pb.AlarmMember) string {
 	if a.MemberID == 0 {
 		return "alarm:" + a.Alarm.String()

@@ -14,8 +14,8 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// What the node's memory budget counts for things whose size does not depend on a message. The
-// figures are goroutine stacks and buffers of gRPC and TLS, rounded up.
+// These are the amounts that the node's memory budget counts for things whose size does not depend
+// on a message. They cover goroutine stacks and the buffers of gRPC and TLS, rounded up.
 const (
 	connMemory    = 96 << 10
 	requestMemory = 16 << 10
@@ -49,8 +49,9 @@ func (m *method) fixedCost() (budget.Purpose, int64) {
 	return budget.Session, streamMemory
 }
 
-// admitFunc is asked before a message of size bytes is read, and again before it is parsed, then
-// with size 0. memory is what that will take.
+// admitFunc decides whether a message may be taken in. A transport calls it with the message's size
+// before reading the message, and may call it again with size 0 before parsing it. memory is what
+// that step will take.
 type admitFunc = func(size int, memory int64) error
 
 // awaitMemory takes memory for the client's current message from the keyspace's account. If the
@@ -80,9 +81,10 @@ func (c *call) admitRequest(size int, memory int64) error {
 // allowed.
 func countParts(txn []byte, depth int) (n int64) {
 	for f := (mvccwire.Fields{Rest: txn}); f.Next(); n++ {
-		for op := (mvccwire.Fields{Rest: f.Bytes}); f.Number != etcdfield.TxnRequestCompare &&
-			depth < maxDepth &&
-			op.Next(); {
+		if f.Number == etcdfield.TxnRequestCompare || depth >= maxDepth {
+			continue
+		}
+		for op := (mvccwire.Fields{Rest: f.Bytes}); op.Next(); {
 			if op.Number == etcdfield.RequestOpRequestTxn {
 				n += countParts(op.Bytes, depth+1)
 			}
@@ -105,7 +107,8 @@ func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Contex
 	return answer, err
 }
 
-// sendResponse sends a response. It counts in the budget and in unread until it is written.
+// sendResponse sends a response. Until it is written, the response counts in the memory budget and
+// in the gauges unread.
 func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	size := message.size()
 	reservation := c.responseMemory.Swap(nil)
@@ -116,8 +119,9 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	if reservation == nil {
 		reservation = c.keyspace.tenant.Memory.Reservation()
 	}
-	reservation.Count(max(int64(size)-reservation.Size(), 0)) // the response to a write
-	// so that one long download stops nothing else
+	// a write's response may not be covered yet
+	reservation.Count(max(int64(size)-reservation.Size(), 0))
+	// Count at most half of the limit, so that one long download stops no other response.
 	counted := min(size, unread.conn.limit/2)
 	unread.add(counted)
 	return c.sendReserved(message, reservation, func() { unread.add(-counted) })
@@ -128,10 +132,11 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 //
 // gRPC queues 64 KiB of a stream, and one more message of any size, and that memory must be
 // counted. Tracking every message until it is written would cost more than a small message does.
-// But messages are written in order, so after every maxUntrackedBytes one message is tracked, and
-// holds the memory for itself and for those before it. If the budget is exhausted for that, send
-// waits until the message is written, so that the memory which its caller holds covers it
-// meanwhile.
+// But messages are written in order. So after every maxUntrackedBytes, send tracks one message,
+// which holds the memory for itself and for those before it.
+//
+// If the budget has no memory for that, send waits until the message is written. Meanwhile the
+// memory that its caller holds covers the message.
 func (c *call) send(message encoded) error {
 	c.untrackedBytes += message.size() + queuedMemory
 	if c.untrackedBytes < maxUntrackedBytes || c.window == nil {

@@ -65,7 +65,8 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 		return err
 	}
 
-	// a tenant that scrapes in a loop gets no more of the processors than one that lists
+	// Take a turn in the lane for lists, so that a tenant which scrapes in a loop gets no more of
+	// the processors than one which lists.
 	lane := &c.keyspace.tenant.Share.Lists
 	if err := lane.Enter(c.ctx, 1); err != nil {
 		return err
@@ -80,9 +81,9 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	return nil
 }
 
-// addReplica adds what a replica knows: the one here, or else another. If none answers soon, the
-// keyspace has no leader as far as this node can tell, and its sizes are left out. A scrape must
-// succeed then, because that is when its alerts are needed.
+// addReplica adds the metrics that come from a replica: the local one, or else another. If none
+// answers soon, the keyspace has no leader as far as this node can tell, and its sizes are left
+// out. The scrape must still succeed, because that is when its alerts are needed.
 func (c *call) addReplica(all *series) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.leaderWait())
 	defer cancel()
@@ -144,8 +145,9 @@ func (c *call) addNode(all *series) {
 	)
 }
 
-// addTraffic adds the calls of the keyspace's clients at this node. A method has all its codes from
-// its first call on, because rate() misses the first error of a series that begins with it.
+// addTraffic adds the metrics of the calls that the keyspace's clients have made at this node. From
+// its first call on, a method has a series for every status code, because Prometheus's rate()
+// misses an error that begins a new series.
 func (c *call) addTraffic(all *series) {
 	t, total := &c.keyspace.traffic, c.keyspace.tenant.Meter.Total()
 	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.",
@@ -156,7 +158,7 @@ func (c *call) addTraffic(all *series) {
 		float64(t.failed.Load()))
 	for _, m := range c.server.methods {
 		known, called := t.methods.Load(m)
-		// the dashboard shows the number of watch and lease streams, also if it is 0
+		// etcd's dashboard shows the number of watch and lease streams, even if it is 0.
 		if !called && !m.clientStreams {
 			continue
 		} else if !called {
@@ -166,7 +168,7 @@ func (c *call) addTraffic(all *series) {
 		counts := known.(*methodCounts)
 		service, name, _ := strings.Cut(m.name[1:], "/")
 		labels := []string{"grpc_service", service, "grpc_method", name, "grpc_type", m.grpcType()}
-		// before started, so that their difference is never negative
+		// Read handled before started, so that started minus handled is never negative.
 		for code := range counts.handled {
 			withCode := append(slices.Clip(labels), "grpc_code", codes.Code(code).String())
 			all.counter("grpc_server_handled_total", "Calls that have ended.",

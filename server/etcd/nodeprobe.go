@@ -18,9 +18,11 @@ import (
 // healthKey is the key that `etcdctl endpoint health` reads.
 const healthKey = "health"
 
-// asksAboutNode reports whether err, from choose, is that of such an administrator. It follows a
-// linearizable read in group 0, so the node reaches a quorum. The monitoring of a deleted default
-// must fail, and a link must not take the node for its source.
+// asksAboutNode reports whether err, from choose, shows that the caller is such an administrator.
+// That error follows a linearizable read in group 0, so the node is known to reach a quorum.
+//
+// Two callers are excluded. The monitoring of a deleted keyspace default must fail, and the link of
+// another cluster must not take the node for the keyspace that it follows.
 func (c *call) asksAboutNode(err error) bool {
 	return c.conn.rights.Scope == pki.ScopeCluster &&
 		c.hostKeyspace == "" &&
@@ -36,6 +38,7 @@ func (c *call) nodeHeader() *pb.ResponseHeader {
 	return &pb.ResponseHeader{MemberId: uint64(host.NodeID()), RaftTerm: uint64(host.Group(wire.MetadataGroup).Term())}
 }
 
+// rangeOfNode answers the read of `etcdctl endpoint health`, and refuses any other.
 func (c *call) rangeOfNode(message []byte) (encoded, error) {
 	var request pb.RangeRequest
 	switch err := decode(message, &request); {

@@ -6,8 +6,9 @@ import (
 	"flotilla"
 )
 
-// openUse records how a connection without a certificate has used an open keyspace. It decides
-// whether closing that keyspace closes the connection. conn.mu guards it.
+// openUse records how a connection without a certificate has used a keyspace that is open to such
+// callers. If the operator closes the keyspace, the record decides whether the connection is closed
+// too. conn.mu guards it.
 type openUse struct {
 	keyspace flotilla.GroupID
 	loggedIn bool

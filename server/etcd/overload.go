@@ -69,8 +69,9 @@ func withoutEtcdPrefix(s *status.Status) string {
 	return strings.Replace(s.Message(), etcdPrefix, "flotilla: ", 1)
 }
 
-// forClient returns what the client is told if a call of m ends with the gRPC status err.
-// needsLeader says that it has asked to be told of a missing leader.
+// forClient returns the error that the client gets if a call of m ends with the gRPC status err. It
+// applies the rules at the top of this file. needsLeader says that the client has asked to be told
+// of a missing leader.
 func (m *method) forClient(err error, needsLeader bool) error {
 	if err == nil || !m.repeatable() {
 		return err
@@ -87,5 +88,7 @@ func (m *method) forClient(err error, needsLeader bool) error {
 	case m.stream != nil && !errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		return err
 	}
+	// A login or a watch stream has failed with a text that would make the client close its
+	// watches.
 	return status.Error(codes.Unavailable, text)
 }

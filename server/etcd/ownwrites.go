@@ -8,14 +8,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A member of etcd answers a write only after it has applied it, so whatever a client asks there
-// next includes the write. Here the leader's response is passed on at once, and it is the next read
-// that waits: the keyspace's handle is monotonic, and watches begin no earlier than
+// This file lets a client read its own writes, even with serializable reads and watches.
+//
+// A member of etcd answers a write only after it has applied it, so whatever the client asks that
+// member next includes the write. Here a node passes the leader's response on immediately, and the
+// next read waits instead: the keyspace's handle is monotonic, and watches begin no earlier than
 // keyspace.writtenRevision.
 //
-// A node can be cut off between such a response and the write's arrival at its replica. It then
-// refuses the serializable reads of connections that have written. Others get what the replica has,
-// because these reads are what is left without a majority.
+// A node can be cut off after such a response, before the write reaches its replica. It then
+// refuses the serializable reads of connections that have written. Other connections get what the
+// replica has, because serializable reads are all that is left without a majority.
 
 // recordWrite records the response to a write.
 func (c *call) recordWrite(reply []byte) {
@@ -24,10 +26,11 @@ func (c *call) recordWrite(reply []byte) {
 	syncutil.StoreMax(&c.keyspace.writtenRevision, answer.Revision)
 }
 
-// readSerializable is a read that needs no majority.
+// readSerializable runs a read that needs no majority. It uses the monotonic handle, unless the
+// replica is cut off and the caller can accept older data.
 func (c *call) readSerializable(ctx context.Context, query []byte) ([]byte, error) {
 	k := c.keyspace
-	// shows no data, and a watch must be able to wait for a leader
+	// A check of rights shows no data, and must succeed so that a watch can wait for a leader.
 	permit := mvccwire.Op(query[0]) == mvccwire.OpPermit
 	if permit || c.isDiagnostic || !c.conn.wrote.Load() {
 		r, _ := c.server.host.Replica(k.id)

@@ -28,8 +28,8 @@ const (
 type passwordRequest struct {
 	Group     flotilla.GroupID
 	Anonymous bool
-	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash, and would
-	// be recognized if they shared checks.
+	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash. If their
+	// logins shared checks, the timing would reveal that they are missing.
 	Name           []byte
 	Hash, Password []byte
 }
@@ -43,18 +43,20 @@ type checkedUser struct {
 	name, hash string
 }
 
-// passwordChecks lets the logins of one user with one password share a hash: while it is computed
-// and, if the password was right, for as long as it is used.
+// passwordChecks lets the logins of one user with one password share a check, which is one run of
+// bcrypt. They share it while it runs and, if the password was right, for as long as that is
+// in use.
 //
-// That must not make guessing cheap. A guesser need not wait for the hash, since the lack of a
-// prompt answer already says that the guess was wrong. So every guess takes one of the user's few
-// slots, and gives it back only when it has been hashed. Guesses that wait or were abandoned evict
-// the right password, and it then has to be hashed like any other.
+// Sharing must not make guessing cheap. If the right password were always answered from memory, a
+// guesser need not wait for bcrypt: the lack of a prompt answer would say that the guess was wrong.
+// So each user has only checksPerUser slots. Every guess takes a slot, and gives it back only when
+// it has been hashed. Guesses that wait or were abandoned evict the right password, which then has
+// to be hashed like any other.
 type passwordChecks struct {
 	// ctx ends all checks, and running counts their goroutines.
 	ctx     context.Context
 	running sync.WaitGroup
-	// key is that of the HMAC which stands for a password. It never leaves the process.
+	// key is the key of the HMAC that stands for a password in memory. It never leaves the process.
 	key []byte
 
 	mu sync.Mutex
@@ -104,8 +106,9 @@ func newPasswordChecks(ctx context.Context) *passwordChecks {
 // checkPlan says how a check is made if there is none to share.
 type checkPlan struct {
 	compare comparer
-	// remote says that compare calls another node. forPeer says that another node is asking. That
-	// shares no check which waits for a node, because two nodes could then wait for each other.
+	// remote says that compare calls another node. forPeer says that another node is asking. Such a
+	// request shares no check that waits for a node, because two nodes could then wait for
+	// each other.
 	remote, forPeer bool
 }
 
@@ -138,7 +141,8 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 
 	latest := p.latest[user]
 	for _, check := range latest {
-		if check.open && hmac.Equal(check.mac, mac) && (check.expiry != nil || !check.remote || !plan.forPeer) {
+		mayDeadlock := plan.forPeer && check.remote && check.expiry == nil
+		if check.open && hmac.Equal(check.mac, mac) && !mayDeadlock {
 			check.waiters++
 			if check.expiry != nil {
 				check.expiry.Reset(verifiedTTL)
@@ -192,7 +196,8 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	switch {
 	case position < 0 || check.err != nil:
 	case check.matches && p.countVerified(user.queue.keyspace):
-		check.open, check.expiry = true, time.AfterFunc(verifiedTTL, func() {
+		check.open = true
+		check.expiry = time.AfterFunc(verifiedTTL, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.closeCheck(user, check)
@@ -239,8 +244,8 @@ func (p *passwordChecks) pending() int {
 	return p.underWay
 }
 
-// wait returns when all checks have ended. p.ctx must have ended, so once pending has had the lock,
-// no further check begins.
+// wait returns when all checks have ended. p.ctx must have ended. join looks at p.ctx under the
+// lock, so no check begins after pending has taken that lock.
 func (p *passwordChecks) wait() {
 	if p.pending() > 0 {
 		p.running.Wait()

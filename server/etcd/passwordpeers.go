@@ -17,9 +17,9 @@ import (
 )
 
 // After a cold start the clients of one user log in at all nodes, and each node would hash the same
-// password. So a node that is already busy with a password passes further ones to a node that
-// follows from the user's name. No login depends on that node: if it fails, is silent or has an
-// older version, the password is hashed here.
+// password. So a node that is already busy with a password sends further checks to another node,
+// which is chosen by the user's name. No login depends on that node: if it fails, is silent or has
+// an older version, the password is hashed here.
 
 const (
 	// maxRemoteChecks bounds the checks that wait for other nodes, which leaves most calls between
@@ -88,8 +88,8 @@ func (s *Server) compareAt(node flotilla.NodeID, q passwordRequest) comparer {
 	}
 }
 
-// callWhileAlive sends q to a node. Its queue may be long, so the wait ends only when the node
-// stops answering liveness probes.
+// callWhileAlive sends q to a node, and waits for its answer. That node's queue may be long, so
+// there is no timeout. The wait is given up when the node stops answering liveness probes.
 func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q passwordRequest) (bool, error) {
 	var probing sync.WaitGroup
 	defer probing.Wait()

@@ -9,8 +9,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// withCaller returns a command or query on behalf of c's caller. Both ways to a keyspace, write and
-// query, go through it.
+// withCaller adds the identity of c's caller to a command or query. Everything that call.write and
+// call.query send to a keyspace goes through it.
 func (c *call) withCaller(request []byte) []byte {
 	if c.caller == nil {
 		return request
@@ -39,11 +39,11 @@ func (c *call) asOwner(k *keyspace) *call {
 }
 
 // permit asks the keyspace whether the caller has a right. It is for calls that the server carries
-// out itself, such as a watch, and that the keyspace would otherwise never see. key and end count
-// for NeedRead. checked is false if the caller may do anything.
+// out itself, such as a watch, and that the keyspace would otherwise never see. key and end give
+// the range for NeedRead. checked is false if the caller may do anything.
 //
-// As in etcd, a replica's own state is enough to allow, so that a watch needs no quorum. But a
-// refusal is confirmed with the leader, since the replica may not have applied the user or the
+// As in etcd, a replica's own state is enough to allow a call, so that a watch needs no quorum. But
+// a refusal is confirmed with the leader, since the replica may not have applied the user or the
 // right yet.
 func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ error) {
 	if c.caller == nil {
@@ -52,9 +52,9 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, key, end))
 	state, err := c.queryAuth(query, true)
 	if isRefusalOfCaller(err) {
-		now, latest := c.queryAuth(query, false)
-		if latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
-			state, err = now, latest
+		latestState, latestErr := c.queryAuth(query, false)
+		if latestErr == nil || isRefusalOfCaller(latestErr) || isOverload(latestErr) {
+			state, err = latestState, latestErr
 		}
 		checked = true
 	}
@@ -94,8 +94,8 @@ type authState struct {
 	keyRevision int64
 }
 
-// queryAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither, and
-// shows by being there that Auth was never used.
+// queryAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither. If
+// such a replica answers, Auth cannot have been used yet, so the result says that Auth is off.
 func (c *call) queryAuth(query []byte, stale bool) (authState, error) {
 	mayBeOld := c.mayHaveOldNodes()
 	answer, err := answerOf(c.read(query, stale, 0))

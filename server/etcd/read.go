@@ -18,17 +18,18 @@ const (
 	scanTimeout = 2 * time.Minute
 )
 
-// read runs a short query, with extra time beyond that of a request. If stale is set, the state may
-// be old.
+// read runs a short query. extra is added to the timeout of a request. If stale is set, the read is
+// serializable and may see an old state; otherwise it is linearizable.
 func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
 	lane := &c.keyspace.tenant.Share.Reads
-	if stale { // these need no leader, so they must not wait behind reads that do
+	if stale { // stale reads must not wait behind reads that need a leader
 		lane = &c.keyspace.tenant.Share.StaleReads
 	}
 	return c.query(lane, query, stale, extra)
 }
 
-// query is read in a given scheduling lane.
+// query is read in a given lane. A lane is a queue for one kind of a keyspace's work, which keeps
+// that work within the keyspace's share of the processors.
 func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra time.Duration) ([]byte, error) {
 	query := c.withCaller(withoutCaller)
 	if stale && c.needsLeader {
@@ -47,7 +48,8 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 			return c.queryInLane(ctx, lane, query, c.readLatest)
 		})
 	})
-	// the replica may be older than the login, so the leader decides
+	// A stale replica may not know the caller's login yet. Read again linearizably before
+	// refusing it.
 	if stale && err == nil && c.loginIsUnknown(answer) {
 		if lane == &c.keyspace.tenant.Share.StaleReads {
 			return c.read(withoutCaller, false, extra)

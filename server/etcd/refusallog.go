@@ -21,8 +21,9 @@ import (
 // keyspaces exist. So the node logs the reason for the operator. These are no findings: anybody who
 // reaches the port could then raise warnings in status.
 
-// Within refusalWindow, a machine's reason is logged once. One machine cannot use up the lines of
-// the others.
+// The same reason from the same client machine is logged once in each refusalWindow. A window has
+// at most maxRefusalLines, and maxRefusalLinesOfOrigin for one machine, so that it cannot use up
+// the lines of the others.
 const (
 	refusalWindow           = time.Minute
 	maxRefusalLines         = 64
@@ -32,7 +33,7 @@ const (
 // Causes of a refusal that only the log shows.
 var (
 	errNotOpen = errors.New("the keyspace is not open")
-	// without the name, which may be part of a password
+	// The text omits the name, which may be part of a password.
 	errLoginMismatch = errors.New("the login names a keyspace that does not exist")
 )
 
@@ -89,10 +90,11 @@ func (l *listener) logRefusal(message string, from net.Addr, reason, next string
 	l.cfg.Logger.Warn(message, attrs...)
 }
 
-// logRefusal logs why a call that has ended with err was not let into a keyspace, if that is what
-// err says.
+// logRefusal logs the reason if err, with which the call has ended, says that the client was not
+// let into a keyspace.
 func (c *call) logRefusal(err error) {
-	// the page shows the reason, and asks again and again
+	// Refusals of the status page are not logged: the page shows the reason, and asks again
+	// and again.
 	if _, isPage := c.conn.raw.(remoteConn); err == nil || isPage {
 		return
 	}
@@ -120,8 +122,8 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 				name)
 	case status.Code(cause) == codes.NotFound && c.hostKeyspace != "":
 		if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
-			return fmt.Sprintf("%s the deleted keyspace %.64s",
-				asks, c.hostKeyspace), "restore the keyspace, or stop the client"
+			reason = fmt.Sprintf("%s the deleted keyspace %.64s", asks, c.hostKeyspace)
+			return reason, "restore the keyspace, or stop the client"
 		}
 		next = "correct the name, or create the keyspace"
 		if !madeUp {
@@ -138,11 +140,12 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 		err = cause
 	case errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken), errors.Is(err, rpctypes.ErrGRPCPermissionDenied),
 		!isRefusal(err):
-		// tokens end in the ordinary course of things, and a user who lacks a right has been let in
+		// Not worth a line: it is normal for tokens to expire, and a user who lacks a right has
+		// been let in.
 		return "", ""
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty) && name != "":
-		return fmt.Sprintf("keyspace %s has Auth on, and the client has not logged in",
-			name), "give it a user and a password"
+		reason = fmt.Sprintf("keyspace %s has Auth on, and the client has not logged in", name)
+		return reason, "give it a user and a password"
 	}
 
 	reason = strings.TrimPrefix(status.Convert(err).Message(), "flotilla: ")

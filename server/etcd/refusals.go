@@ -13,7 +13,7 @@ import (
 )
 
 // tooMany returns etcd's error for a call that a limit refuses. That error is the same for all
-// limits, so the call keeps which one it was until tally.end counts it.
+// limits, so the call remembers which limit it was until countingTransport.end counts the refusal.
 func (c *call) tooMany(by activity.Limit) error {
 	c.refusedBy.Store(&by)
 	return rpctypes.ErrGRPCRequestTooManyRequests
@@ -33,7 +33,8 @@ func (c *call) refusingLimit(err error) activity.Limit {
 	case is(mvccwire.ErrNoSpace):
 		return activity.Space
 	case (is(mvccwire.ErrTooManyOps) || isMessageTooLarge(s)) && c.isLink():
-		// This is how a link finds out the limits.
+		// The link of another cluster sends oversized requests to find out the limits. They do not
+		// count as refusals.
 	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps),
 		is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
 		return activity.Size
@@ -71,8 +72,8 @@ func (c *Config) refused(meter *activity.Meter, by activity.Limit) {
 	}
 }
 
-// countIn makes the connection count in meter, and no longer where it has counted so far. A
-// connection that has ended counts nowhere.
+// countIn moves the connection from the meter that has counted it so far to meter, which may be
+// nil. A connection that has ended counts nowhere.
 func (c *conn) countIn(meter *activity.Meter) {
 	if c.counted.Load() == meter {
 		return

@@ -13,10 +13,10 @@ import (
 // refusalTimeout is how long a connection that is rejected may stay open to receive the reason.
 const refusalTimeout = 10 * time.Second
 
-// newRejectionServer returns the server for connections that are rejected. It tells each request
-// why, in gRPC or JSON, and then closes. A failed handshake would reach most clients as a broken
-// pipe or a timeout. It is a server of its own, so that no route of the real ones needs to know of
-// such connections.
+// newRejectionServer returns the server for connections that are rejected. It answers each request
+// with the reason, in gRPC or JSON, and then closes the connection. Failing the handshake instead
+// would reach most clients as a broken pipe or a timeout. It is a separate server, so that no route
+// of the real servers needs to know of such connections.
 func newRejectionServer() *http.Server {
 	return &http.Server{
 		Handler:           http.HandlerFunc(writeRefusal),

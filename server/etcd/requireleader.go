@@ -10,7 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// leaderCheck is shared by the streams of a keyspace that require a leader.
+// leaderCheck watches for the loss of a keyspace's leader, on behalf of the streams whose clients
+// have set etcd's header "hasleader". Such clients prefer an error to waiting at a node without a
+// leader. All such streams of the keyspace share one goroutine.
 type leaderCheck struct {
 	mu      sync.Mutex
 	streams int
@@ -20,7 +22,7 @@ type leaderCheck struct {
 }
 
 // leaderContext returns a context that ends with k, or when k has been leaderless for a while. The
-// caller must call k.requireLeaderStream.leave.
+// caller must call k.leaderCheck.leave.
 func (s *Server) leaderContext(k *keyspace) context.Context {
 	l := &k.leaderCheck
 	l.mu.Lock()

@@ -26,7 +26,8 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		defer cancel()
 	}
 
-	// a refusal after the deadline is an unknown outcome to the client
+	// Stop retrying shortly before the deadline. A refusal that arrives after it looks like an
+	// unknown outcome to the client.
 	retryWindow := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10
 	if c.needsLeader {
 		retryWindow = min(retryWindow, c.server.cfg.leaderWait())

@@ -39,9 +39,11 @@ type selectors struct {
 	// login is the keyspace that a token or a login names.
 	login string
 	// foreign says that the client's certificate is from another CA than the cluster's. Only then
-	// are the others set: trustedBy are the keyspaces that trust the CA, and boundKeyspace is the
-	// one among them that the CA is bound to. isBound says that the CA is bound to a name, even if
-	// that is not among them.
+	// are the next fields set:
+	//   - trustedBy are the keyspaces that trust the CA.
+	//   - boundKeyspace is the one among them that the CA is bound to, which its clients reach if
+	//     they name none.
+	//   - isBound says that the CA is bound to a name, even if that is not among trustedBy.
 	foreign       bool
 	trustedBy     []flotilla.GroupID
 	boundKeyspace string
@@ -88,15 +90,19 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	case name != "" || len(s.trustedBy) == 0:
 		return chosen, errNotTrusted
 	case len(s.trustedBy) > 1 && !s.isBound:
-		// a client whose own keyspace is missing must not be sent to its shards
+		// Only for an unbound CA: a client whose own keyspace is missing must not be told to use
+		// another one that trusts the CA.
 		return chosen, errTrustedBySeveral
 	}
 	return chosen, errNoBoundKeyspace
 }
 
-// hostCounts reports whether the dialled host takes part in the choice. A certificate for one
-// keyspace holds under every host name. A name that was never a keyspace's is just the server's if
-// something else chooses. Otherwise it counts, because it may be mistyped.
+// hostCounts reports whether the dialled host takes part in the choice:
+//   - With a certificate for one keyspace, the host never counts.
+//   - If a login or a single trusting keyspace chooses, a name that was never a keyspace's is taken
+//     for the server's own name, and is ignored.
+//   - Otherwise the host counts, so that a mistyped name fails instead of reaching another
+//     keyspace.
 func (s selectors) hostCounts(view *catalog.View) bool {
 	if s.host == "" || s.rights.Keyspace != "" {
 		return false

@@ -112,9 +112,8 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		administrable: node.Host().Administrable,
 	}
 	processors := runtime.GOMAXPROCS(0)
-	s.passwords, s.signatures = newSlowWork(passwordShare, processors, waitingPasswords), newSlowWork(
-		signatureShare, processors, waitingSignatures,
-	)
+	s.passwords = newSlowWork(passwordShare, processors, waitingPasswords)
+	s.signatures = newSlowWork(signatureShare, processors, waitingSignatures)
 	s.ctx, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.ctx, l, &s.cfg, s.host.TLS())
 	if err := s.ReloadCertificateDir(); err != nil {
@@ -123,6 +122,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		return nil, err
 	}
 
+	// Connect the listener to the node's memory budget and catalog.
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
 	s.browsing = fair.NewGate(maxBrowsing)
@@ -130,7 +130,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener.maxAnonymous = min(s.listener.maxAnonymous, connections)
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
-	// only the wait matters
+	// The lookup brings the catalog up to date. Its result does not matter.
 	s.listener.catchUp = func(ctx context.Context) {
 		_, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace)
 	}
@@ -144,6 +144,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 			return err
 		},
 	}
+	// Start the background work.
 	s.recordClients()
 	s.contact.Provisional = s.host.Provisional
 	s.running.Go(func() { s.contact.Run(s.ctx) })
@@ -161,6 +162,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		Bytes:  int64(cfg.Limits.RequestBytes),
 		TxnOps: int64(cfg.Limits.TxnOps),
 	})
+	// Begin to accept clients.
 	s.running.Go(s.listener.run)
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed
 	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })

@@ -16,9 +16,10 @@ import (
 // hashes of passwords, and checks of signatures. They must not take the node's processors, and one
 // keyspace's flood must not delay another's login.
 //
-// So there are few slots, and a queue may hold half of them at most. Free slots are given to the
-// queues round-robin. Where the slots are more than the processors that the work may use, a slot
-// stays idle after each computation.
+// So a computation needs one of a few slots. Each keyspace has its own queues, and one queue may
+// hold at most half of the slots. Free slots are given to the queues round-robin. If there are more
+// slots than processors that the work may use, a slot stays idle for a while after each
+// computation.
 //
 // One processor is always left free. Go polls its sockets only every 10 ms while all processors are
 // busy, and each step of every tenant's write would wait for that.
@@ -26,8 +27,8 @@ type slowWork struct {
 	slots *fair.Gate
 	// half is half of the slots.
 	half int64
-	// computing admits the slots whose computations run. Only on two processors or fewer is that a
-	// further bound.
+	// computing bounds the running computations, to leave one processor free. It is tighter than
+	// slots only with two processors or fewer.
 	computing *fair.Gate
 	// cooldown is how long a slot stays taken after a computation, as a multiple of the time that
 	// it took.
@@ -40,8 +41,8 @@ type slowWork struct {
 	queues map[queueName]*workQueue
 }
 
-// queueName keeps anonymous callers apart from those that a keyspace knows, so that a flood from
-// outside leaves those alone.
+// queueName identifies a queue. A keyspace has one for anonymous callers and one for callers that
+// it knows, so that a flood from outside does not delay the latter.
 type queueName struct {
 	keyspace  flotilla.GroupID
 	anonymous bool

@@ -6,8 +6,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// snapshot streams the keyspace as a file of etcd. As there, the checksum comes last and does not
-// count as remaining.
+// snapshot serves etcd's Snapshot: it streams the keyspace in the format of etcd's snapshot file.
+// As in etcd, the checksum comes last and does not count in RemainingBytes.
 func (c *call) snapshot() error {
 	if _, err := c.recv(); err != nil {
 		return err

@@ -21,12 +21,16 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// This file has the port's part in a standby of a whole cluster (ADR 0048). At the source, one
-// certificate reads what the cluster has, and names a keyspace in the path of each call. At the
-// standby, a copy accepts the certificates that the source has issued for it.
+// This file has the etcd port's part in a standby, which is a cluster that keeps a copy of every
+// keyspace of a source cluster (ADR 0048).
+//
+//   - At the source, the standby uses one certificate to read all keyspaces. It names the keyspace
+//     in the gRPC path of each call.
+//   - At the standby, a keyspace accepts the client certificates that the source has issued for it.
+//     The source's CA is called an issuer of that keyspace.
 
-// cutKeyspace splits the name of a gRPC method that begins with source.KeyspacePath and a keyspace.
-// It returns any other unchanged.
+// cutKeyspace splits a gRPC path that begins with source.KeyspacePath and a keyspace into that
+// keyspace and the method. It returns any other path unchanged, as the method.
 func cutKeyspace(path string) (keyspace, method string) {
 	rest, found := strings.CutPrefix(path, source.KeyspacePath)
 	if end := strings.IndexByte(rest, '/'); found && end > 0 {
@@ -35,7 +39,8 @@ func cutKeyspace(path string) (keyspace, method string) {
 	return "", path
 }
 
-// describeSite serves ops.SiteMethod, to the certificates that may read every keyspace.
+// describeSite serves ops.SiteMethod, which describes this cluster to its standby. Only
+// certificates that may read every keyspace may call it.
 func (c *call) describeSite(known []byte) (encoded, error) {
 	if rights := c.conn.rights; rights.Scope != pki.ScopeStandby && rights.Scope != pki.ScopeCluster {
 		return nil, status.Error(codes.PermissionDenied, "flotilla: a standby needs a certificate of `flotilla cert client --role standby`, from this cluster's CA")
@@ -75,8 +80,9 @@ func (c *conn) isStandby() bool { return c.rights.Scope == pki.ScopeStandby }
 // certificates.
 func standbyMayCall(m *method) bool { return m.name == pb.Lease_LeaseKeepAlive_FullMethodName }
 
-// standbyMayWrite reports whether a command is one that a switch needs: it raises or lifts a fence,
-// or renews a lease before that.
+// standbyMayWrite reports whether the role standby may propose a command. It may do what it needs
+// to take over a keyspace: raise or lift the fence that stops the keyspace's writes, and renew
+// leases before that.
 func standbyMayWrite(command []byte) bool {
 	op := mvccwire.Op(command[0])
 	return op == mvccwire.OpAlarm || op == mvccwire.OpLeaseRenew

@@ -14,11 +14,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node whose replica does not serve gets a keyspace's changes from other nodes. But if its disk
-// hangs or is full, it cannot apply a new epoch either, and the fence then refuses all its
-// requests. Such a node is stranded. It still receives from the keyspace's leader, so its streams
-// would stay open and silent. They are ended instead, requests are refused without the usual
-// retries, and the clients continue at another node.
+// Nodes refuse the requests of a node that is behind the cluster's epoch, which is the count of
+// group 0's leaderships. That is the epoch fence.
+//
+// A node whose replica does not serve normally gets a keyspace's changes from other nodes. But if
+// its disk hangs or is full, it cannot apply a new epoch either, and the fence refuses all its
+// requests. Such a node is stranded. It still receives messages from the keyspace's leader, so its
+// streams would stay open and silent. This file ends them instead, and has requests refused without
+// the usual retries, so that the clients continue at another node.
 
 // errStranded has a code after which clients resume their watches and repeat their reads.
 var errStranded = status.Error(codes.Unavailable, "flotilla: this node has fallen behind the cluster and gets no news of the keyspace: use another")
@@ -47,9 +50,9 @@ func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop fu
 	return context.AfterFunc(k.strandedCtx, func() { cancel(why) })
 }
 
-// followEpoch finds out whether the node is stranded, and ends the streams that it cannot feed
-// then. Every node is behind for a moment when the epoch rises, so that counts only if it is found
-// twice in a row at the same epoch.
+// followEpoch finds out whether the node is stranded, and if so ends the streams that it cannot
+// feed. Every node is behind for a moment when the epoch rises. So the node counts as stuck only if
+// it is found behind twice in a row, at the same applied epoch.
 func (s *Server) followEpoch() {
 	for was := (*epoch.BehindError)(nil); ticks.Sleep(s.ctx, s.cfg.ElectionTimeout) == nil; {
 		now := s.behind()
@@ -62,9 +65,10 @@ func (s *Server) followEpoch() {
 	}
 }
 
-// awaitsGroup0 reports whether only a leader of group 0 is missing here. The last one may have
-// announced an epoch that no survivor has applied, and then no fence refuses this node. If a peer
-// has applied it, that peer sends its catalog.
+// awaitsGroup0 reports whether the node's only trouble is that group 0 has no leader. Such a node
+// is not stranded. The last leader may have announced an epoch that no surviving node has applied,
+// and then no fence refuses this node. If a peer has applied that epoch, the peer sends its
+// catalog.
 func (s *Server) awaitsGroup0() bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
 	return meta.Leader == wire.NoNode && s.logWorks() && !s.host.Health().Isolated
@@ -78,8 +82,8 @@ func (s *Server) behind() *epoch.BehindError {
 	return e
 }
 
-// stranded reports whether the node is stranded for c's keyspace, which it may not even have
-// found yet.
+// stranded reports whether the node is stranded for c's keyspace. The call need not have found its
+// keyspace yet.
 func (c *call) stranded() bool {
 	if !c.server.stuck.Load() || c.server.behind() == nil {
 		return false

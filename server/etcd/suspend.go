@@ -13,8 +13,8 @@ import (
 // closes its holder's connection. A suspension, or a node's loss of contact with the cluster, fails
 // the calls only, because one connection may use several keyspaces.
 
-// errSuspended must keep its code and its words up to "is suspended", by which the link of another
-// cluster recognizes it.
+// errSuspended returns the error for the clients of a suspended keyspace. Its code and its words up
+// to "is suspended" must not change, because the link of another cluster recognizes it by them.
 func errSuspended(name string) error {
 	return status.Errorf(
 		codes.PermissionDenied,
@@ -23,15 +23,16 @@ func errSuspended(name string) error {
 	)
 }
 
-// accessDenied returns why this node serves no client of k now, or nil. The error is a gRPC status.
-// It tells that k exists, so ask only for a caller who may know that.
+// accessDenied returns why this node currently serves no client of k, or nil. The error is a gRPC
+// status. It reveals that k exists, so call it only for a caller who may know that.
 func (s *Server) accessDenied(k *keyspace) error {
 	if s.guard.LeftClosed(k.id) {
 		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)",
 			k.name, s.host.NodeID())
 	}
 	if view := s.host.View(); view.IsSuspended(k.id) {
-		// a restore suspends what it replaces, but its clients are to come back
+		// A restore suspends the keyspace that it replaces, but the clients are to reconnect to the
+		// new one.
 		if view.NameOf(k.id) != k.name {
 			return errReplaced
 		}
@@ -47,8 +48,8 @@ func (s *Server) checkContact() error {
 	return nil
 }
 
-// accessDenied is that of the server, except that a suspension lets a standby in. As with a backup,
-// the data stays protected.
+// accessDenied is Server.accessDenied, except that it lets a standby cluster into a suspended
+// keyspace. So the standby keeps protecting the data, as a backup does.
 func (c *call) accessDenied(k *keyspace) error {
 	err := c.server.accessDenied(k)
 	if err == nil || !c.conn.isStandby() || status.Code(err) != codes.PermissionDenied {

@@ -25,8 +25,8 @@ import (
 const (
 	// tokenPrefix begins every token, and names its format.
 	tokenPrefix = "flotilla1."
-	// signedPrefix begins what a node signs for a token. What TLS and X.509 have a key sign begins
-	// otherwise.
+	// signedPrefix begins the bytes that a node signs for a token. Nothing that TLS or X.509 sign
+	// with the same key begins like this.
 	signedPrefix = "flotilla etcd token 1\x00"
 	// tokenTTL is how long a node accepts a token after it was issued, or last used at any node. It
 	// is etcd's default.
@@ -50,8 +50,8 @@ const (
 // keyspace the client wants.
 type token struct {
 	keyspace string
-	// clusterID is that of the keyspace's headers. It distinguishes the keyspace from an earlier or
-	// later one of the same name.
+	// clusterID is the cluster id in the keyspace's response headers. It distinguishes the keyspace
+	// from an earlier or later one of the same name.
 	clusterID uint64
 	user      string
 	// login is the Auth revision at which the password was checked.
@@ -194,8 +194,8 @@ func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificat
 		options.Roots.AddCert(ca)
 	}
 
-	for _, between := range chain[1:] {
-		options.Intermediates.AddCert(between)
+	for _, intermediate := range chain[1:] {
+		options.Intermediates.AddCert(intermediate)
 	}
 	_, err = chain[0].Verify(options)
 	if err != nil {

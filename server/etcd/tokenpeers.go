@@ -29,9 +29,9 @@ const (
 	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its
 	// announcements arrive meanwhile.
 	askAgainAfter = 10 * time.Second
-	// A node that does not answer keeps a client with an expired token from being told to log in.
-	// That ends when it has failed unreachableTries times in a row, over more than
-	// unreachableAfter.
+	// While a node does not answer, a client with an expired token cannot be told to log in,
+	// because that node may have seen the token in use. The node is no longer waited for once it
+	// has failed unreachableTries times in a row, over more than unreachableAfter.
 	unreachableAfter, unreachableTries = 5 * time.Second, 3
 	// fetchInterval is how often a node that has just started looks for nodes whose tokens it has
 	// yet to fetch.
@@ -133,7 +133,8 @@ func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, peerrpc.None
 func (s *Server) fetchTokenUses() {
 	fetching, stop := context.WithTimeout(s.ctx, tokenTTL)
 	defer stop()
-	// has an entry for each node that has named its keyspaces
+	// left has the keyspaces that are still to be fetched, for each node that has listed its
+	// keyspaces.
 	left := map[flotilla.NodeID][]flotilla.GroupID{}
 	for ticks.Sleep(fetching, fetchInterval) == nil {
 		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
@@ -201,24 +202,25 @@ type failureSeries struct {
 }
 
 // usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so
-// that any number of unknown ones cost one call to each node in askAgainAfter.
+// that any number of unknown tokens cost one call to each node in askAgainAfter.
 //
-// Some clients take a refusal as final. So it fails instead while a connected node has not
-// answered, until recordReply stops waiting for it, and while no node is connected although k has
-// voters elsewhere.
+// Some clients take a refused token as final. So usedElsewhere returns an error instead of false
+// while it cannot be sure:
+//   - A connected node has not answered, and recordReply still waits for it.
+//   - No node is connected, although k has voters elsewhere.
 func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	if k.tokens.isLive(d) {
 		return true, nil
 	}
-	s, q := c.server, &k.tokenLookup
+	s, lookup := c.server, &k.tokenLookup
 	waiting, cancel := context.WithTimeout(c.ctx, s.cfg.requestTimeout())
 	defer cancel()
-	if q.gate.Acquire(waiting, 1) != nil {
+	if lookup.gate.Acquire(waiting, 1) != nil {
 		return false, c.waitedTooLong()
 	}
-	defer q.gate.Release(1)
-	if time.Since(q.began) > askAgainAfter {
-		q.finished, q.began = nil, time.Now()
+	defer lookup.gate.Release(1)
+	if time.Since(lookup.began) > askAgainAfter {
+		lookup.finished, lookup.began = nil, time.Now()
 	}
 
 	complete := k.tokens.isLive(d) || s.askForTokens(k)
@@ -226,7 +228,7 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	switch {
 	case k.tokens.isLive(d):
 		return true, nil
-	case !complete, len(q.finished) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
+	case !complete, len(lookup.finished) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
 		return false, errTokenUnknown
 	}
 	return false, nil
@@ -235,11 +237,12 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 // askForTokens asks the nodes that are not finished, and reports whether all are now. The caller
 // holds the lookup's gate.
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
-	q := &k.tokenLookup
+	lookup := &k.tokenLookup
 	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
-		return slices.Contains(q.finished, id)
+		return slices.Contains(lookup.finished, id)
 	})
-	// the responses also serve the calls that wait behind this one
+	// Use the server's context, because the responses also serve the calls that wait behind
+	// this one.
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout)
 	defer cancel()
 
@@ -248,8 +251,8 @@ func (s *Server) askForTokens(k *keyspace) (complete bool) {
 		for _, use := range answer.Reply.Uses {
 			k.tokens.learn(use)
 		}
-		if q.recordReply(answer.Node, answer.Err == nil || s.lacksService(answer.Node, answer.Err)) {
-			q.finished = append(q.finished, answer.Node)
+		if lookup.recordReply(answer.Node, answer.Err == nil || s.lacksService(answer.Node, answer.Err)) {
+			lookup.finished = append(lookup.finished, answer.Node)
 		} else {
 			complete = false
 		}
@@ -258,19 +261,19 @@ func (s *Server) askForTokens(k *keyspace) (complete bool) {
 }
 
 // recordReply records whether a node has answered, and reports whether the wait for it is over.
-func (q *tokenLookup) recordReply(node flotilla.NodeID, answered bool) bool {
+func (lookup *tokenLookup) recordReply(node flotilla.NodeID, answered bool) bool {
 	if answered {
-		delete(q.failures, node)
+		delete(lookup.failures, node)
 		return true
 	}
-	if q.failures == nil {
-		q.failures = map[flotilla.NodeID]failureSeries{}
+	if lookup.failures == nil {
+		lookup.failures = map[flotilla.NodeID]failureSeries{}
 	}
-	f, now := q.failures[node], time.Now()
+	f, now := lookup.failures[node], time.Now()
 	if now.Sub(f.last) > tokenTTL {
 		f = failureSeries{first: now}
 	}
 	f.last, f.count = now, f.count+1
-	q.failures[node] = f
+	lookup.failures[node] = f
 	return f.count >= unreachableTries && now.Sub(f.first) > unreachableAfter
 }

@@ -14,9 +14,10 @@ const (
 	maxIssued  = 64
 )
 
-// issuedTokens has the tokens of one keyspace that this node has just signed, by user. etcd's Go
-// client logs in for every stream, and every try to open one. With a token for each, a crowd would
-// fill tokensInUse and the other nodes' queues of signatures.
+// issuedTokens has the tokens of one keyspace that this node has just signed, by user, so that
+// further logins can reuse them. etcd's Go client logs in for every stream, and for every try to
+// open one. With a new token for each login, many clients would fill tokensInUse and the other
+// nodes' queues for checking signatures.
 type issuedTokens struct {
 	mu sync.Mutex
 	of map[string]token
@@ -27,7 +28,7 @@ func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	t, found := i.of[user]
-	// others check it against the wall clock
+	// Round(0) selects the wall clock, against which other nodes check the token.
 	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor
 }
 
@@ -47,9 +48,12 @@ func (i *issuedTokens) keep(t token) {
 	}
 }
 
-// tokensInUse are the tokens of one keyspace that any node has seen within tokenTTL. Once verified
-// here they need no second check, and last for as long as they are used. No token is evicted by
-// others: if there is no capacity for a new one, that is checked with each request and ends
+// tokensInUse has the tokens of one keyspace that any node has seen within tokenTTL. A token is
+// either verified, if this node has issued it or checked its signature, or learned, if only other
+// nodes have reported it.
+//
+// A verified token needs no second check, and lasts for as long as it is used. No token evicts
+// another. If there is no capacity for a new token, it is checked with each request, and expires
 // tokenTTL after it was issued.
 type tokensInUse struct {
 	// verifiedQuota counts the verified tokens and learnedQuota the others, so neither kind can
@@ -58,10 +62,13 @@ type tokensInUse struct {
 
 	mu    sync.Mutex
 	times map[tokenDigest]tokenTimes
-	// unannounced are those of them that were used here since the last announcement.
+	// unannounced has the tokens that were used here since they were last announced to the
+	// other nodes.
 	unannounced map[tokenDigest]struct{}
 }
 
+// tokenTimes says when a token was last used at any node, last checked here, and last announced by
+// this node.
 type tokenTimes struct {
 	used, checked, announced time.Time
 	// unverified says that only other nodes have seen the token.
@@ -76,11 +83,8 @@ func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	if !found || last.unverified || now.Sub(last.used) > tokenTTL {
 		return false
 	}
-	u.times[d], u.unannounced[d] = tokenTimes{
-		used:      now,
-		checked:   last.checked,
-		announced: last.announced,
-	}, struct{}{}
+	u.times[d] = tokenTimes{used: now, checked: last.checked, announced: last.announced}
+	u.unannounced[d] = struct{}{}
 	return true
 }
 
@@ -136,7 +140,8 @@ func (u *tokensInUse) learn(use tokenUse) {
 	}
 }
 
-// set reports false if there is no capacity for the token. u.mu is held.
+// set stores the times of a token. It reports false if there is no capacity for the token. u.mu
+// is held.
 func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 	if u.times == nil {
 		u.times = map[tokenDigest]tokenTimes{}
@@ -212,7 +217,7 @@ func (t tokenTimes) asUse(id flotilla.GroupID, d tokenDigest) tokenUse {
 	return tokenUse{id, d[:], uint32(time.Since(t.used).Milliseconds())}
 }
 
-// sweep forgets the tokens that have ended, and comes back while there are others.
+// sweep forgets the expired tokens, and schedules itself again while any are left.
 func (u *tokensInUse) sweep() {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -31,8 +31,9 @@ type methodCounts struct {
 	took    latency.Histogram
 }
 
-// countingTransport is the transport of a call whose keyspace is known. It counts the call, and its
-// messages as protobuf whatever the transport.
+// countingTransport wraps the transport of a call whose keyspace is known. It counts the call and
+// its messages for the keyspace's metrics and for the records of its clients. Messages count with
+// their size as protobuf, whatever the transport.
 type countingTransport struct {
 	transport
 	method *method
@@ -40,8 +41,8 @@ type countingTransport struct {
 	meter  *activity.Meter
 	counts *methodCounts
 
-	// What is recorded of the call for its client. The handler of a long-lived method may still run
-	// when the call ends.
+	// These fields are for the records of clients (clients.go). The handler of a long-lived method
+	// may still run when the call ends.
 
 	// login is the user who has logged in, if any.
 	login string
@@ -131,7 +132,8 @@ func (t *countingTransport) send(message encoded, released func()) error {
 	}
 	if released != nil && !t.method.isLongLived() {
 		d, release := new(download), released
-		t.download, released = d, func() {
+		t.download = d
+		released = func() {
 			release()
 			d.finish()
 		}

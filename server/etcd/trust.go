@@ -25,8 +25,8 @@ const (
 	manyCandidates = 16
 )
 
-// trustedCA is a CA that keyspaces trust. Its serial is above that of all which this node has
-// met before.
+// trustedCA is a CA that keyspaces trust. serial numbers the CAs in the order in which this node
+// has met them; it is not the certificate's serial number.
 type trustedCA struct {
 	cert   *x509.Certificate
 	serial uint64
@@ -50,11 +50,13 @@ type trustState struct {
 	index *trustIndex
 }
 
-// trust finds the keyspaces that accept a foreign certificate.
+// trust finds the keyspaces that accept a foreign certificate, which is one from another CA than
+// the cluster's. Each keyspace lists the CAs that it trusts in the catalog. A CA may also be bound
+// to one keyspace, which its clients reach if they name none.
 //
-// Every call asks, so a connection keeps its response for as long as the index is the same. When
-// the index changes, the connection checks signatures only against the CAs that are new, which it
-// recognizes by their serials.
+// Every call needs the answer, so a connection keeps its trustResult for as long as the index of
+// CAs is the same. When the index changes, the connection checks signatures only against the CAs
+// that are new, which it recognizes by their serials.
 type trust struct {
 	state atomic.Pointer[trustState]
 	// mu is held while the state is replaced, and searching during a search among many CAs.
@@ -88,33 +90,36 @@ func (t *trust) at(view *catalog.View) *trustState {
 	return now
 }
 
-// next returns the index of view. It parses only the CAs that x lacks.
-func (x *trustIndex) next(view *catalog.View) *trustIndex {
-	n := &trustIndex{
-		byDER: map[catalog.Authority]*trustedCA{}, bySubject: map[string][]*trustedCA{},
-		groups: map[*trustedCA][]flotilla.GroupID{}, serial: x.serial, view: view,
+// next returns the index of view. It parses only the CAs that index lacks.
+func (index *trustIndex) next(view *catalog.View) *trustIndex {
+	next := &trustIndex{
+		byDER:     map[catalog.Authority]*trustedCA{},
+		bySubject: map[string][]*trustedCA{},
+		groups:    map[*trustedCA][]flotilla.GroupID{},
+		serial:    index.serial,
+		view:      view,
 	}
 	for g := range view.Live() {
 		for _, der := range g.Access.Authorities {
-			a := n.byDER[der]
-			if a == nil {
-				a = x.byDER[der]
-				if a == nil {
+			ca := next.byDER[der]
+			if ca == nil {
+				ca = index.byDER[der]
+				if ca == nil {
 					cert, err := x509.ParseCertificate([]byte(der))
-					// a node of another version could read it; here it lets nobody in
+					// A node of another version was able to parse this CA. Here it lets nobody in.
 					if err != nil {
 						continue
 					}
-					n.serial++
-					a = &trustedCA{cert, n.serial}
+					next.serial++
+					ca = &trustedCA{cert, next.serial}
 				}
-				n.byDER[der] = a
-				n.bySubject[string(a.cert.RawSubject)] = append(n.bySubject[string(a.cert.RawSubject)], a)
+				next.byDER[der] = ca
+				next.bySubject[string(ca.cert.RawSubject)] = append(next.bySubject[string(ca.cert.RawSubject)], ca)
 			}
-			n.groups[a] = append(n.groups[a], g.ID)
+			next.groups[ca] = append(next.groups[ca], g.ID)
 		}
 	}
-	return n
+	return next
 }
 
 // trustResult is the result of checking one certificate against an index. It is immutable.
@@ -124,8 +129,8 @@ type trustResult struct {
 	// trust one, sorted.
 	signers []*trustedCA
 	groups  []flotilla.GroupID
-	// boundKeyspace is the name of the one among them that the holder reaches without naming any,
-	// or "".
+	// boundKeyspace is the name of the keyspace among groups that the client reaches without naming
+	// any, or "".
 	boundKeyspace string
 	// isBound says that the holder is bound to a name, even if that keyspace is gone or distrusts
 	// the CA.
@@ -136,17 +141,18 @@ type trustResult struct {
 	chainErr error
 }
 
-// check checks a chain against x. was is the result from an earlier index.
+// check checks a chain against index. was is the result from an earlier index.
 func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult) *trustResult {
 	v := &trustResult{index: x, expires: was.expires, chainErr: was.chainErr}
-	for _, a := range was.signers {
-		if x.groups[a] != nil {
-			v.signers = append(v.signers, a)
+	for _, ca := range was.signers {
+		if x.groups[ca] != nil {
+			v.signers = append(v.signers, ca)
 		}
 	}
 
 	candidates := x.candidates(chain, was.index.serial)
-	// tenants can share a name such as etcd-ca; anonymous callers get one processor for that
+	// Many tenants can have CAs of the same name, such as etcd-ca. Anybody can cause a search among
+	// them, so all such searches share one processor.
 	if len(candidates) > manyCandidates {
 		t.searching.Lock()
 		defer t.searching.Unlock()
@@ -158,8 +164,8 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 		}
 	}
 
-	for _, a := range v.signers {
-		v.groups = append(v.groups, x.groups[a]...)
+	for _, ca := range v.signers {
+		v.groups = append(v.groups, x.groups[ca]...)
 	}
 	slices.Sort(v.groups)
 	v.groups = slices.Compact(v.groups)
@@ -174,17 +180,19 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	return v
 }
 
-// bindingOf returns the binding of a certificate. CAs of its chain that nobody trusts any more
-// count too, or the clients of a deleted keyspace would fall to one that trusts a parent or an
-// intermediate. That part of the chain is unverified, which is safe: a binding only chooses among
-// the keyspaces that the client could name anyway.
-func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) (bound certauth.Binding) {
-	for _, a := range signers {
-		b, stored := certauth.Find(x.view, certauth.IDOf(a.cert))
+// bindingOf returns the keyspace names that the CAs of a certificate are bound to.
+//
+// CAs in the chain that nobody trusts any more count too. Otherwise the clients of a deleted
+// keyspace would land in another keyspace that trusts a parent or an intermediate CA. That part of
+// the chain is unverified, which is safe: a binding only chooses among the keyspaces that the
+// client could name anyway.
+func (index *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) (bound certauth.Binding) {
+	for _, ca := range signers {
+		b, stored := certauth.Find(index.view, certauth.IDOf(ca.cert))
 		if !stored {
 			var names []string
-			for _, id := range x.groups[a] {
-				names = append(names, x.view.NameOf(id))
+			for _, id := range index.groups[ca] {
+				names = append(names, index.view.NameOf(id))
 			}
 			b = certauth.Inherited(names)
 		}
@@ -192,8 +200,8 @@ func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) 
 	}
 
 	for _, cert := range chain {
-		own, _ := certauth.Find(x.view, certauth.IDOf(cert))
-		issuer, _ := certauth.Find(x.view, certauth.IssuerOf(cert))
+		own, _ := certauth.Find(index.view, certauth.IDOf(cert))
+		issuer, _ := certauth.Find(index.view, certauth.IssuerOf(cert))
 		bound = bound.Merge(own).Merge(issuer)
 	}
 	return bound
@@ -205,17 +213,19 @@ type candidate struct {
 	signed *x509.Certificate
 }
 
-// candidates returns those for a chain whose serial is above after.
-func (x *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found []candidate) {
+// candidates returns the CAs that may have signed a certificate of the chain. It considers only CAs
+// whose serial is above after.
+func (index *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found []candidate) {
 	for i, cert := range chain {
-		// a root that the client sends along: it is also the issuer of another
+		// Skip a root that the client sends along. It is found as the issuer of another
+		// certificate.
 		if i > 0 && selfSigned(cert) {
 			continue
 		}
-		for _, a := range x.bySubject[string(cert.RawIssuer)] {
-			wanted, has := cert.AuthorityKeyId, a.cert.SubjectKeyId
-			if a.serial > after && (len(wanted) == 0 || len(has) == 0 || bytes.Equal(wanted, has)) {
-				found = append(found, candidate{a, cert})
+		for _, ca := range index.bySubject[string(cert.RawIssuer)] {
+			wanted, has := cert.AuthorityKeyId, ca.cert.SubjectKeyId
+			if ca.serial > after && (len(wanted) == 0 || len(has) == 0 || bytes.Equal(wanted, has)) {
+				found = append(found, candidate{ca, cert})
 			}
 		}
 	}
@@ -223,10 +233,10 @@ func (x *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found 
 }
 
 // try adds the candidate to the signers if the chain is valid with it as the root.
-func (v *trustResult) try(c candidate, chain []*x509.Certificate) {
+func (result *trustResult) try(c candidate, chain []*x509.Certificate) {
 	if err := c.signed.CheckSignatureFrom(c.signer.cert); err != nil {
 		if _, weak := errors.AsType[x509.InsecureAlgorithmError](err); weak {
-			v.chainErr = err
+			result.chainErr = err
 		}
 		return
 	}
@@ -243,14 +253,14 @@ func (v *trustResult) try(c candidate, chain []*x509.Certificate) {
 
 	paths, err := chain[0].Verify(options)
 	if err != nil {
-		v.chainErr = err
+		result.chainErr = err
 		return
 	}
 
-	v.signers = append(v.signers, c.signer)
+	result.signers = append(result.signers, c.signer)
 	for _, cert := range paths[0] {
-		if v.expires.IsZero() || cert.NotAfter.Before(v.expires) {
-			v.expires = cert.NotAfter
+		if result.expires.IsZero() || cert.NotAfter.Before(result.expires) {
+			result.expires = cert.NotAfter
 		}
 	}
 }
@@ -269,8 +279,8 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 // the connection, which ends the streams in the former keyspace.
 func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	t := &c.listener.trust
-	if v := c.trustResult.Load(); v != nil && v.index == t.at(view).index {
-		return v
+	if result := c.trustResult.Load(); result != nil && result.index == t.at(view).index {
+		return result
 	}
 
 	c.mu.Lock()
@@ -280,24 +290,25 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 		was = &trustResult{index: &trustIndex{}}
 	}
 
-	v := t.check(now.index, c.credential.chain, was)
-	c.trustResult.Store(v)
-	if v.expires.Before(was.expires) { // a further keyspace trusts it, by a CA that ends sooner
-		c.disconnectAt(v.expires)
+	result := t.check(now.index, c.credential.chain, was)
+	c.trustResult.Store(result)
+	// a further keyspace trusts it, by a CA that ends sooner
+	if result.expires.Before(was.expires) {
+		c.disconnectAt(result.expires)
 	}
 
 	for _, id := range was.groups {
 		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same CA
 		// keep their clients.
-		_, still := slices.BinarySearch(v.groups, id)
-		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(v.groups) == 0) {
+		_, still := slices.BinarySearch(result.groups, id)
+		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(result.groups) == 0) {
 			c.disconnect()
 		}
 	}
-	if was.boundKeyspace != "" && v.boundKeyspace != "" && v.boundKeyspace != was.boundKeyspace {
+	if was.boundKeyspace != "" && result.boundKeyspace != "" && result.boundKeyspace != was.boundKeyspace {
 		c.disconnect()
 	}
-	return v
+	return result
 }
 
 // awaitTrust returns when the foreign certificate of a new connection ends, or why no keyspace

@@ -7,14 +7,14 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// maxUnassigned bounds the calls of all connections without rights that count for no keyspace,
-// unless memory is short.
+// maxUnassigned bounds the unassigned calls of all connections without rights, unless memory is
+// short. A call is unassigned if it counts for no keyspace, as a login or a health check does.
 const maxUnassigned = 2048
 
-// unassignedCalls counts those calls by the machine that makes them. Anybody can keep one going, as
-// a stream of health checks or a login that never arrives, and the logins of all tenants need the
-// same memory. So machines share the calls as keyspaces share a node's: the second half is only for
-// those that have few.
+// unassignedCalls counts the unassigned calls by client machine. Anybody can keep such a call
+// going, as a stream of health checks or a login that never arrives, and the logins of all tenants
+// need the same memory. So client machines share this limit as keyspaces share a node's limits: its
+// second half is only for machines that have few calls.
 type unassignedCalls struct {
 	all gauge
 
@@ -23,13 +23,14 @@ type unassignedCalls struct {
 	of map[netip.Prefix]*gauge
 }
 
-// anonymousCapacity returns how many connections and calls fit into the account of anonymous
-// connections, so that neither leaves the other nothing.
+// anonymousCapacity returns how many connections and calls fit into the memory account of anonymous
+// connections. Connections get a quarter of it and calls a half, so that neither can starve
+// the other.
 func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	limit := memory.MaxReservation()
-	return int(min(max(limit/4/connMemory, 1), maxAnonymous)), int(min(
-		max(limit/2/(streamWindow+streamMemory), 2), maxUnassigned,
-	))
+	connections = int(min(max(limit/4/connMemory, 1), maxAnonymous))
+	calls = int(min(max(limit/2/(streamWindow+streamMemory), 2), maxUnassigned))
+	return connections, calls
 }
 
 // takeFor counts a call of c if c has fewer than limit, and its machine is within its share. The

@@ -18,7 +18,8 @@ const (
 	watchesPerCall = 8
 )
 
-// usage is what one connection, the clients of one keyspace, or all clients hold at this node.
+// usage counts what one connection, the clients of one keyspace, or all clients hold at this node.
+// A call counts at all three levels, and each level has its own limits.
 type usage struct {
 	requests, streams, requestBytes gauge
 	// lookups are the calls that wait to learn whether their keyspace exists. Anybody can make
@@ -110,7 +111,8 @@ func (g *gauge) allows(amount int64, n int) bool {
 	if amount > int64(g.limit) {
 		return false
 	}
-	// answers can overfill the node, which must not stop a keyspace that has none
+	// Responses are added without a check, and can overfill the node. That must not stop a keyspace
+	// that holds nothing.
 	if g.sum == nil || amount == 0 {
 		return true
 	}
@@ -133,7 +135,7 @@ func (g *gauge) take(n int) bool {
 	return true
 }
 
-// gaugePair has the two gauges in which a call counts one thing.
+// gaugePair has the gauges of a call's connection and of its keyspace, for one resource.
 type gaugePair struct{ conn, keyspace *gauge }
 
 func (c *call) requests() gaugePair {

@@ -28,8 +28,8 @@ const (
 	// stalledBytes: what it is sending, and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
-	// maxPostponedWeight is the weight of watches up to which a stream is ended when there is no
-	// capacity for its next one.
+	// maxPostponedWeight is the total weight of a stream's watches up to which postpone ends the
+	// stream, when the node has no capacity for another watch.
 	maxPostponedWeight = 1024
 	// positionTTL is how long the watches of a stream share one linearizable read.
 	positionTTL = 100 * time.Millisecond
@@ -43,16 +43,17 @@ var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch strea
 type watchCall struct {
 	*call
 	*meteredQueue
-	// requests are to be run by change.
+	// requests carries the client's prepared requests to run, which passes each to change.
 	requests chan func()
 	woken    chan struct{}
-	// stall runs during a send. When it fires, stalled gets the bytes that were counted.
+	// stall is a timer that runs during a send. If it fires, the stream counts as stalled, and
+	// stalled receives the bytes that were counted for it.
 	stall   *time.Timer
 	stalled chan int
 	encoder watch.Encoder
 	// watches reserves the memory of the watches themselves.
 	watches *budget.Reservation
-	// weight is what they count in the keyspace's limit.
+	// weight is what the watches count in the keyspace's limit on watches.
 	weight int
 	// lastPosition is the response to the last linearizable read, which came at lastPositionAt.
 	// Both belong to the goroutine that receives.
@@ -90,9 +91,8 @@ func (c *call) watch() error {
 		FragmentBytes: c.server.cfg.messageBytes(),
 		Send:          w.sendTimed,
 	}
-	w.meteredQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.ReservationFor(
-		budget.Waiting,
-	)
+	w.meteredQueue = c.openQueue(feed, watchQueueBytes, w.wake)
+	w.watches = c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
 	defer w.watches.Close()
 	defer w.reservation.Close()
 	defer func() { c.keyspace.watches.add(-w.weight) }() // some is left only after a panic
@@ -100,7 +100,7 @@ func (c *call) watch() error {
 	defer context.AfterFunc(feed.Life(), w.wake)()
 
 	c.server.running.Go(func() {
-		// watches outlive the client's last request
+		// io.EOF does not end the stream: watches outlive the client's last request.
 		if err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, w.receive); !errors.Is(err, io.EOF) {
 			c.abort(err)
 		}
@@ -111,8 +111,8 @@ func (c *call) watch() error {
 var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch stream has no valid token: log in and open another")
 
 // refuseWatches serves the stream of a caller who has to log in first. As in etcd, each watch is
-// cancelled with the reason, and the stream does not fail: jetcd logs in again after the former,
-// and gives up after the latter. The responses say nothing about any keyspace.
+// cancelled with the reason, and the stream does not fail. jetcd logs in again after a cancelled
+// watch, but gives up after a failed stream. The responses say nothing about any keyspace.
 //
 // The stream shares its limits with logins, so it must not stay. It ends after the client's last
 // request, or else after unassignedTimeout, with a code after which clients open a new one.
@@ -147,7 +147,8 @@ func (c *call) refuseWatches() error {
 	return err
 }
 
-// appendHeader also knows the term of the replicas that the events come from.
+// appendHeader is call.appendHeader, but also considers the term of the replicas that the events
+// come from.
 func (w *watchCall) appendHeader(dst []byte, revision int64) []byte {
 	return w.appendHeaderOf(dst, revision, max(w.keyspace.group.Term(), w.feed.Term()))
 }
@@ -182,8 +183,8 @@ func (w *watchCall) receive() error {
 	}
 }
 
-// prepare does the part of a request that may wait, and returns the rest. A request of an unknown
-// kind does nothing.
+// prepare does the part of a request that may wait, and returns the rest as a function to run under
+// the feed's lock. A request of an unknown kind does nothing.
 func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	switch r := request.RequestUnion.(type) {
 	case *pb.WatchRequest_CreateRequest:
@@ -207,9 +208,11 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	return func() {}
 }
 
-// positionFor returns the keyspace's position for a new watch. One that names its start misses
-// nothing at a node that lags, so it shares a recent linearizable read. A client resumes its
-// watches one after the other, and each would cost a round trip.
+// positionFor returns the keyspace's current and compact revisions for a new watch.
+//
+// A watch that names its start revision misses nothing at a node that lags, so it shares a recent
+// linearizable read. That matters when a client resumes its watches one after the other, since each
+// would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
 	if r.Start == 0 || time.Since(w.lastPositionAt) > positionTTL {
 		w.lastPosition = w.latestPosition()
@@ -297,9 +300,10 @@ func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
 	w.abort(overloadError{code: codes.Unavailable, text: why})
 }
 
+// run carries out requests and sends responses until the stream ends.
 func (w *watchCall) run() error {
 	interval := w.server.cfg.ProgressInterval
-	// streams that began together drift apart
+	// The jitter makes streams that began together drift apart.
 	progress := time.NewTicker(interval + rand.N(interval/10+1))
 	defer progress.Stop()
 
@@ -310,7 +314,8 @@ func (w *watchCall) run() error {
 				return err
 			}
 		case request := <-w.requests:
-			// after a request that got no answer, the client would take the next response for it
+			// If an earlier request has aborted the stream, it got no answer. Answer no later
+			// request, or the client would take that response for the earlier one.
 			if err := w.ctx.Err(); err != nil {
 				return err
 			}
@@ -323,8 +328,8 @@ func (w *watchCall) run() error {
 	}
 }
 
-// flush sends the queue. If a watch is behind, it then reads one batch of history and has run call
-// flush again.
+// flush sends the queue. If a watch is behind, flush then reads one batch of history for it, and
+// wakes run to flush again.
 func (w *watchCall) flush() error {
 	from, behind, err := w.drain(w.encoder.Encode)
 	if err != nil || !behind {
@@ -336,8 +341,13 @@ func (w *watchCall) flush() error {
 
 // sendEvents sends events of a large revision. The transport may only queue them, so it keeps
 // reservation until they are written.
-func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error {
-	head := x.AppendHead(w.appendHeader(nil, x.Revision()), more)
+func (w *watchCall) sendEvents(
+	watched *watch.Selection,
+	events []byte,
+	more bool,
+	reservation *budget.Reservation,
+) error {
+	head := watched.AppendHead(w.appendHeader(nil, watched.Revision()), more)
 	return w.timed(func() error { return w.sendAndWait(encoded{head, events}, reservation) })
 }
 
@@ -355,7 +365,8 @@ func (w *watchCall) timed(send func() error) error {
 	}
 	defer func() {
 		if !w.stall.Stop() {
-			w.keyspace.stalled.add(-<-w.stalled)
+			counted := <-w.stalled
+			w.keyspace.stalled.add(-counted)
 		}
 	}()
 	return send()

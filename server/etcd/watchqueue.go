@@ -8,9 +8,9 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// meteredQueue is a watch.Stream whose queue counts in the memory budget, and so do the responses
-// that were taken from it until they are passed on. If the budget is exhausted, the watches fall
-// behind, where they hold no events.
+// meteredQueue is a watch.Stream whose queue counts in the memory budget. Responses that were taken
+// from the queue count until they are passed on. If the budget is exhausted, the watches fall
+// behind: they queue no events, and later catch up from the history.
 type meteredQueue struct {
 	feed        *keyspaces.Feed
 	stream      *watch.Stream
@@ -29,6 +29,8 @@ func (c *call) openQueue(feed *keyspaces.Feed, maxBytes int, wake func()) *meter
 	return q
 }
 
+// reserve counts more bytes for the queue, and reports whether they were granted. Bytes that
+// already exist in memory are never refused.
 func (q *meteredQueue) reserve(bytes int, exist bool) (counted bool) {
 	if exist {
 		q.reservation.Count(int64(bytes))
@@ -39,8 +41,8 @@ func (q *meteredQueue) reserve(bytes int, exist bool) (counted bool) {
 	return true
 }
 
-// drain empties the queue into use, whose error it returns. If a watch is behind, it needs the
-// history that begins at from.
+// drain empties the queue, passes the responses to use, and returns its error. behind says that a
+// watch needs the history that begins at the revision from.
 func (q *meteredQueue) drain(use func([]watch.Response) error) (from int64, behind bool, err error) {
 	var (
 		responses []watch.Response

@@ -32,7 +32,9 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 	defer socket.end()
 
 	post := r.Clone(ctx)
-	post.Method, post.Body, post.ContentLength = http.MethodPost, io.NopCloser(socket), -1
+	post.Method = http.MethodPost
+	post.Body = io.NopCloser(socket)
+	post.ContentLength = -1
 	protocol, token, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ",")
 	if protocol == tokenProtocol {
 		post.Header.Set("Authorization", strings.TrimSpace(token))

@@ -13,15 +13,17 @@ import (
 // windowTimeout is how long an admitted stream waits for the memory of its window.
 const windowTimeout = 5 * time.Second
 
-// window holds budget memory for what gRPC may have buffered of a client's stream. gRPC takes up to
-// streamWindow bytes, read or not, and does not tell how many it has. But it has none while the
-// server waits for the next message, or once it has seen the stream's end. So a stream reserves its
-// whole window at all other times, and an idle one reserves nothing.
+// window reserves memory in the budget for what gRPC may have buffered of a client's stream.
+//
+// gRPC buffers up to streamWindow bytes that the server has not read, and does not tell how many it
+// has. But it has none while the server waits for the next message, or after the end of the stream.
+// So a stream reserves its whole window at all other times, and an idle stream reserves nothing.
 //
 // A call over HTTP/1 has a nil window, because there the kernel keeps what is not read.
 type window struct{ reservation *budget.Reservation }
 
-// open begins to reserve from memory, in place of an earlier account.
+// open reserves the window in the account memory, and releases any reservation in an earlier
+// account.
 func (w *window) open(memory *budget.Account) error {
 	if w == nil {
 		return nil
@@ -34,9 +36,10 @@ func (w *window) open(memory *budget.Account) error {
 // drained releases the reservation while the server waits for a message.
 func (w *window) drained() { w.reservation.Shrink(0) }
 
-// reserveAgain reserves the window again. A stream that was admitted must continue when its
-// keyspace's share is in use, or a client would lose its leases. So it waits out a shortage, which
-// may be another keyspace's doing. If that lasts, it ends with a code after which clients resume.
+// reserveAgain reserves the window again when a message arrives. An admitted stream must continue
+// even if its keyspace's share is used up, or a client would lose its leases. So reserveAgain may
+// overdraw the share, and waits out a shortage, which may be another keyspace's doing. After
+// windowTimeout it fails with a code after which clients resume.
 func (w *window) reserveAgain(ctx context.Context) error {
 	if w.reservation.Overdraw(streamWindow) == nil { // saves a timer
 		return nil

@@ -32,9 +32,12 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 }
 
 // withdraw deletes the lock key that a failed request is known to have written. It must keep the
-// key in two cases: a later request has written it again, or an earlier request has written it too
-// and it is the oldest lock key, so that request may hold the lock. The key then goes only if those
-// other requests were cancelled as well.
+// key in two cases:
+//   - A later request has written the key again.
+//   - An earlier request has written it too and it is the oldest lock key, so that request may hold
+//     the lock.
+//
+// In those cases the key is deleted only if the other requests were cancelled as well.
 func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
 	if written.Version > 1 {
@@ -58,11 +61,12 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 // withdrawUnknown deletes the lock key of a request whose write had an unknown outcome, if that
 // write commits.
 //
-// Once the log says that the request is cancelled, no leader admits its write. One that was
+// Once the log says that the request is cancelled, no leader admits its write. But a write that was
 // admitted just before may still follow in the log, so the key is checked again for as long as a
 // request may take.
 func (c *call) withdrawUnknown(lock lockKey) {
-	// no key has this revision; the delete only makes the transaction go through the log
+	// No key has this revision, so the delete never runs. It only makes the transaction go through
+	// the log.
 	const never = -1
 	for delay, waited := maxRetryBackoff, time.Duration(0); ; delay *= 2 {
 		if c.cancelLockRequest(lock, never, deleteOp(lock.key)) != nil ||
@@ -106,8 +110,8 @@ func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp)
 	return err
 }
 
-// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. The
-// alarm CORRUPT is not a response: it may be disarmed.
+// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. A
+// refusal under the alarm CORRUPT does not count as an answer, because the alarm may be disarmed.
 func (c *call) retryUntilAnswered(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	for {
 		out, err := c.transactTagged(tag, t)

@@ -29,7 +29,8 @@ func (c *call) write(command []byte) ([]byte, error) {
 	timeout := c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
-		// the write may have committed, so it is still counted and audited
+		// Recover from a panic here: the write may have committed, so it must still be counted and
+		// audited.
 		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err)
 		return c.writeOrForward(ctx, command, func() ([]byte, error) {
 			if c.needsSlot {
@@ -69,9 +70,11 @@ func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	})
 }
 
-// proposeInSlot proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx
-// bounds the wait for its slot. A proposal continues after its client has given up, so under that
-// limit it keeps the slot until its outcome, its deadline or the end of the connection.
+// proposeInSlot waits for a slot within the keyspace's fair share and Limits.KeyspaceWrites, and
+// then proposes command. ctx bounds that wait.
+//
+// A proposal continues after its client has given up. So if Limits.KeyspaceWrites is set, the
+// proposal keeps its slot until it has an outcome, deadline passes or the connection ends.
 func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
 	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
 	if lane.Enter(ctx, weight) != nil {

@@ -22,7 +22,12 @@ import (
 // A restore raises (bumps) the revision, so that clients never see it go back. Revisions of more
 // than 14 digits are called long, and some clients cannot handle them (see package revisions).
 // Renumbering replaces long revisions by short ones in the same order.
-func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, plan *restorePlan) (etcdfile.Summary, error) {
+func (n *Node) copyRestored(
+	ctx context.Context,
+	w io.Writer,
+	r io.Reader,
+	plan *restorePlan,
+) (etcdfile.Summary, error) {
 	saved, r, err := carry.Peek(r)
 	if err != nil {
 		return etcdfile.Summary{}, err

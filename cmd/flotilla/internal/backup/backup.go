@@ -32,11 +32,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// shippingTimeout is how long a command waits for the backup to get what a keyspace has now. That
-// takes one round as a rule.
+// shippingTimeout is how long a command waits for the backup to catch up with a keyspace. A
+// keyspace's leader ships (uploads) its changes in rounds, and one round is usually enough.
 const shippingTimeout = 12 * time.Second
 
-// surveyTime allows for the age that the figures of a survey have when they arrive.
+// surveyTime allows for the age of a survey, which is the status that is collected from all nodes.
 const surveyTime = time.Second
 
 // Command returns "flotilla backup".
@@ -102,7 +102,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Name: "assemble", ArgsUsage: "FILE",
 				Usage: "write the state of the whole cluster to a FILE; after a disaster, use 'cluster restore', which reads the backup itself",
 				Flags: sourceFlags(from, cmdline.Toggle("force", "overwrite FILE if it exists"),
-					cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)")),
+					cmdline.Text("at", "", "save the state at this point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)")),
 				Action: sh.Action(backupAssemble),
 			},
 			purgeCommand(sh, from),
@@ -122,7 +122,7 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 	for _, key := range s.Items(s.Find("encrypt-to")) {
 		b.Recipients = append(b.Recipients, key)
-		if !strings.HasPrefix(key, "age1") { // a private key must not leave this machine
+		if !strings.HasPrefix(key, "age1") { // A private key must not leave this machine.
 			s.Refuse("--encrypt-to takes public keys of age, which begin with age1")
 		}
 	}
@@ -228,7 +228,8 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
-		if err == nil { // also if there is none, because the node that says so may be behind
+		// Stop the backup even if none is reported, because the node that answered may be behind.
+		if err == nil {
 			l := shell.Loss{
 				Question: "Stop the backup?",
 				Costs:    backupCosts(was, catalog.Backup{}),
@@ -265,15 +266,15 @@ func runningKeyspaces(c connect.Connection) map[wire.GroupID]protocol.KeyspaceSt
 	}
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
-	st, _ := c.Survey(ctx) // the backup is of use without
+	st, _ := c.Survey(ctx) // The backup can be read without the cluster's status.
 	for _, k := range st.Keyspaces {
 		byGroup[k.Group] = k
 	}
 	return byGroup
 }
 
-// listedSpan is the JSON form of a line of backup list. Behind is set for the last span of a
-// keyspace that runs.
+// listedSpan is the JSON form of a line of backup list. A span is a stretch of a keyspace's history
+// without a gap. Behind is set only for the last span of a running keyspace.
 type listedSpan struct {
 	backup.Span
 	Behind *float64 `json:"behind_seconds,omitempty"`
@@ -288,7 +289,9 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return err
 		}
 		if len(spans) == 0 && name != "" {
-			if s.Given("life") { // only the current life will get the running keyspaces
+			// Only the cluster's current life (history in the backup) will receive the running
+			// keyspaces.
+			if s.Given("life") {
 				runningKeyspaces = nil
 			}
 			return suggestOtherLives(c.BaseCtx, r, name, notInBackup(name, runningKeyspaces))
@@ -312,7 +315,8 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			case k.Backup != nil && k.Backup.BehindSeconds == 0:
 				line.Behind, note = new(0.0), "up to date"
 			case k.Backup != nil:
-				line.Behind, note = &k.Backup.BehindSeconds, fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
+				line.Behind = &k.Backup.BehindSeconds
+				note = fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
 			}
 
 			t.Row(span.Name, span.From.Format(TimeLayout), span.To.Format(TimeLayout),
@@ -341,8 +345,8 @@ func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) 
 	return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
 }
 
-// liveHashes returns the hashes of the running keyspaces, and waits a while for the backup to get
-// as far.
+// liveHashes returns the state hashes of the running keyspaces, for verify to compare with. It then
+// waits a while for the backup to reach the hashed states.
 func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[wire.GroupID]flotilla.StateHash {
 	hashes := map[wire.GroupID]flotilla.StateHash{}
 	if c.Client == nil {
@@ -368,8 +372,8 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	return hashes
 }
 
-// awaitShipping waits until the backup has what the keyspace with that name, or each one, had at a
-// time, for shippingTimeout at most. It returns the keyspaces as it has seen them last.
+// awaitShipping waits, for at most shippingTimeout, until the backup has the changes made before
+// at. An empty name means all keyspaces. It returns the last status that it read of the keyspaces.
 func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
 	for began := time.Now(); ; {
 		runningKeyspaces, waits := runningKeyspaces(c), false
@@ -385,13 +389,13 @@ func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.Gro
 // restoringName matches the name that a keyspace has until its restore is done.
 var restoringName = regexp.MustCompile(`-restoring-[a-z2-7]{6}$`)
 
-// willShip reports whether it is worth waiting for changes of a keyspace from before that time.
+// willShip reports whether changes of k from before at are still on their way to the backup.
 func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	if k.Backup != nil {
 		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
 	}
-	// Its leader may not have heard of the backup yet. But a keyspace that a restore has replaced
-	// never reports one.
+	// The keyspace reports no backup. Its leader may not have heard of the backup yet, which is
+	// worth waiting for. But a keyspace that a restore has replaced never reports one.
 	return hasHealthyGroup(k) && !catalog.IsReplaced(k.Name, k.Group) && !restoringName.MatchString(k.Name)
 }
 
@@ -427,7 +431,8 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				failures, line.Error = append(failures, v.Err), v.Err.Error()
 			}
 			reached[v.Group] = v.ToRevision
-			_ = sh.Show(c.Mode, describeVerification(v), line) // the exit code has the result
+			// The exit code carries the result even if printing fails.
+			_ = sh.Show(c.Mode, describeVerification(v), line)
 		}
 		if err := verify(r, c.BaseCtx, name, live, report); err != nil {
 			return err
@@ -521,7 +526,8 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
 		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: flotilla cluster restore --from %[1]s",
 			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
-		// otherwise the restore would find the backup, and prefer its later state to the file's
+		// Without this flag, the restore would find the backup and prefer its later state to
+		// the file's.
 		if !at.IsZero() {
 			message += " --without-backup"
 		}
@@ -539,7 +545,7 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// backupCosts describes what the change of the backup's settings from was to next gives up.
+// backupCosts describes what is lost by changing the backup's settings from was to next.
 func backupCosts(was, next catalog.Backup) (costs []string) {
 	span := func(seconds int64) string {
 		return textutil.FormatDuration(time.Duration(seconds) * time.Second)
@@ -587,8 +593,8 @@ func backupCosts(was, next catalog.Backup) (costs []string) {
 	return costs
 }
 
-// LagUnknown reports whether only a replica without a leader says that nothing of k is left to
-// ship. The replicas that are out of reach may have acknowledged later writes.
+// LagUnknown reports whether k claims that its backup is up to date, but has no leader to confirm
+// that. The unreachable replicas may have acknowledged later writes.
 func LagUnknown(k protocol.KeyspaceStatus) bool {
 	leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupElecting
 	return leaderless && k.Backup != nil && k.Backup.BehindSeconds == 0

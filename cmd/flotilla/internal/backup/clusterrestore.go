@@ -33,7 +33,7 @@ func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 		Name:  "restore",
 		Usage: "rebuild a lost cluster; reads a backup, a snapshot file or data directories. Run it at ONE node, with its flags of serve",
 		Flags: slices.Concat([]cli.Flag{
-			cmdline.Text("from", "", "what is left, `DIR[,DIR]`: data directories of stopped nodes, saved files, a backup's directory or s3://BUCKET/PREFIX"),
+			cmdline.Text("from", "", "the surviving data, `DIR[,DIR]`: data directories of stopped nodes, saved files, a backup's directory or s3://BUCKET/PREFIX"),
 			cmdline.Toggle("dry-run", "show what each keyspace would be restored from and what may be missing, and write nothing"),
 		}, ClusterSourceFlags(),
 			serve.FlagsShowing("node-id", "data", "listen", "advertise", "tls-dir", "cluster", "config"),
@@ -45,8 +45,8 @@ func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 // ClusterSourceFlags say how the restore of a cluster reads the sources in --from.
 func ClusterSourceFlags() []cli.Flag {
 	return append([]cli.Flag{
-		cmdline.Text("at", "", "as the backup had it at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
-		cmdline.Toggle("accept-loss", "restore what is left although some data is known to be lost"),
+		cmdline.Text("at", "", "restore to this point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
+		cmdline.Toggle("accept-loss", "restore even if some data is known to be lost"),
 		cmdline.Toggle("without-backup", "do not read the backup that the directories or the file name, although it may have later writes"),
 	}, readerFlags()...)
 }
@@ -61,7 +61,7 @@ func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 		WithoutBackup: s.On("without-backup"),
 	}
 	shell.ReadRequired(s, "from")
-	if len(q.From) == 1 && bucket.IsS3(q.From[0]) { // Paths splits only what is on this machine
+	if len(q.From) == 1 && bucket.IsS3(q.From[0]) { // Paths splits only lists of local paths.
 		q.From = strings.Split(q.From[0], ",")
 	}
 	return q
@@ -91,6 +91,8 @@ func RestoreCluster(ctx context.Context, sh *shell.Shell, q clusterrestore.Reque
 	})
 }
 
+// restoreCluster runs q with a progress line, and prints the plan or the result. next returns the
+// steps that the operator must take after a successful restore.
 func restoreCluster(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -105,7 +107,7 @@ func restoreCluster(
 	p.End()
 	switch {
 	case errors.Is(err, clusterrestore.ErrLoss):
-		_ = printClusterRestore(sh, mode, &r, nil) // the refusal matters more than a failed print
+		_ = printClusterRestore(sh, mode, &r, nil) // The refusal matters more than a failed print.
 		return r, exit.Named(
 			exit.Refused,
 			"possible_loss",
@@ -150,7 +152,8 @@ func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 	}
 
 	shell.ReadRequired(s, "node-id")
-	// A script that runs the command at every node would make as many clusters.
+	// Allow the restore only at the first listed node. A script that ran it at every node would
+	// create one cluster for each node.
 	if ids := slices.Sorted(maps.Keys(listed)); id != wire.NoNode && len(ids) > 1 && id != ids[0] {
 		s.Invalid(
 			s.Find("initial-cluster"),
@@ -164,6 +167,7 @@ func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 	return cfg
 }
 
+// classifyClusterRestoreError gives the error of a failed restore its exit code and next step.
 func classifyClusterRestoreError(err error) error {
 	switch {
 	case errors.Is(err, clusterrestore.ErrBackup):
@@ -216,7 +220,7 @@ type clusterRestoreResult struct {
 	Next      []step                 `json:"next"`
 }
 
-// printClusterRestore prints a plan, or with next a result.
+// printClusterRestore prints r. If next is nil, nothing was restored and r is only a plan.
 func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result, next []step) error {
 	t := shell.NewTable("group", "keyspace", "from", "may lack")
 	lost := func(g clusterrestore.Group) bool { return g.Lost }

@@ -27,8 +27,8 @@ const (
 	// maxListedChanges is how many changes a finished run lists for people. More would push its
 	// warnings off the screen.
 	maxListedChanges = 100
-	// parsingMemory has the garbage of one file collected before the next is parsed. Otherwise the
-	// heap may double, and pass 1 GiB.
+	// parsingMemory is the memory limit while files are parsed. It makes the runtime collect the
+	// garbage of one file before the next is parsed. Otherwise the heap may double, and pass 1 GiB.
 	parsingMemory = 512 << 20
 )
 
@@ -49,10 +49,8 @@ func ApplyCommand(sh *shell.Shell) *cli.Command {
 
 func dumpCommand(sh *shell.Shell) *cli.Command {
 	flags := connect.FlagsWithTimeoutHelp(connect.PerRequestTimeoutHelp)
-	flags[slices.IndexFunc(flags, func(f cli.Flag) bool {
-		return f.Names()[0] == "output"
-	})] = cmdline.Text("output", "yaml",
-		"`FORMAT` of the file: yaml or json")
+	output := slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "output" })
+	flags[output] = cmdline.Text("output", "yaml", "`FORMAT` of the file: yaml or json")
 	return &cli.Command{
 		Name:   "dump",
 		Usage:  "print the settings and keyspaces, without their data, as a file for 'flotilla apply'",
@@ -72,7 +70,8 @@ func (p perRequest) Command(_ context.Context, name string, request []byte) ([]b
 
 var invalidFile = cmdline.Usagef("nothing was changed; docs/reference/apply.md describes the file")
 
-// readDeclared reads the paths of -f and the arguments, which a shell makes of "-f *.yaml".
+// readDeclared loads the files of -f and of the arguments. Arguments count because a shell expands
+// "-f *.yaml" into one flag and several arguments.
 func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	paths := s.Args
 	if len(paths) == 0 || !s.FromEnvOrFile("filename") {
@@ -85,7 +84,9 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	} else if slices.Contains(paths, "") {
 		return declared.File{}, usage("the name of a file is empty")
 	}
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(min(debug.SetMemoryLimit(-1), parsingMemory)))
+	oldLimit := debug.SetMemoryLimit(-1) // a negative limit only reads
+	debug.SetMemoryLimit(min(oldLimit, parsingMemory))
+	defer debug.SetMemoryLimit(oldLimit)
 
 	f, warnings, err := declared.Load(paths, sh.In)
 	if err != nil {
@@ -95,6 +96,8 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	return f, nil
 }
 
+// apply compares the files with the cluster, and makes the changes once they are confirmed. Package
+// declared does the planning and the changes.
 func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	dryRun, yes := s.On("dry-run"), s.On("yes")
 	file, err := readDeclared(sh, s)
@@ -125,8 +128,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return sh.Show(c.Mode, result.String(), result)
 		}
 
-		// Losses are printed before the run, like changes of rights, because a run that fails
-		// halfway has caused some of them.
+		// Print the warnings before the run, because a run that fails halfway has already caused
+		// some of the losses. Notices alone need no confirmation.
 		yes = yes || len(result.Warnings) == len(plan.Notices)
 		err = sh.ConfirmRights(c.BaseCtx, "Make "+phrase.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes)
 		if err != nil {
@@ -164,7 +167,7 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 		return err
 	}
 
-	// Any other class would tell a script that nothing was changed.
+	// Any other exit code would tell a script that nothing was changed.
 	return exit.Named(
 		exit.Unknown,
 		"partly_applied",
@@ -317,7 +320,8 @@ func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, s
 		return slices.Contains(followers, k.Name)
 	})
 	followers = slices.DeleteFunc(followers, standby.Covers)
-	if len(followers) > 0 { // the declaration stands for the others
+	// The file's standby declaration covers the other followers, so they need no warning.
+	if len(followers) > 0 {
 		sh.Warn([]string{
 			"the file cannot name the source of a single keyspace, so it omits " + survey.Names("keyspace", followers),
 		})

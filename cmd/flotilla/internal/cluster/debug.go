@@ -36,9 +36,9 @@ func DebugCommand(sh *shell.Shell) *cli.Command {
 }
 
 func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	path, force, profile := collect.Name(time.Now())+".tar.gz", s.On("force"), s.Duration(
-		"profile-time", 0, bundle.MaxProfile,
-	)
+	path := collect.Name(time.Now()) + ".tar.gz"
+	force := s.On("force")
+	profile := s.Duration("profile-time", 0, bundle.MaxProfile)
 	if len(s.Args) > 0 {
 		path = s.Args[0]
 	}

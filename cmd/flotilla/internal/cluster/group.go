@@ -37,14 +37,14 @@ func GroupCommand(sh *shell.Shell) *cli.Command {
 			},
 			{
 				Name: "transfer", ArgsUsage: "GROUP NODE",
-				Usage: "transfer a group's leadership to another voter; it keeps that as long as leaders stay balanced",
+				Usage: "transfer a group's leadership to another voter; that node leads for as long as leaders stay balanced",
 				Flags: connect.Flags(), Action: sh.Action(groupTransfer),
 			},
 			{
 				Name:  "create",
 				Usage: "create a group; keys are routed to it only when shards are given to it",
 				Flags: connect.Flags(
-					cmdline.Text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
+					cmdline.Text("kind", "", "`NAME` of a state machine kind known to the nodes (default: the key-value store)"),
 					cmdline.Text("voters", "",
 						"the first nodes, `ID[,ID]` (default: those with the fewest replicas); replicas may be rebalanced later"),
 				),
@@ -91,8 +91,8 @@ func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-// namedStatus is Client.Status with the names of keyspaces in its groups. Only a survey has those,
-// and a name that it misses stays empty.
+// namedStatus is Client.Status with the keyspace names filled in. Only a survey of all nodes has
+// the names, and a name that the survey misses stays empty.
 func namedStatus(ctx context.Context, c connect.Connection) (client.Status, error) {
 	st, err := c.Status(ctx)
 	if slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.Kind == catalog.KeyspaceKind }) {
@@ -203,7 +203,7 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// groupSnapshot asks every replica, even after one has failed.
+// groupSnapshot asks each replica of a group to write a snapshot. It goes on after a replica fails.
 func groupSnapshot(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	group := readGroupID(s, 0)
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -248,8 +248,8 @@ func snapshotReplica(
 	)
 }
 
-// describeState names what the deletion of a group deletes. The cluster refuses to delete group 0
-// and keyspaces this way.
+// describeState describes the data that deleting group id would destroy. It returns nil for group 0
+// and for keyspaces, which the cluster refuses to delete this way.
 func describeState(st *client.Status, id wire.GroupID) []string {
 	for _, g := range st.Groups {
 		if g.ID == id && id != wire.MetadataGroup && g.Kind != catalog.KeyspaceKind {

@@ -28,8 +28,8 @@ func confirmFlag() cli.Flag {
 	return cmdline.Text("confirm", "", "the current `TIME`, like 2026-03-01T12:00:00Z; it counts once, and for an hour (default: only show the plan)")
 }
 
-// readConfirmation takes no relative time, because a value that stays set would then confirm
-// for ever.
+// readConfirmation returns the value of --confirm, or the zero time. It accepts no relative time,
+// because a Helm value that stays set would then confirm every later run.
 func readConfirmation(s *cmdline.Settings) time.Time {
 	x := s.Find("confirm")
 	if x.Value == "" {
@@ -75,7 +75,7 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 func kubernetesRestoreFlags() []cli.Flag {
 	return slices.Concat(
 		[]cli.Flag{
-			cmdline.Text("from", "", "what is left, `DIR[,DIR]`: s3://BUCKET/PREFIX, or a backup's directory or a saved file that the pods mount"),
+			cmdline.Text("from", "", "the surviving data, `DIR[,DIR]`: s3://BUCKET/PREFIX, or a backup's directory or a saved file that the pods mount"),
 		},
 		backup.ClusterSourceFlags(),
 		[]cli.Flag{
@@ -95,8 +95,8 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 			confirmed,
 			s.Text("volume"),
 			func(ctx context.Context, work helm.Restoration) (resumed catalog.Backup, err error) {
-				// The node gets its certificate only once its directory is whole. The restore needs
-				// a CA just to derive a new cluster id.
+				// The node gets its certificate only once its directory is complete. The restore
+				// needs a CA just to derive a new cluster id, so use a throwaway one.
 				scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
 				if err != nil {
 					return resumed, err
@@ -129,8 +129,8 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	})
 }
 
-// adviseChart has the findings of a lost quorum name the chart's step, which also gives the pods
-// their new ids.
+// adviseChart rewrites the advice for a lost quorum if the command runs in a pod of the Helm chart.
+// The chart's recovery job must be used there, because it also gives the pods their new ids.
 func adviseChart(release shell.Release, found []protocol.Finding) {
 	if release == "" {
 		return

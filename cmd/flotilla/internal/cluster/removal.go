@@ -30,8 +30,8 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 	return nil
 }
 
-// forcedRemovalLosses returns a line for each group that has a replica on node id, which says what
-// a forced removal of that node costs it.
+// forcedRemovalLosses returns a line for each group with a replica on node id, which says what the
+// group loses if the node is removed by force.
 func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 	left, nameOf := reported.RunningIn(&st), st.Names()
 	delete(left, id)
@@ -74,14 +74,14 @@ func checkDrain(ctx context.Context, c connect.Connection, id wire.NodeID) error
 	return refuseShortage(st, id)
 }
 
-// refuseShortage fails if a data group on node id wants more voters than other nodes are up.
+// refuseShortage fails if a data group on node id wants more voters than there are other nodes up.
 func refuseShortage(st client.Status, id wire.NodeID) error {
 	others, up := 0, 0
 	for _, n := range st.Nodes {
 		active := n.State == "up" || n.State == "down"
 		switch {
 		case n.ID == id && !active:
-			return nil // the drain changes nothing, or the cluster refuses it
+			return nil // The drain changes nothing, or the cluster refuses it.
 		case n.ID != id && active:
 			others++
 			if n.State == "up" {
@@ -97,7 +97,8 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 			wanted = max(wanted, len(g.WantedVoters))
 		}
 	}
-	if short == 0 || others == 0 { // without others the cluster refuses, and force would not help
+	// Without other nodes the cluster refuses the drain, and --force would not help.
+	if short == 0 || others == 0 {
 		return nil
 	}
 
@@ -110,8 +111,8 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 	)
 }
 
-// departureCosts describes what is lost if node id gives up its replicas, and the others cannot
-// make up for it.
+// departureCosts describes the fault tolerance that is lost if node id gives up its replicas and
+// the other nodes cannot replace them.
 func departureCosts(st *client.Status, id wire.NodeID) []string {
 	var leaving *client.NodeStatus
 	others, zones := 0, map[string]bool{}
@@ -124,12 +125,14 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 			others, zones[n.Zone] = others+1, true
 		}
 	}
-	if leaving == nil || others == 0 { // it takes no replicas as it is, or the cluster refuses
+	// The node takes no replicas anyway, or the cluster will refuse.
+	if leaving == nil || others == 0 {
 		return nil
 	}
 
 	costs := connect.ShrinkCosts(st, slices.DeleteFunc(slices.Clone(st.Groups), func(g client.GroupStatus) bool {
-		// every node keeps a replica of it
+		// Every node has a replica of group 0, so it matters only if it will survive fewer
+		// failures.
 		return g.ID == wire.MetadataGroup && (others-1)/2 >= (len(g.WantedVoters)-1)/2
 	}), others)
 	if leaving.Zone != "" && !zones[leaving.Zone] && !zones[""] && len(zones) < 3 {

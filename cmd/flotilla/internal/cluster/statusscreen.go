@@ -16,8 +16,8 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-// The short form of a status fits a terminal of 80 by 24, with the prompt after it. Widths are
-// counted in bytes, which is never too few.
+// The short form of the status fits a terminal of 80 by 24, with the prompt after it. Widths are
+// counted in bytes, which never underestimates them.
 const (
 	screenWidth, screenLines = 80, 23
 	// nodeLines are kept for the table of nodes, unless the first cause needs them.
@@ -47,9 +47,9 @@ func verdictLine(st *client.Status, o causes.Overview) string {
 	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, serve)
 }
 
-// causeLines returns an empty line and the causes, in up to limit lines. The first cause always has
-// its next step. So have the others if all fit; otherwise the last ones get one line each, or are
-// only counted.
+// causeLines returns an empty line and the causes, in up to limit lines. A cause is the root of one
+// or more findings. The first cause is always shown in full, with its next step. Later causes are
+// shown in full while they fit, then in one line each, and the rest are only counted.
 func causeLines(all []causes.Cause, limit int) []string {
 	if len(all) == 0 {
 		return nil
@@ -75,7 +75,8 @@ func levelColumn(level string) string {
 	return fmt.Sprintf("%-*.*s", causeIndent, causeIndent-1, level)
 }
 
-// fullCause returns up to 15 lines. Those for the next step hold the longest that a node can send.
+// fullCause formats a cause in up to 15 lines. The next step gets enough lines for the longest text
+// that a node can send.
 func fullCause(c causes.Cause) []string {
 	indent := levelColumn("")
 	text := c.Text
@@ -142,11 +143,17 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		if rows < 1 {
 			return nil
 		}
-		ordinary := func(n client.NodeStatus) int { return map[bool]int{true: 1}[n.State == "up"] }
+		ordinary := func(n client.NodeStatus) int {
+			if n.State == "up" {
+				return 1
+			}
+			return 0
+		}
 		slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int {
 			return cmp.Compare(ordinary(a), ordinary(b))
 		})
-		nodes, more = nodes[:rows], fmt.Sprintf("and %d more: flotilla member list", len(nodes)-rows)
+		more = fmt.Sprintf("and %d more: flotilla member list", len(nodes)-rows)
+		nodes = nodes[:rows]
 	}
 
 	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
@@ -210,8 +217,8 @@ func footer(st *client.Status) (lines []string) {
 	)...)
 }
 
-// backupRemark says whether there is a backup. Only leaders report on it, so it says nothing if no
-// keyspace has one.
+// backupRemark says whether there is a backup. Only leaders report on the backup, so it returns ""
+// if no keyspace has a leader.
 func backupRemark(st *client.Status) string {
 	var led, reported, unsaved int
 	for _, k := range st.Keyspaces {

@@ -15,16 +15,17 @@ import (
 	"flotilla/server/survey"
 )
 
-// CostTimeout bounds the time that a command spends on finding out what it gives up.
+// CostTimeout bounds the time that a command spends on finding its costs. A cost is a sentence that
+// tells the user what the command gives up, such as data or fault tolerance.
 const CostTimeout = 5 * time.Second
 
-// UnknownCost is the cost of a command that could not be measured. That does not stop the command,
-// which may be what repairs the cluster.
+// UnknownCost returns the cost to show if the real costs could not be measured. The failure does
+// not stop the command, which may be the one that repairs the cluster.
 func UnknownCost(err error) []string {
 	return []string{"could not find out how much this gives up: " + err.Error()}
 }
 
-// Costs returns what measure finds in a survey of the cluster.
+// Costs surveys the cluster, and returns the costs that measure finds in the result.
 func (c Connection) Costs(ctx context.Context, measure func(*client.Status) []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, CostTimeout)
 	defer cancel()
@@ -35,7 +36,7 @@ func (c Connection) Costs(ctx context.Context, measure func(*client.Status) []st
 	return measure(&st)
 }
 
-// faultTolerance says what a group with so many voters withstands.
+// faultTolerance describes the failures that a group with this many voters survives.
 func faultTolerance(voters int) string {
 	switch voters {
 	case 1:
@@ -46,7 +47,7 @@ func faultTolerance(voters int) string {
 	return "a group then survives the failure of " + phrase.Plural((voters-1)/2, "node")
 }
 
-// ShrinkCosts describes those of groups that have more voters than they are left with.
+// ShrinkCosts describes the groups that would lose voters if each could have at most left.
 func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (costs []string) {
 	nameOf := st.Names()
 	count := map[int]int{}
@@ -70,8 +71,8 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 	return costs
 }
 
-// Content names the data in the keyspaces with these names, for a command that deletes or replaces
-// it. costs say what else that gives up.
+// Content describes the data in the named keyspaces, for a command that deletes or replaces them.
+// costs describe the other losses.
 func (c Connection) Content(names ...string) (content, costs []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

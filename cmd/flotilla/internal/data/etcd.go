@@ -22,11 +22,11 @@ import (
 // size, a page stays below what a node of 1 GiB lets one keyspace hold.
 const etcdPageKeys = 100
 
-// EtcdCommand has a few of etcdctl's verbs, so that a keyspace can be tried with nothing else
-// installed.
+// EtcdCommand returns "flotilla etcd". It has a few of etcdctl's commands, so that a keyspace can
+// be tried with nothing else installed.
 func EtcdCommand(sh *shell.Shell) *cli.Command {
 	const once = "how long to try, a `DURATION`"
-	prefix := cmdline.Toggle("prefix", "take every key that begins with KEY ('' for all)")
+	prefix := cmdline.Toggle("prefix", "select every key that begins with KEY ('' for all)")
 	return &cli.Command{
 		Name:  "etcd",
 		Usage: "write, read and watch the keys of a keyspace; for transactions, locks and passwords use etcdctl",
@@ -41,15 +41,15 @@ func EtcdCommand(sh *shell.Shell) *cli.Command {
 				Action: sh.Action(etcdPut),
 			},
 			{
-				Name: "get", ArgsUsage: "KEY", Usage: "read KEY; -o raw writes the bytes alone",
+				Name: "get", ArgsUsage: "KEY", Usage: "read KEY; -o raw prints only the value",
 				Flags: etcdclient.Flags("how long to try for each page of keys, a `DURATION`",
-					prefix, cmdline.Text("rev", "", "read what the keyspace held at revision `N` (default: now)")),
+					prefix, cmdline.Text("rev", "", "read at revision `N` (default: now)")),
 				Action: sh.Action(etcdGet),
 			},
 			{
 				Name: "del", ArgsUsage: "KEY", Usage: "delete KEY",
 				Flags: etcdclient.Flags(once, prefix, cmdline.Toggle("yes",
-					"do not ask before a prefix is deleted; an empty one needs it where there is no terminal to ask on")),
+					"do not ask before a prefix is deleted; required for an empty prefix without a terminal")),
 				Action: sh.Action(etcdDel),
 			},
 			{
@@ -177,11 +177,12 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keys, yes := readKeyRange(s), s.On("yes")
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		l := shell.Loss{Question: "Delete them?", Yes: yes}
-		if s.Args[0] == "" { // an empty prefix is often an unset variable
+		if s.Args[0] == "" { // An empty prefix is often an unset variable.
 			l.Question = "Delete all keys of keyspace " + k.Name + "?"
 			l.Strict = true
 		}
-		if keys.End != nil && sh.Interactive && !yes { // a script finds the number in the result
+		// Count the keys only for a prompt. A script finds the number in the result.
+		if keys.End != nil && sh.Interactive && !yes {
 			found, err := etcdclient.Read(
 				ctx,
 				k,

@@ -21,10 +21,11 @@ import (
 )
 
 func followingFlag() cli.Flag {
-	return cmdline.Text("following", "", "with --all, take the keyspaces that follow one of `URL[,URL]` instead of the declared site")
+	return cmdline.Text("following", "", "with --all, select the keyspaces that follow one of `URL[,URL]` instead of the declared site")
 }
 
-// readNameOrAll returns the argument NAME, or "" for --all. withAll are the flags that need --all.
+// readNameOrAll returns the argument NAME, or "" for --all. withAll names the flags that
+// need --all.
 func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 	all := s.On("all")
 	if len(s.Args) == 0 {
@@ -44,7 +45,9 @@ func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 	return shell.ReadKeyspaceNames(s, 1)[0]
 }
 
-// withSite connects, finds the site that the flags choose, and runs fn with the progress on stderr.
+// withSite connects, finds the site that the flags choose, and runs fn with its progress shown on
+// stderr. A site is the source cluster together with the keyspaces here that follow it. Package
+// failover calls each of those keyspaces a tenant.
 func withSite(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -85,15 +88,18 @@ func withSite(
 	})
 }
 
-// siteName is the source of a site in one line.
+// siteName returns the endpoints of the site's source as one string.
 func siteName(site *failover.Site) string { return strings.Join(site.Source, ",") }
 
+// switchAll is "keyspace switch --all". It fails over to this cluster: every keyspace that follows
+// the site stops following, and takes the writes itself.
 func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.SwitchRequest) error {
-	o, yes := failover.Options{
+	o := failover.Options{
 		Request: q,
 		DryRun:  s.On("dry-run"),
 		Partial: s.On("partial"),
-	}, s.On("yes")
+	}
+	yes := s.On("yes")
 	return withSite(
 		ctx,
 		sh,
@@ -102,7 +108,9 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 		func(c connect.Connection, site *failover.Site) error {
 			if !yes && !o.DryRun {
 				if !sh.Interactive {
-					return sh.Confirm(c.BaseCtx, "") // it refuses, and the checks may take long
+					// Without a terminal, Confirm refuses. Do that now, because the checks may
+					// take long.
+					return sh.Confirm(c.BaseCtx, "")
 				}
 				o.Confirm = func(ready []*failover.Tenant) error {
 					return confirmFailover(c.BaseCtx, sh, site, q, ready)
@@ -126,6 +134,8 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 	)
 }
 
+// confirmFailover prints the problems that the checks have found, and asks whether to switch the
+// keyspaces that are ready.
 func confirmFailover(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -145,7 +155,8 @@ func confirmFailover(
 		},
 	}
 	if q.SourceLost {
-		l.Question, l.Costs = fmt.Sprintf("Promote %s without %s?", count, siteName(site)), foldedNotes(ready)
+		l.Question = fmt.Sprintf("Promote %s without %s?", count, siteName(site))
+		l.Costs = foldedNotes(ready)
 	} else if q.IgnoreWriters {
 		l.Costs = append(l.Costs, ignoreWritersCost)
 	}
@@ -171,8 +182,8 @@ type shownTenant struct {
 	Error   string `json:"error,omitzero"`
 }
 
-// printFailover returns an error unless all keyspaces that were pending have switched, or are ready
-// in a dry run.
+// printFailover prints the outcome of switchAll. pending are the keyspaces that had not switched
+// before this run. It returns an error unless all of them have switched, or are ready in a dry run.
 func printFailover(
 	sh *shell.Shell,
 	mode string,
@@ -197,7 +208,8 @@ func printFailover(
 	message := failoverText(site, o, pending, shown)
 	show := func() error {
 		defer sh.PrintNotes(site.Notes)
-		// the notes of a planned switch are about etcd's probes and jobs
+		// Print the keyspaces' notes only for a promotion. Those of a planned switch are about
+		// etcd's probes and jobs.
 		if refusal == nil && o.Request.SourceLost {
 			defer sh.PrintNotes(foldedNotes(slices.DeleteFunc(slices.Clone(pending), (*failover.Tenant).Failed)))
 		}
@@ -210,7 +222,7 @@ func printFailover(
 		return sh.Done(message, show)
 	}
 
-	_ = show() // the failure matters more
+	_ = show() // The failure matters more than a failed print.
 	changed := func(t *failover.Tenant) bool {
 		return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown)
 	}
@@ -257,8 +269,8 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 	return text
 }
 
-// finishAll ends the links of the keyspaces that have switched. One that is refused does not stop
-// the others.
+// finishAll is "keyspace finish --all". It ends the links of the keyspaces that have switched. A
+// refusal for one keyspace does not stop the others.
 func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	force, yes := s.On("force"), s.On("yes")
 	return withSite(
@@ -304,7 +316,7 @@ func printFinishes(sh *shell.Shell, mode string, tenants []*failover.Tenant) err
 		return sh.ShowDone(mode, message, shown)
 	}
 
-	// the failure matters more
+	// The failure matters more than a failed print.
 	_ = sh.Show(mode, checksTable(failed).String()+"\n\n"+message, shown)
 	code := exit.Classify(failed[0].Err).Code
 	if shown.Finished > 0 {

@@ -29,8 +29,8 @@ import (
 // linkPollInterval is how often a command that waits for a link asks for its progress.
 const linkPollInterval = time.Second
 
-// linkCommands are the subcommands of keyspace for a live migration or a standby, in the order of
-// their use.
+// linkCommands returns the subcommands of keyspace for a live migration or a standby, in the order
+// of their use. A link makes a keyspace replicate a source, which is an etcd or another keyspace.
 func linkCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -45,7 +45,7 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 				&cli.BoolFlag{
 					Name:               "anew",
 					DisableDefaultText: true,
-					Usage: "replace the keyspace by a new copy, although the source was restored " +
+					Usage: "replace the keyspace by a new copy, even if the source was restored " +
 						"or is another one; the old content is set aside",
 				},
 				shell.YesFlag()),
@@ -70,7 +70,7 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 	from := s.Items(s.Find("from"))
 	credentials := s.Text("credentials")
 	forward := s.On("forward")
-	// here, so that a password in a URL is not sent
+	// Check the URLs here, so that a password in one is never sent to the cluster.
 	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") {
 		s.Invalid(s.Find("from"), "%v", err)
 	}
@@ -93,14 +93,20 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 	}
 }
 
+// keyspaceFollow creates a keyspace that follows a source, or changes the link of an existing one.
 func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name, withFlags, quota, yes := shell.ReadKeyspaceNames(s, 1)[0], readLinkSource(s), shell.ReadQuota(s), s.On("yes")
-	// the variable belongs to the backup's flag, and must not give up a copy
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	withFlags := readLinkSource(s)
+	quota := shell.ReadQuota(s)
+	yes := s.On("yes")
+	// Ignore FLOTILLA_ANEW. It is meant for "backup configure --anew", and must not discard a
+	// copy here.
 	anew := s.On("anew") && !s.Inherited(s.Find("anew"))
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		switched := was.State == linkwire.Switched.String()
-		was.Source.Forward = was.Source.Forward && !switched // it has no meaning after the switch
+		// Forwarding has no meaning after the switch.
+		was.Source.Forward = was.Source.Forward && !switched
 		q := ops.FollowRequest{
 			Keyspace: name,
 			Source:   withFlags(was.Source),
@@ -143,7 +149,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
-		if switched { // a fenced keyspace has become a standby instead
+		if switched { // Check again, because a fenced keyspace may have become a standby instead.
 			now, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
 			switched = err != nil || now.State == was.State
 		}
@@ -224,8 +230,8 @@ func comparisonText(name string, r ops.Comparison) string {
 	return message
 }
 
-// callLink runs a command about the link of a keyspace for as long as it takes, and shows its
-// progress. work says what it does.
+// callLink runs a command on the link of a keyspace without a timeout, and shows its progress. work
+// describes the command in the progress line.
 func callLink[Request, Reply any](
 	sh *shell.Shell,
 	c connect.Connection,
@@ -247,7 +253,7 @@ func callLink[Request, Reply any](
 			e.Hint = "it may have taken effect: see 'flotilla keyspace show " + name +
 				"', or run this command again, which is safe"
 		case e.Class == protocol.ClassPrecondition && !errors.Is(e, client.ErrNotFound):
-			e.Hint = "" // the message has the next step
+			e.Hint = "" // The message already has the next step.
 		}
 	}
 	return reply, err

@@ -27,8 +27,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// usageCommands are the subcommands of keyspace that show how keyspaces are used, and the one that
-// show recommends.
+// usageCommands returns the subcommands show and top, which report how keyspaces are used, and
+// compact, which show recommends.
 func usageCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -41,12 +41,12 @@ func usageCommands(sh *shell.Shell) []*cli.Command {
 		compactCommand(sh),
 		{
 			Name:  "top",
-			Usage: "show the busiest keyspaces; on a terminal, again every two seconds",
+			Usage: "show the busiest keyspaces; on a terminal, refresh every two seconds",
 			Flags: connect.Flags(
 				cmdline.Text("sort", "load",
 					"the `FIGURE` to sort by: load, reads, writes, bytes, latency, watches, leases, connections, refused, size, keys, backup or lag"),
 				cmdline.Text("limit", "20", "show `N` keyspaces"),
-				cmdline.Toggle("once", "print once, also on a terminal"),
+				cmdline.Toggle("once", "print once, even on a terminal"),
 			),
 			Action: sh.Action(keyspaceTop),
 		},
@@ -79,7 +79,7 @@ func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table
 func perSecond(n int64) string      { return fmt.Sprintf("%.1f", float64(n)/protocol.LoadSeconds) }
 func bytesPerSecond(n int64) string { return progress.Size(n / protocol.LoadSeconds) }
 
-// meanTime returns the mean of count requests that took so many microseconds together.
+// meanTime formats the mean duration of count requests that took micros microseconds in total.
 func meanTime(micros, count int64) string {
 	if count == 0 {
 		return "-"
@@ -104,7 +104,7 @@ func backupState(k protocol.KeyspaceStatus) string {
 			" behind"
 	}
 
-	// nothing is left to ship, so the bucket has lost something
+	// An error with nothing left to upload means that the bucket has lost an object.
 	if b.Error != "" && b.BehindSeconds == 0 {
 		return "incomplete"
 	} else if b.Error != "" {
@@ -113,7 +113,8 @@ func backupState(k protocol.KeyspaceStatus) string {
 	return state
 }
 
-// refusalReasons explains the names of protocol.Refusals that are not a count of too many things.
+// refusalReasons explains the limits of protocol.Refusals whose names do not read as "too
+// many NAME".
 var refusalReasons = map[string]string{
 	"bytes":  "too many bytes in flight",
 	"size":   "request or response too large",
@@ -146,7 +147,7 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			ctx, cancel := c.OperationContext()
 			all, err := c.Keyspaces(ctx)
 			cancel()
-			sorted, _ := survey.Sorted(all, order) // the order was checked above
+			sorted, _ := survey.Sorted(all, order) // The order was checked above.
 			top := sorted[:min(len(sorted), limit)]
 			switch {
 			case drawn && c.BaseCtx.Err() != nil:
@@ -159,7 +160,7 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 
 			text := fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s",
 				len(top), len(all), order, protocol.LoadSeconds, topTable(top))
-			if err != nil { // people watch this during an outage, so the command keeps trying
+			if err != nil { // People watch this during an outage, so keep trying.
 				text = "no answer, trying again: " + escape.Line(err.Error())
 			}
 
@@ -217,6 +218,8 @@ type shownKeyspace struct {
 	Connect  []ops.Snippet            `json:"connect,omitzero"`
 }
 
+// keyspaceShow prints all that is known about one keyspace, in sections. A section with nothing to
+// say is left out.
 func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -235,7 +238,8 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		space := withCompactCommand(d.Space, name, s)
-		if space.Node != 0 { // newer than the status, and the size must be the sum of its parts
+		// The diagnosis is newer than the status, and the size must equal the sum of its parts.
+		if space.Node != 0 {
 			k.SizeBytes = space.LiveBytes + space.HistoryBytes
 			k.Revision = space.Revision
 			k.Keys = space.Keys
@@ -264,7 +268,8 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		var snippets []ops.Snippet
-		if k.State != protocol.GroupLeaderless { // then the advice above matters more
+		// Without a leader, the advice above matters more than how to connect.
+		if k.State != protocol.GroupLeaderless {
 			snippets = fetchSnippets(c, ops.ConnectRequest{Keyspace: name})
 		}
 		text := strings.TrimSuffix(strings.Join(append(parts, connectSection(name, snippets)), "\n\n"), "\n\n")
@@ -277,7 +282,8 @@ func backupUnknown(c connect.Connection, k protocol.KeyspaceStatus) bool {
 	if k.State != protocol.GroupLeaderless && k.State != protocol.GroupElecting && k.State != protocol.GroupUnknown {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(c.BaseCtx, time.Second) // group 0 may have no leader either
+	// Keep this short, because group 0 may have no leader either.
+	ctx, cancel := context.WithTimeout(c.BaseCtx, time.Second)
 	defer cancel()
 	settings, err := c.BackupSettings(ctx)
 	return err != nil || !settings.IsZero()
@@ -296,7 +302,8 @@ func leaderAdvice(k protocol.KeyspaceStatus) string {
 		"Start the nodes that are down, which loses nothing. If they are gone for good:\n  flotilla cluster recover --gone IDS"
 }
 
-// stateText does not call a full keyspace ok, as its Raft group is.
+// stateText describes the state of k. A keyspace at its quota is "full", even though its Raft group
+// is ok.
 func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 	if k.State == protocol.GroupOK && k.Alarm == "NOSPACE" {
 		return "full (alarm NOSPACE): puts fail, reads and deletes work"
@@ -304,8 +311,8 @@ func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 	return strings.TrimSpace(StateCell(sh, k.State) + " " + k.Alarm)
 }
 
-// obstacleAdvice says why clients cannot read and write, unless another section does: those on the
-// leader, the link and the space.
+// obstacleAdvice says why clients cannot read and write. It leaves out the obstacles that the
+// sections on the leader, the link and the space explain.
 func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	o := serving.Check(k)
 	if !slices.Contains(
@@ -358,7 +365,8 @@ func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace,
 
 // loadTable has the last ten seconds in figures, and the last two minutes as bars.
 func loadTable(k protocol.KeyspaceStatus) *shell.Table {
-	l, t := k.Usage.Recent, shell.NewTable("last 10s", "per second", "mean", "slowest", "last 2m")
+	l := k.Usage.Recent
+	t := shell.NewTable("last 10s", "per second", "mean", "slowest", "last 2m")
 	bars := func(figure func(protocol.Load) int64) string {
 		if k.History == nil {
 			return ""
@@ -389,7 +397,7 @@ func loadTable(k protocol.KeyspaceStatus) *shell.Table {
 	return t
 }
 
-// sparkline draws a bar for each value. Only zero gets the lowest.
+// sparkline draws a bar for each value. Only zero gets the lowest bar.
 func sparkline(values []int64) string {
 	levels := []rune("▁▂▃▄▅▆▇█")
 	top := float64(slices.Max(append([]int64{1}, values...)))

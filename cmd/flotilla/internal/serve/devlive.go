@@ -30,9 +30,9 @@ func callName(arg0 string) string {
 	return escape.Word(arg0)
 }
 
-// welcome prints commands to try. notFoundReason says why commands will not find this dev by its
-// file, or is empty. If they will not, or if the environment names a cluster, they include flags to
-// reach this one.
+// welcome prints commands to try. notFoundReason says why client commands will not find this dev
+// cluster through its file, or is empty. If they will not, or if the environment names a cluster,
+// the printed commands include the flags that reach this one.
 func (d *devCluster) welcome(notFoundReason string) {
 	call := callName(os.Args[0])
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
@@ -49,7 +49,7 @@ func (d *devCluster) welcome(notFoundReason string) {
 			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
 		"in the browser:   http://" + d.nodes[0].HTTPAddr + "/",
 	}
-	if notFoundReason == "" && d.size > 1 { // dev kill finds a dev only by the file
+	if notFoundReason == "" && d.size > 1 { // "dev kill" finds the cluster only through the file.
 		more = append(more, fmt.Sprintf("crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1", call))
 	}
 	if where == "" {
@@ -65,7 +65,8 @@ func (d *devCluster) welcome(notFoundReason string) {
 		"keyspace create team-a" + flags,
 		"status" + flags,
 	}
-	if d.etcd.host == "" { // otherwise its temporary keyspace is closed to it
+	// With --etcd-unsafe-host, bench would be locked out of its temporary keyspace.
+	if d.etcd.host == "" {
 		commands = append(commands, "bench keyspaces --duration 5s"+flags+etcdFlags)
 	}
 
@@ -167,14 +168,15 @@ func (d *devCluster) retire(n *node.Node) error {
 	return n.Close(ctx)
 }
 
-// announce prints a line that stays. On a terminal it takes the place of the summary, which is
-// drawn again below it.
+// announce prints a permanent line. On a terminal it replaces the summary, which is then redrawn
+// below it.
 func (d *devCluster) announce(format string, args ...any) {
 	d.screen.draw(escape.Bypass(d.sh.Out), "")
 	fmt.Fprintf(d.sh.Out, format+"\n", args...)
 }
 
-// liveScreen remembers what was drawn last.
+// liveScreen redraws the summary in place. lines is the height of the last drawing. applied and at
+// are the last sample of applied commands, from which the rate is computed.
 type liveScreen struct {
 	lines   int
 	applied uint64
